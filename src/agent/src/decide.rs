@@ -149,20 +149,20 @@ fn free_ports(
     service: &ServiceName,
     settings: &DesiredService,
 ) -> Result<Option<BTreeMap<PortName, u16>>, PortName> {
-    let (mut own, mut others) = (BTreeSet::new(), view.ports_elsewhere.clone());
-    for instance in &view.journal.instances {
-        let taken = if instance.service == *service { &mut own } else { &mut others };
-        taken.extend(instance.ports.values());
-    }
+    let mut taken = view.ports_elsewhere.clone();
+    taken.extend(view.journal.instances.iter().flat_map(|instance| instance.ports.values()));
     let mut ports = BTreeMap::new();
     for (port, numbers) in &settings.ports {
+        let instances = view.journal.instances.iter().filter(|instance| instance.service == *service);
+        let own: BTreeSet<u16> = instances.filter_map(|instance| instance.ports.get(port)).copied().collect();
         let free = match numbers[..] {
             [] => return Err(port.clone()),
             // A fixed port: a program that starts beside itself shares it.
-            [number] if starts_beside(settings) => Some(number),
-            _ => free_port(numbers, &own, &others),
+            [number] => (starts_beside(settings) || !own.contains(&number)).then_some(number),
+            _ => free_port(numbers, &own, &taken, view.port_range),
         };
         let Some(number) = free else { return Ok(None) };
+        taken.insert(number);
         ports.insert(port.clone(), number);
     }
     Ok(Some(ports))

@@ -96,7 +96,7 @@ pub(super) struct Pipeline {
     pub(super) fetch_failures: u32,
     pub(super) hold_until: u64,
     /// Ports of the instances of other pipelines when the present step was decided.
-    ports_elsewhere: BTreeSet<u16>,
+    pub(super) ports_elsewhere: BTreeSet<u16>,
     /// Whether output is being sent to the content store.
     pub(super) uploads_output: bool,
     /// The last output that the content store took.
@@ -189,6 +189,7 @@ impl Pipeline {
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
+            port_range: self.context.around.info.ports,
         }
     }
 

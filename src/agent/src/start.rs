@@ -26,6 +26,9 @@ impl Pipeline {
     pub(super) async fn start(&mut self, service: &ServiceName, ports: BTreeMap<PortName, u16>) -> Result<(), StepError> {
         let Some(release) = self.desired.release() else { return Ok(()) };
         let Some(settings) = release.services.get(service) else { return Ok(()) };
+        if !self.context.ports.claim(&self.name, ports.values().copied().collect(), &self.ports_elsewhere) {
+            return Ok(());
+        }
         let mut journal = self.journal.clone();
         let id = journal.add(release, service, settings, ports);
         self.commit(journal).await?;

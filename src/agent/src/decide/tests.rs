@@ -10,7 +10,10 @@ use crate::{
     reports::Confirmed,
 };
 use swell_model::{
-    fleet::observation::{InstanceState, Progress, TargetFailure},
+    fleet::{
+        PortRange,
+        observation::{InstanceState, Progress, TargetFailure},
+    },
     ids::EnvironmentName,
     pipeline_file::{Health, Service, Start, Stop},
     units::{ByteSize, Millis},
@@ -112,6 +115,7 @@ impl World {
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
+            port_range: PortRange { first: 1, last: 9 },
         }
     }
 
@@ -487,6 +491,10 @@ fn instance_leaves_the_port_to_another_pipeline_that_has_it_from_before_the_targ
     world.rest();
     let ports: Vec<u16> = world.journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
     assert_eq!(ports, [2]);
+    world.desire(Desired::Release(Box::new(release(2, false))));
+    world.rest();
+    let ports: Vec<u16> = world.journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
+    assert_eq!(ports, [9], "the other pipeline still has one of its ports, and its old instance had the other");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::journal::{Instance, Journal, Role};
 use swell_model::{
     digest::Digest,
+    fleet::PortRange,
     pipeline_file::Start,
     rollout::assignment::{DesiredRelease, DesiredService},
 };
@@ -97,6 +98,8 @@ pub(in super::super) struct View<'a> {
     pub hold_until: u64,
     /// Ports of the instances of other pipelines.
     pub ports_elsewhere: &'a BTreeSet<u16>,
+    /// The ports that this target gives to services.
+    pub port_range: PortRange,
 }
 
 impl<'a> View<'a> {

@@ -130,13 +130,21 @@ fn first_ports(range: PortRange) -> impl Iterator<Item = u16> {
     (0..range.pairs()).map(move |pair| range.first + 2 * pair)
 }
 
-/// Chooses the port of a new instance among the `numbers` that its target leases for it: the first that no instance there has. `own` are the
-/// ports of the service's instances, and there is none to choose while they have all of them. `others` are those of all other services: they
-/// may have ports from before the target was removed and joined again. Where nothing else is left one of theirs is chosen, so that the
-/// instance fails to start and says who has the port.
-pub fn free_port(numbers: &[u16], own: &BTreeSet<u16>, others: &BTreeSet<u16>) -> Option<u16> {
-    let left = || numbers.iter().copied().filter(|number| !own.contains(number));
-    left().find(|number| !others.contains(number)).or_else(|| left().next())
+/// Chooses the port of a new instance: the first of the `numbers` leased to it that no instance on its target has. Instances of other services
+/// may have them from before the target was removed and joined again, and keep them for as long as they run. Where they have all that are
+/// left, the highest free port of the target's `range` is chosen: leases begin with the lowest. `own` are the ports that instances of the service
+/// have for the same purpose, `others` all others in use.
+///
+/// Returns `None` while the service has an instance for each of its numbers: one of them must end first. On a target without any free port
+/// the answer is one of `numbers`, so that the instance fails to start and says who has the port.
+pub fn free_port(numbers: &[u16], own: &BTreeSet<u16>, others: &BTreeSet<u16>, range: PortRange) -> Option<u16> {
+    if own.len() >= numbers.len() {
+        return None;
+    }
+    let is_free = |port: &u16| !own.contains(port) && !others.contains(port);
+    let leased = || numbers.iter().copied();
+    let spare = || (range.first..=range.last).rev().find(is_free);
+    leased().find(is_free).or_else(spare).or_else(|| leased().find(|port| !own.contains(port)))
 }
 
 fn ports(release: &Release) -> impl Iterator<Item = (&ServiceName, &PortName, &Port)> {
@@ -290,13 +298,17 @@ mod tests {
 
     #[test]
     fn new_instance_takes_the_port_that_no_other_has() {
+        let range = PortRange { first: 20_000, last: 20_005 };
         let choose = |own: &[u16], others: &[u16]| {
-            free_port(&[20_000, 20_001], &own.iter().copied().collect(), &others.iter().copied().collect())
+            free_port(&[20_000, 20_001], &own.iter().copied().collect(), &others.iter().copied().collect(), range)
         };
         assert_eq!(choose(&[], &[]), Some(20_000));
         assert_eq!(choose(&[20_000], &[20_002]), Some(20_001));
         assert_eq!(choose(&[], &[20_000]), Some(20_001), "another service has it from before");
-        assert_eq!(choose(&[20_001], &[20_000]), Some(20_000), "it fails to start there, and says why");
-        assert_eq!(choose(&[20_000, 20_001], &[]), None);
+        assert_eq!(choose(&[20_001], &[20_000]), Some(20_005), "between them they have all that it is leased");
+        assert_eq!(choose(&[20_001], &[20_000, 20_005]), Some(20_004));
+        assert_eq!(choose(&[20_000, 20_001], &[]), None, "one of its own leaves first");
+        assert_eq!(choose(&[20_001, 20_005], &[20_000]), None);
+        assert_eq!(choose(&[20_001], &[20_000, 20_002, 20_003, 20_004, 20_005]), Some(20_000), "it says who has the port");
     }
 }

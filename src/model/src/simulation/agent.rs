@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::simulation::random::Random;
 use crate::{
-    apply::testing::name,
+    apply::testing::{info, name},
     fleet::{
         ReturningAgent,
         observation::{AssignedBy, InstanceObserved, InstanceState, Progress, Report, ReportOrigin, TargetFailure},
@@ -444,8 +444,8 @@ impl Workload {
             return;
         }
         let own = self.instances.iter().map(|instance| instance.port).collect();
-        // No port is free while two instances leave.
-        let Some(port) = free_port(&self.ports, &own, &luck.taken) else { return };
+        // None while two instances leave.
+        let Some(port) = free_port(&self.ports, &own, &luck.taken, info(0).ports) else { return };
         if luck.unlucky || luck.taken.contains(&port) {
             return self.to(Progress::Failed);
         }
