@@ -39,20 +39,21 @@ fn cache_dir() -> Option<PathBuf> {
     Some(cache.join("groundswell"))
 }
 
+/// Our folder with a compiler that makes a unity build of RocksDB.
+const COMPILERS: &str = "xtask/compilers";
+
 /// Debian's folder of compilers that ask ccache first.
 const CCACHE: &str = "/usr/lib/ccache";
 
-/// Cargo, in the checkout, building where [`target_dir`] says, with ccache in front of C and C++ compilers. `line` is split at spaces.
+/// Cargo, in the checkout, building where [`target_dir`] says, with [`COMPILERS`] and ccache in front of C and C++ compilers. `line` is split at spaces.
 ///
-/// ccache comes through PATH, the one way in that no build script watches: with CC and CXX set, RocksDB would be compiled anew
+/// Both come through PATH, the one way in that no build script watches: with CC and CXX set, RocksDB would be compiled anew
 /// whenever plain `cargo` and this command take turns.
 pub fn cargo(line: &str) -> Result<Command> {
     let mut command = cargo_without_ccache(line)?;
-    if Path::new(CCACHE).is_dir() {
-        let path = tool_path()?;
-        let folders = [PathBuf::from(CCACHE)].into_iter().chain(env::split_paths(&path));
-        command.env("PATH", env::join_paths(folders).context("PATH cannot be extended")?);
-    }
+    let path = tool_path()?;
+    let compilers = [root().join(COMPILERS), PathBuf::from(CCACHE)].into_iter().filter(|folder| folder.is_dir());
+    command.env("PATH", env::join_paths(compilers.chain(env::split_paths(&path))).context("PATH cannot be extended")?);
     Ok(command)
 }
 
