@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout_at},
@@ -221,6 +222,19 @@ impl ChangeFeed {
                 }
             }
         }
+    }
+
+    /// Waits for the next item and takes those that follow it without a wait, `max` in all. [`FeedItem::StartOver`] ends a chunk: batches are
+    /// kept for a subscriber that starts only until it has asked for all of them. Cancel safe.
+    pub async fn next_chunk(&mut self, max: usize) -> Option<Vec<FeedItem>> {
+        let mut items = vec![self.next().await?];
+        while items.len() < max
+            && matches!(items.last(), Some(FeedItem::Applied(_)))
+            && let Some(Some(item)) = self.next().now_or_never()
+        {
+            items.push(item);
+        }
+        Some(items)
     }
 
     fn start_over(&mut self) -> FeedItem {

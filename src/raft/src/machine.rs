@@ -129,9 +129,8 @@ impl Machine {
         result.inspect_err(|error| self.health.stop(error))
     }
 
-    fn apply_batch(&self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
+    fn apply_batch(&self, mut position: Position, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
         let db = self.state.current();
-        let mut position = position(&db)?;
         let mut tx = db.transaction();
         let before: Cluster = tx.get(&Key::all()).map_err(io::Error::other)?.unwrap_or_default();
         let mut answered: Vec<Answered> = Vec::with_capacity(batch.len());
@@ -217,7 +216,7 @@ fn apply_entry(tx: &mut StateTx<'_>, position: &mut Position, batch: &mut Applie
                 answers.push(Ok(applied.outcome));
             }
             Err(RuleError::Rejected(rejection)) => {
-                tx.rollback_to_savepoint()?;
+                tx.rollback_to_savepoint();
                 answers.push(Err(rejection));
             }
             // Nothing of the whole batch is committed: this server stops, and applies it again when it is started again.
@@ -251,8 +250,13 @@ impl RaftStateMachine<Types> for Machine {
         while let Some(batch) = batches.next().await {
             let batch = batch.into_iter().collect::<io::Result<Vec<_>>>().inspect_err(|error| self.health.stop(error))?;
             self.feed.ready().await;
-            // Here and on no thread of its own: that one would have to wake up first, which takes longer than most batches.
-            self.apply_batch(batch).inspect_err(|error| self.health.stop(error))?;
+            let position = position(&self.state.current()).inspect_err(|error| self.health.stop(error))?;
+            if position.membership.membership().nodes().count() == 1 {
+                // No other server waits for a heartbeat, and another thread takes longer to wake up than most batches take.
+                self.apply_batch(position, batch).inspect_err(|error| self.health.stop(error))?;
+            } else {
+                self.blocking(move |machine| machine.apply_batch(position, batch)).await?;
+            }
         }
         Ok(())
     }

@@ -5,9 +5,9 @@ use std::io;
 
 use tokio::runtime::{Builder, Runtime};
 
-/// Threads for tasks: one applies, one may wait for the disk, one is left. Longer work (reading the log, snapshots) has further ones of this
-/// runtime.
-const THREADS: usize = 3;
+/// Threads for tasks. An entry passes through several of openraft's tasks, and waking another thread for each takes longer than their work.
+/// What may take long while other servers wait (applying, reading the log, snapshots) has further threads of this runtime.
+const THREADS: usize = 1;
 
 /// A runtime that may be dropped anywhere; what still runs on it then ends by itself.
 pub(super) struct ConsensusThreads(Option<Runtime>);

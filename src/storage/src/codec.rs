@@ -19,6 +19,9 @@ use swell_model::tables::{Key, KeyPart};
 /// The version of the format of values that is written.
 pub const FORMAT: u8 = 1;
 
+/// Most values have fewer bytes, and are encoded without growing their buffer.
+const VALUE_BYTES_USUAL: usize = 512;
+
 const NUMBER: u8 = 1;
 const TEXT: u8 = 2;
 const TEXT_END: u8 = 0;
@@ -48,7 +51,8 @@ pub enum CodecError {
 /// # Errors
 /// When it holds something that MessagePack cannot.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut bytes = vec![FORMAT];
+    let mut bytes = Vec::with_capacity(VALUE_BYTES_USUAL);
+    bytes.push(FORMAT);
     rmp_serde::encode::write_named(&mut bytes, value).map_err(|error| CodecError::Unencodable(error.to_string()))?;
     Ok(bytes)
 }

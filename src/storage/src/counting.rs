@@ -71,7 +71,8 @@ impl<T> CountingTables<T> {
     }
 
     /// The tables within.
-    pub fn into_inner(self) -> T {
+    #[cfg(test)]
+    fn into_inner(self) -> T {
         self.tables
     }
 

@@ -4,6 +4,7 @@
 //! - `state`: the database `state/`: entities, and the log index up to which entries were applied
 //! - `events`: the database `events/`: what happened
 //! - `tx`, `view`: a transaction on state, and consistent reads of it
+//! - `records`: how both read records from the database
 //! - `checkpoint`: snapshots of state as folders
 //! - `codec`: keys and values as bytes
 //! - `rocks`, `open_database`: what the databases share of RocksDB, and how they are closed
@@ -12,13 +13,13 @@
 
 pub mod checkpoint;
 pub mod codec;
-#[cfg(any(test, feature = "testing"))]
 pub mod counting;
 mod error;
 pub mod events;
 mod files;
 pub mod log;
 mod open_database;
+mod records;
 mod rocks;
 pub mod state;
 mod tx;

@@ -20,9 +20,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use rocksdb::{
-    ColumnFamily, DBAccess, DBRecoveryMode, OptimisticTransactionDB, SnapshotWithThreadMode, Transaction, checkpoint::Checkpoint,
-};
+use rocksdb::{ColumnFamily, DB, DBRecoveryMode, Snapshot, WriteBatch, checkpoint::Checkpoint};
 
 use super::{StateTx, StorageError, View, checkpoint::SnapshotDir, files, open_database::OpenDatabase, rocks};
 use swell_model::tables::Table;
@@ -31,6 +29,10 @@ const META: &str = "meta";
 const APPLIED_INDEX: &[u8] = b"applied_index";
 const APPLIED: &[u8] = b"applied";
 const LOG_FLUSHED: &[u8] = b"log_flushed";
+
+/// A forward scan that skips so many deleted records makes RocksDB flush their table and compact them away. Tables that are queues, such as
+/// open builds and kept answers, would otherwise begin with a hundred thousand of them, which every scan skips.
+const TOMBSTONES_MAX: usize = 2000;
 
 /// How far state has come.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -47,7 +49,7 @@ pub struct Applied {
 
 /// One generation of the database.
 pub struct StateDb {
-    db: OpenDatabase<OptimisticTransactionDB>,
+    db: OpenDatabase<DB>,
     /// After `db`, which is closed before its folder is removed.
     folder: GenerationFolder,
 }
@@ -70,12 +72,13 @@ impl Drop for GenerationFolder {
 
 impl StateDb {
     fn open(path: &Path) -> Result<Self, StorageError> {
-        let mut options = rocks::options();
-        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
         let failed = |error| StorageError::rocks("open", path, error);
+        let flush_trigger = format!("memtable_op_scan_flush_trigger={TOMBSTONES_MAX}");
+        let mut options = rocks::options().get_options_from_string(flush_trigger).map_err(failed)?;
+        options.add_compact_on_deletion_collector_factory(TOMBSTONES_MAX, TOMBSTONES_MAX / 4, 0.0);
+        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
         let families = Table::ALL.iter().map(|table| table.name()).chain([META]);
-        let db =
-            OptimisticTransactionDB::open_cf_descriptors(&options, path, rocks::families(&options, families)).map_err(failed)?;
+        let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, families)).map_err(failed)?;
         let folder = GenerationFolder { path: path.to_owned(), is_retired: AtomicBool::new(false) };
         Ok(Self { db: OpenDatabase::new(db), folder })
     }
@@ -93,7 +96,7 @@ impl StateDb {
         Ok(())
     }
 
-    pub(super) fn rocks(&self) -> &OptimisticTransactionDB {
+    pub(super) fn rocks(&self) -> &DB {
         &self.db
     }
 
@@ -102,11 +105,11 @@ impl StateDb {
         &self.folder.path
     }
 
-    fn family(&self, name: &str) -> Result<&ColumnFamily, StorageError> {
+    pub(super) fn family(&self, name: &str) -> Result<&ColumnFamily, StorageError> {
         self.db.cf_handle(name).ok_or_else(|| StorageError::damaged(&self.folder.path, format!("it has no column family {name}")))
     }
 
-    /// A transaction. There is one writer: two at a time would fail at their commit.
+    /// Begins a transaction. There is one writer: two at a time would overwrite each other's records.
     pub fn transaction(&self) -> StateTx<'_> {
         StateTx::new(self)
     }
@@ -121,24 +124,20 @@ impl StateDb {
         })
     }
 
-    pub(super) fn applied_in<D: DBAccess>(&self, snapshot: &SnapshotWithThreadMode<'_, D>) -> u64 {
+    pub(super) fn applied_in(&self, snapshot: &Snapshot<'_>) -> u64 {
         let value = self.db.cf_handle(META).and_then(|meta| snapshot.get_cf(meta, APPLIED_INDEX).ok().flatten());
         value.and_then(|bytes| Some(u64::from_be_bytes(bytes.try_into().ok()?))).unwrap_or(0)
     }
 
-    pub(super) fn put_applied(
-        &self,
-        transaction: &Transaction<'_, OptimisticTransactionDB>,
-        applied: &Applied,
-    ) -> Result<(), StorageError> {
-        let failed = |error| StorageError::rocks("write", &self.folder.path, error);
+    pub(super) fn put_applied(&self, batch: &mut WriteBatch, applied: &Applied) -> Result<(), StorageError> {
         let meta = self.family(META)?;
-        transaction.put_cf(meta, APPLIED_INDEX, applied.index.to_be_bytes()).map_err(failed)?;
+        batch.put_cf(meta, APPLIED_INDEX, applied.index.to_be_bytes());
         match applied.log_flushed {
-            Some(index) => transaction.put_cf(meta, LOG_FLUSHED, index.to_be_bytes()).map_err(failed)?,
-            None => transaction.delete_cf(meta, LOG_FLUSHED).map_err(failed)?,
+            Some(index) => batch.put_cf(meta, LOG_FLUSHED, index.to_be_bytes()),
+            None => batch.delete_cf(meta, LOG_FLUSHED),
         }
-        transaction.put_cf(meta, APPLIED, &applied.details).map_err(failed)
+        batch.put_cf(meta, APPLIED, &applied.details);
+        Ok(())
     }
 
     /// A snapshot says how far the log of the server that took it was on disk, which means nothing for this one.
@@ -189,7 +188,7 @@ fn read_applied(
 /// When it cannot be opened.
 pub fn applied_of_checkpoint(path: &Path) -> Result<Option<Applied>, StorageError> {
     let failed = |error| StorageError::rocks("open", path, error);
-    let db = rocksdb::DB::open_cf_for_read_only(&rocksdb::Options::default(), path, [META], false);
+    let db = DB::open_cf_for_read_only(&rocksdb::Options::default(), path, [META], false);
     let db = OpenDatabase::new(db.map_err(failed)?);
     let meta = db.cf_handle(META).ok_or_else(|| StorageError::damaged(path, "it has no column family meta"))?;
     read_applied(path, |key| db.get_cf(meta, key).map_err(failed))

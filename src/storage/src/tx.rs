@@ -1,38 +1,65 @@
-//! A transaction on state that reads its own writes: many commands, each undone alone when it is rejected.
+//! A transaction on state that reads its own writes: many commands, each undone alone when it is rejected. Writes stay in memory until the
+//! commit, so that a record which every command changes reaches the database once (docs/adr/0009-writes-of-a-batch-in-memory.md).
 
-use rocksdb::{ColumnFamily, DBRawIteratorWithThreadMode, OptimisticTransactionDB, ReadOptions, Transaction};
+use std::collections::BTreeMap;
+
+use rocksdb::{ReadOptions, WriteBatch};
 
 use super::{
     StorageError,
     codec::{encode, encode_key},
-    rocks::{self, Source, failed},
+    records::{self, KeyRange, failed},
     state::{Applied, StateDb},
 };
 use swell_model::tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError};
 
+/// A table and an encoded key in it.
+type TableKey = (Table, Vec<u8>);
+
+enum Write {
+    /// An encoded record.
+    Put(Vec<u8>),
+    Delete,
+}
+
+impl Write {
+    fn record<R: Record>(&self) -> Result<Option<R>, TablesError> {
+        match self {
+            Self::Put(value) => records::decode(value).map(Some),
+            Self::Delete => Ok(None),
+        }
+    }
+}
+
 /// Changes that become visible together, or not at all when it is dropped without [`StateTx::commit`].
 pub struct StateTx<'a> {
     db: &'a StateDb,
-    transaction: Transaction<'a, OptimisticTransactionDB>,
+    read_options: ReadOptions,
+    /// The last write to each key.
+    writes: BTreeMap<TableKey, Write>,
+    /// What each write since the savepoint replaced in `writes`, oldest first.
+    undo_log: Vec<(TableKey, Option<Write>)>,
     written_bytes: usize,
 }
 
 impl<'a> StateTx<'a> {
     pub(super) fn new(db: &'a StateDb) -> Self {
-        Self { db, transaction: db.rocks().transaction(), written_bytes: 0 }
+        Self { db, read_options: ReadOptions::default(), writes: BTreeMap::new(), undo_log: Vec::new(), written_bytes: 0 }
     }
 
-    /// Where [`StateTx::rollback_to_savepoint`] goes back to. They nest.
+    /// Sets where [`StateTx::rollback_to_savepoint`] goes back to. Until then that is the beginning of the transaction.
     pub fn savepoint(&mut self) {
-        self.transaction.set_savepoint();
+        self.undo_log.clear();
     }
 
-    /// Undoes what was written since the last savepoint, and forgets that savepoint.
-    ///
-    /// # Errors
-    /// When there is none.
-    pub fn rollback_to_savepoint(&mut self) -> Result<(), StorageError> {
-        self.transaction.rollback_to_savepoint().map_err(|error| StorageError::rocks("undo a command in", self.db.path(), error))
+    /// Undoes what was written since the savepoint.
+    pub fn rollback_to_savepoint(&mut self) {
+        for (key, replaced) in self.undo_log.drain(..).rev() {
+            match replaced {
+                Some(write) => self.writes.insert(key, write),
+                None => self.writes.remove(&key),
+            };
+        }
     }
 
     /// Size of all records that were written, those of undone commands among them.
@@ -46,52 +73,64 @@ impl<'a> StateTx<'a> {
     /// # Errors
     /// When it could not be written: nothing is visible then, and the node must stop.
     pub fn commit(self, applied: &Applied) -> Result<(), StorageError> {
-        let path = self.db.path();
-        self.db.put_applied(&self.transaction, applied)?;
+        let mut batch = WriteBatch::default();
+        for ((table, key), write) in &self.writes {
+            let family = self.db.family(table.name())?;
+            match write {
+                Write::Put(value) => batch.put_cf(family, key, value),
+                Write::Delete => batch.delete_cf(family, key),
+            }
+        }
+        self.db.put_applied(&mut batch, applied)?;
         swell_system::crash::point("storage::before_state_commit");
-        self.transaction.commit().map_err(|error| StorageError::rocks("write", path, error))?;
+        self.db.rocks().write(batch).map_err(|error| StorageError::rocks("write", self.db.path(), error))?;
         swell_system::crash::point("storage::after_state_commit");
         Ok(())
+    }
+
+    fn write(&mut self, key: TableKey, write: Write) {
+        let replaced = self.writes.insert(key.clone(), write);
+        self.undo_log.push((key, replaced));
     }
 }
 
 impl ReadTables for StateTx<'_> {
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError> {
-        rocks::get(self, key)
+        let key = (R::TABLE, encode_key(key));
+        match self.writes.get(&key) {
+            Some(write) => write.record(),
+            None => records::get(self.db.rocks(), &self.read_options, &key.1),
+        }
     }
 
+    /// Merges the writes of this transaction into what the database has.
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
-        rocks::read_first(self, scan, limit)
+        let Some(range) = KeyRange::of(scan) else { return Ok(Vec::new()) };
+        let mut writes = self.writes.range((R::TABLE, range.first.clone())..(R::TABLE, range.end.clone()));
+        let mut stored = range.cursor::<R>(self.db.rocks(), ReadOptions::default())?;
+        let mut found = Vec::new();
+        loop {
+            let next = if scan.backwards { writes.next_back() } else { writes.next() };
+            stored.read_until(next.map(|((_, key), _)| key.as_slice()), limit, &mut found)?;
+            match next {
+                Some((_, write)) if found.len() < limit => found.extend(write.record()?),
+                _ => return Ok(found),
+            }
+        }
     }
 }
 
 impl Tables for StateTx<'_> {
     fn put<R: Record>(&mut self, record: &R) -> Result<(), TablesError> {
-        let wrong = |cause: String| failed("write", R::TABLE, cause);
         let key = encode_key(&record.key());
-        let value = encode(record).map_err(|error| wrong(error.to_string()))?;
+        let value = encode(record).map_err(|error| failed("write", R::TABLE, error))?;
         self.written_bytes += key.len() + value.len();
-        self.transaction.put_cf(self.family(R::TABLE)?, key, value).map_err(|error| wrong(error.to_string()))
+        self.write((R::TABLE, key), Write::Put(value));
+        Ok(())
     }
 
     fn delete<R: Record>(&mut self, key: &Key) -> Result<(), TablesError> {
-        let wrong = |cause: String| failed("write", R::TABLE, cause);
-        self.transaction.delete_cf(self.family(R::TABLE)?, encode_key(key)).map_err(|error| wrong(error.to_string()))
-    }
-}
-
-impl<'a> Source for StateTx<'a> {
-    type Db = Transaction<'a, OptimisticTransactionDB>;
-
-    fn family(&self, table: Table) -> Result<&ColumnFamily, TablesError> {
-        rocks::family(self.db.rocks(), table)
-    }
-
-    fn value(&self, family: &ColumnFamily, key: &[u8]) -> Result<Option<Vec<u8>>, rocksdb::Error> {
-        self.transaction.get_cf(family, key)
-    }
-
-    fn iterate(&self, family: &ColumnFamily, options: ReadOptions) -> DBRawIteratorWithThreadMode<'_, Self::Db> {
-        self.transaction.raw_iterator_cf_opt(family, options)
+        self.write((R::TABLE, encode_key(key)), Write::Delete);
+        Ok(())
     }
 }

@@ -1,14 +1,15 @@
 //! Consistent reads of state. Knows nothing of who writes.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use rocksdb::{ColumnFamily, DBRawIteratorWithThreadMode, OptimisticTransactionDB, ReadOptions, SnapshotWithThreadMode};
+use rocksdb::{ReadOptions, Snapshot};
 
 use super::{
-    rocks::{self, Source},
+    codec::encode_key,
+    records::{self, KeyRange},
     state::StateDb,
 };
-use swell_model::tables::{Key, ReadTables, Record, Scan, Table, TablesError};
+use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
 
 /// State as it was at one moment: what is applied later does not show. Cheap to clone. Drop it soon: it keeps old versions of records
 /// on disk.
@@ -18,9 +19,9 @@ pub struct View {
 }
 
 struct Inner {
-    applied: u64,
+    applied: OnceLock<u64>,
     // Dropped before the database that it belongs to, since fields are dropped in this order.
-    snapshot: SnapshotWithThreadMode<'static, OptimisticTransactionDB>,
+    snapshot: Snapshot<'static>,
     db: Arc<StateDb>,
 }
 
@@ -29,44 +30,32 @@ impl View {
         let snapshot = db.rocks().snapshot();
         // SAFETY: the snapshot borrows the database inside `db`, whose place in memory does not change: it is behind an `Arc`
         // that is kept beside the snapshot and dropped after it, and the database is only closed when the last `Arc` is dropped.
-        let snapshot = unsafe {
-            std::mem::transmute::<
-                SnapshotWithThreadMode<'_, OptimisticTransactionDB>,
-                SnapshotWithThreadMode<'static, OptimisticTransactionDB>,
-            >(snapshot)
-        };
-        let applied = db.applied_in(&snapshot);
-        Self { inner: Arc::new(Inner { applied, snapshot, db }) }
+        let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
+        Self { inner: Arc::new(Inner { applied: OnceLock::new(), snapshot, db }) }
     }
 
     /// Index of the last log entry that this shows; 0 where nothing was applied yet.
     pub fn applied(&self) -> u64 {
-        self.inner.applied
+        *self.inner.applied.get_or_init(|| self.inner.db.applied_in(&self.inner.snapshot))
+    }
+
+    fn read_options(&self) -> ReadOptions {
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&self.inner.snapshot);
+        options
     }
 }
 
 impl ReadTables for View {
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError> {
-        rocks::get(&*self.inner, key)
+        records::get(self.inner.db.rocks(), &self.read_options(), &encode_key(key))
     }
 
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
-        rocks::read_first(&*self.inner, scan, limit)
-    }
-}
-
-impl Source for Inner {
-    type Db = OptimisticTransactionDB;
-
-    fn family(&self, table: Table) -> Result<&ColumnFamily, TablesError> {
-        rocks::family(self.db.rocks(), table)
-    }
-
-    fn value(&self, family: &ColumnFamily, key: &[u8]) -> Result<Option<Vec<u8>>, rocksdb::Error> {
-        self.snapshot.get_cf(family, key)
-    }
-
-    fn iterate(&self, family: &ColumnFamily, options: ReadOptions) -> DBRawIteratorWithThreadMode<'_, Self::Db> {
-        self.snapshot.raw_iterator_cf_opt(family, options)
+        let mut found = Vec::new();
+        if let Some(range) = KeyRange::of(scan) {
+            range.cursor(self.inner.db.rocks(), self.read_options())?.read_until(None, limit, &mut found)?;
+        }
+        Ok(found)
     }
 }

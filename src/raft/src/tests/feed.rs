@@ -47,7 +47,7 @@ async fn applying_waits_for_subscriber_that_starts_beyond_the_bound() {
     let node = Node::start(options).await.unwrap();
     leads(&node).await;
     let mut feed = node.changes();
-    assert_eq!(created(&mut feed).await, None);
+    assert!(matches!(feed.next_chunk(10).await.unwrap()[..], [FeedItem::StartOver(_)]));
     let mut names = Vec::new();
     loop {
         names.push(format!("r{}", names.len()));

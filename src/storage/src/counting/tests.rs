@@ -330,16 +330,27 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
     }
 }
 
+/// The commands that check a whole rollout (docs/adr/0010-steps-read-the-whole-rollout.md).
+const STEPS: [&str; 6] =
+    ["wave start", "verdict", "return of one target", "change of every target", "end of a rollout", "return of every target"];
+
+/// The fleets above fit into one chunk, and do not show what grows with the number of chunks.
 #[test]
-fn command_about_every_target_costs_a_few_records_for_each_chunk_of_them() {
+fn only_steps_of_a_rollout_cost_more_with_each_chunk_of_its_targets() {
     let worlds = [1, 3].map(|chunks| {
         let (mut world, file) = World::with_fleet(chunks * CHUNK_TARGETS, FILE);
+        world.ok(RepositoryAction::Create { name: name("site"), default_branch: "main".into() });
         world.deployed(1, &file);
+        world.applied.clear();
         (world, file)
     });
-    for (command, prepare) in COMMANDS.iter().filter(|(command, _)| command.ends_with("every target")) {
+    for (command, prepare) in COMMANDS {
         let [one, three] = worlds.each_ref().map(|world| operations(counts_of(*prepare, world)));
+        let each_chunk = if STEPS.contains(command) { 10 } else { 0 };
         println!("{command}: {one} records for one chunk, {three} for three");
-        assert!(three <= one + 2 * 10, "`{command}` touches {one} records for one chunk of targets, and {three} for three");
+        assert!(
+            three <= one + 2 * each_chunk,
+            "`{command}` touches {one} records for one chunk of targets, and {three} for three"
+        );
     }
 }

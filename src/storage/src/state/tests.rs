@@ -76,7 +76,7 @@ fn rejected_command_and_dropped_transaction_leave_nothing() {
     tx.delete::<Repository>(&key("kept")).unwrap();
     tx.delete::<Repository>(&key("first")).unwrap();
     assert!(names(&tx).iter().all(|name| name == "rejected"), "it reads its own writes");
-    tx.rollback_to_savepoint().unwrap();
+    tx.rollback_to_savepoint();
     tx.savepoint();
     tx.put(&repository("second", 1)).unwrap();
     assert_eq!(names(&tx), ["first", "kept", "second"]);
@@ -105,7 +105,7 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
         match apply(tx, EventSeq { index, ordinal: 0 }, command) {
             Ok(_) => true,
             Err(RuleError::Rejected(_)) => {
-                tx.rollback_to_savepoint().unwrap();
+                tx.rollback_to_savepoint();
                 false
             }
             Err(RuleError::Tables(error)) => panic!("{command:?}: {error}"),
@@ -233,6 +233,34 @@ fn damaged_table_file_is_refused_by_name() {
     assert_eq!(names(&StateStore::open(dir.path()).unwrap().view()).len(), 100);
 }
 
+#[test]
+fn scan_of_a_queue_does_not_skip_everything_that_ever_left_it() {
+    let dir = TempDir::new().unwrap();
+    let db = StateStore::open(dir.path()).unwrap().current();
+    let mut next = 0;
+    // Moves `count` records through the queue, and returns how many deleted ones a scan skips then.
+    let mut skipped_after = |count: u64| {
+        let mut tx = db.transaction();
+        for _ in 0..count {
+            tx.delete::<AnswerByTime>(&record(next, 1).key()).unwrap();
+            next += 1;
+            tx.put(&record(next, 1)).unwrap();
+        }
+        tx.commit(&Applied::default()).unwrap();
+        rocksdb::perf::set_perf_stats(rocksdb::PerfStatsLevel::EnableCount);
+        let mut counters = rocksdb::PerfContext::default();
+        counters.reset();
+        assert_eq!(db.transaction().scan::<AnswerByTime>(&Scan::all(), 1).unwrap(), [record(next, 1)]);
+        counters.metric(rocksdb::PerfMetric::InternalDeleteSkippedCount)
+    };
+    let many = 2 * TOMBSTONES_MAX as u64;
+    assert_eq!(skipped_after(many), many);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    while skipped_after(1) > TOMBSTONES_MAX as u64 {
+        assert!(std::time::Instant::now() < deadline, "deleted records stay");
+    }
+}
+
 /// What is done to both kinds of tables.
 #[derive(Debug, Clone)]
 enum Step {
@@ -289,13 +317,13 @@ fn assert_same(memory: &MemoryTables, rocks: &impl ReadTables) -> Result<(), Tes
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
     #[test]
     fn rocksdb_tables_behave_as_tables_in_memory(steps in prop::collection::vec(step(), 1..40)) {
         let dir = TempDir::new().unwrap();
         let state = StateStore::open(dir.path()).unwrap();
         let db = state.current();
-        let (mut tx, mut memory, mut saved) = (db.transaction(), MemoryTables::new(), Vec::new());
+        let (mut tx, mut memory, mut saved) = (db.transaction(), MemoryTables::new(), MemoryTables::new());
         for (index, step) in steps.into_iter().enumerate() {
             match step {
                 Step::Put(at, name) => {
@@ -308,15 +336,16 @@ proptest! {
                 }
                 Step::Savepoint => {
                     tx.savepoint();
-                    saved.push(memory.clone());
+                    saved = memory.clone();
                 }
-                Step::Rollback => if let Some(before) = saved.pop() {
-                    tx.rollback_to_savepoint().unwrap();
-                    memory = before;
-                },
+                Step::Rollback => {
+                    tx.rollback_to_savepoint();
+                    memory = saved.clone();
+                }
                 Step::Commit => {
+                    assert_same(&memory, &tx)?;
                     tx.commit(&Applied { index: index as u64, ..Applied::default() }).unwrap();
-                    saved.clear();
+                    saved = memory.clone();
                     assert_same(&memory, &state.view())?;
                     tx = db.transaction();
                 }

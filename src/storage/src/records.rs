@@ -1,0 +1,90 @@
+//! Reads typed records from the database of state, by key or in order. Knows nothing of transactions and snapshots.
+
+use std::{cmp::Ordering, marker::PhantomData};
+
+use rocksdb::{ColumnFamily, DB, DBRawIterator, ReadOptions};
+
+use super::codec::{self, encode_key, end_of_prefix};
+use swell_model::tables::{Record, Scan, Table, TablesError};
+
+pub(super) fn failed(tried: &'static str, table: Table, cause: impl ToString) -> TablesError {
+    TablesError::Failed { tried, table, cause: cause.to_string() }
+}
+
+fn family(db: &DB, table: Table) -> Result<&ColumnFamily, TablesError> {
+    db.cf_handle(table.name()).ok_or_else(|| failed("read", table, "it has no column family"))
+}
+
+pub(super) fn decode<R: Record>(value: &[u8]) -> Result<R, TablesError> {
+    codec::decode(value).map_err(|error| failed("read", R::TABLE, error))
+}
+
+pub(super) fn get<R: Record>(db: &DB, options: &ReadOptions, key: &[u8]) -> Result<Option<R>, TablesError> {
+    let value = db.get_pinned_cf_opt(family(db, R::TABLE)?, key, options).map_err(|error| failed("read", R::TABLE, error))?;
+    value.map(|value| decode(&value)).transpose()
+}
+
+/// The encoded keys of a scan: from `first` on, before `end`.
+pub(super) struct KeyRange {
+    pub first: Vec<u8>,
+    pub end: Vec<u8>,
+    backwards: bool,
+}
+
+impl KeyRange {
+    /// Returns `None` where no key can be in the range.
+    pub fn of(scan: &Scan) -> Option<Self> {
+        let prefix = encode_key(&scan.prefix);
+        let (mut first, mut end) = (prefix.clone(), end_of_prefix(prefix));
+        if let Some(after) = &scan.after {
+            let mut after = encode_key(after);
+            if scan.backwards {
+                end = end.min(after);
+            } else {
+                // No bytes stand between a key and the same key with a 0 after it.
+                after.push(0);
+                first = first.max(after);
+            }
+        }
+        (first < end).then_some(Self { first, end, backwards: scan.backwards })
+    }
+
+    /// Opens a cursor at the record with which the scan begins.
+    pub fn cursor<R: Record>(self, db: &DB, mut options: ReadOptions) -> Result<Cursor<'_, R>, TablesError> {
+        options.set_iterate_lower_bound(self.first);
+        options.set_iterate_upper_bound(self.end);
+        let mut iterator = db.raw_iterator_cf_opt(family(db, R::TABLE)?, options);
+        match self.backwards {
+            false => iterator.seek_to_first(),
+            true => iterator.seek_to_last(),
+        }
+        Ok(Cursor { iterator, backwards: self.backwards, records: PhantomData })
+    }
+}
+
+/// A position in a [`KeyRange`].
+pub(super) struct Cursor<'a, R> {
+    iterator: DBRawIterator<'a>,
+    backwards: bool,
+    records: PhantomData<R>,
+}
+
+impl<R: Record> Cursor<'_, R> {
+    /// Adds records to `found` until it has `limit` of them, the range ends, or the key `stop` is reached. A record under `stop` is skipped.
+    pub fn read_until(&mut self, stop: Option<&[u8]>, limit: usize, found: &mut Vec<R>) -> Result<(), TablesError> {
+        while found.len() < limit
+            && let Some((key, value)) = self.iterator.item()
+        {
+            match stop.map_or(Ordering::Less, |stop| if self.backwards { stop.cmp(key) } else { key.cmp(stop) }) {
+                Ordering::Less => found.push(decode(value)?),
+                Ordering::Equal => {}
+                Ordering::Greater => break,
+            }
+            match self.backwards {
+                false => self.iterator.next(),
+                true => self.iterator.prev(),
+            }
+        }
+        self.iterator.status().map_err(|error| failed("read", R::TABLE, error))
+    }
+}
