@@ -380,13 +380,14 @@ fn tree(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Another shim may remove the common parent between our creating it and our creating the child: try again.
+/// Another shim may remove the common parent between our creating it and our creating the child, or between `create_dir_all` finding that
+/// it exists and finding that it is a folder: try again.
 fn create_dir_against_removers(dir: &Path) -> io::Result<()> {
     let mut last = Ok(());
     for _ in 0..20 {
         last = fs::create_dir_all(dir);
         match &last {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists) => {}
             _ => return last,
         }
     }
