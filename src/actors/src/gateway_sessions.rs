@@ -25,7 +25,7 @@ use swell_model::{
     wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal, SILENCE_MAX},
 };
 use swell_projections::routes::{GatewayRoutes, Routes, Step};
-use swell_raft::{FeedItem, Node};
+use swell_raft::{FeedItem, Node, View};
 
 use super::{disconnect_reason::DisconnectReason, restored_state, supervise::blocking};
 use known::KnownGateways;
@@ -34,6 +34,11 @@ use obeyed::ObeyedRoutes;
 
 /// The most gateways of one server: each is compared with every change of routes that it serves.
 const GATEWAYS_MAX: usize = 1024;
+
+/// The least time between two updates of the routes, and the most items of the change feed in one. Each update wakes a thread, which takes
+/// longer than a small batch does.
+const FOLLOW_EVERY: Duration = Duration::from_millis(5);
+const FEED_ITEMS_MAX: usize = 256;
 
 /// The least time between two updates of one gateway: what changes meanwhile is sent as one update.
 const UPDATE_EVERY: Duration = Duration::from_millis(10);
@@ -99,40 +104,20 @@ impl GatewaySessions {
         let mut feed = node.changes();
         let mut expiry = interval(EXPIRY_EVERY);
         loop {
-            let item = tokio::select! {
-                item = feed.next() => item,
-                _ = expiry.tick() => {
-                    self.0.publish_obeyed();
-                    let shared = Arc::clone(&self.0);
-                    if blocking(move || shared.save_known()).await.is_none() {
-                        return Ok(());
-                    }
-                    continue;
-                }
-            };
-            match item {
-                None => return Ok(()),
-                Some(FeedItem::StartOver(view)) => {
-                    let Some(routes) = blocking(move || Routes::from_tables(&view, view.applied())).await else { return Ok(()) };
-                    let routes = routes?;
-                    self.0.replace(|_| Ok(Some((routes, true))))?;
-                }
-                Some(FeedItem::Applied(batch)) => {
-                    let (shared, view) = (Arc::clone(&self.0), node.view());
-                    let update = move || {
-                        shared.replace(|routes| {
-                            let Some(mut routes) = routes else { return Ok(None) };
-                            let cluster = routes.state_version().cluster;
-                            let are_changed =
-                                !routes.update(&batch, &view)?.is_empty() || routes.state_version().cluster != cluster;
-                            Ok(Some((routes, are_changed)))
-                        })
-                    };
+            let shared = Arc::clone(&self.0);
+            tokio::select! {
+                items = feed.next_chunk(FEED_ITEMS_MAX) => {
+                    let Some(items) = items else { return Ok(()) };
+                    let (view, next_at) = (node.view(), Instant::now() + FOLLOW_EVERY);
                     // Those who compare hold the routes for some milliseconds.
-                    match blocking(update).await {
-                        Some(updated) => updated?,
-                        None => return Ok(()),
-                    }
+                    let follow = move || items.into_iter().try_for_each(|item| shared.follow(item, &view));
+                    let Some(followed) = blocking(follow).await else { return Ok(()) };
+                    followed?;
+                    sleep_until(next_at).await;
+                }
+                _ = expiry.tick() => {
+                    shared.publish_obeyed();
+                    let Some(()) = blocking(move || shared.save_known()).await else { return Ok(()) };
                 }
             }
         }
@@ -157,6 +142,22 @@ impl GatewaySessions {
 }
 
 impl Shared {
+    /// Updates the routes by an item of the change feed. `view` shows that item, or a later state. Blocking.
+    fn follow(&self, item: FeedItem, view: &View) -> Result<(), TablesError> {
+        match item {
+            FeedItem::StartOver(view) => {
+                let routes = Routes::from_tables(&view, view.applied())?;
+                self.replace(|_| Ok(Some((routes, true))))
+            }
+            FeedItem::Applied(batch) => self.replace(|routes| {
+                let Some(mut routes) = routes else { return Ok(None) };
+                let cluster = routes.state_version().cluster;
+                let are_changed = !routes.update(&batch, view)?.is_empty() || routes.state_version().cluster != cluster;
+                Ok(Some((routes, are_changed)))
+            }),
+        }
+    }
+
     /// Replaces the routes by those of a newer state and publishes them; `change` says whether they differ. After a panic or an error in it
     /// there are none until the task starts over.
     fn replace(
@@ -188,8 +189,10 @@ impl Shared {
     }
 
     fn publish_obeyed(&self) {
+        // Held to the end, so that an earlier result cannot replace a later one.
+        let mut gateways = self.gateways();
         let cluster = self.published.borrow().cluster;
-        let lowest = self.gateways().lowest(Instant::now());
+        let lowest = gateways.lowest(Instant::now());
         // Of a former generation of the cluster nothing counts.
         let now = lowest.map(|lowest| if lowest.cluster == cluster { lowest.index } else { 0 });
         self.obeyed.send_if_modified(|obeyed| std::mem::replace(obeyed, now) != now);
@@ -206,11 +209,14 @@ impl Session {
     fn open(shared: Arc<Shared>, hello: &GatewayHello) -> Option<Self> {
         let held = (hello.state_version != StateVersion::default()).then(|| hello.oldest());
         let number = {
-            let is_ahead = hello.state_version > *shared.published.borrow();
+            let published = *shared.published.borrow();
             let mut gateways = shared.gateways();
             let number = (gateways.connected() < GATEWAYS_MAX).then(|| gateways.connect(&hello.gateway, &hello.name, held))?;
-            if is_ahead {
+            if hello.state_version > published {
                 gateways.found_ahead(number);
+            } else if held.is_none() {
+                // Its first table may be the present one.
+                gateways.sent(number, published, Instant::now());
             }
             number
         };
@@ -226,13 +232,19 @@ impl Session {
         link: &mut Link<GatewayToServer, ServerToGateway>,
     ) -> Result<Infallible, DisconnectReason> {
         let mut pace = UpdatePace::new(self.shared.published.subscribe());
+        // Departures up to here did not wait for this gateway: older routes may lead to instances that are gone.
+        let index_min = node.last_event().borrow().index;
         let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
         let mut silent_at = Instant::now() + SILENCE_MAX.as_duration();
         loop {
             tokio::select! {
                 due = pace.due(), if !gateway.is_unacknowledged() => {
                     due?;
-                    gateway = self.send_changes(node, gateway, &mut pace, link).await?;
+                    if self.shared.published.borrow().index < index_min {
+                        pace.compare_again_after(UPDATE_EVERY);
+                    } else {
+                        gateway = self.send_changes(node, gateway, &mut pace, link).await?;
+                    }
                 }
                 message = timeout_at(silent_at, link.incoming.next()) => {
                     silent_at = Instant::now() + SILENCE_MAX.as_duration();

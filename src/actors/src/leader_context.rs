@@ -9,8 +9,8 @@ use roaring::RoaringBitmap;
 use tokio::sync::{Semaphore, watch};
 
 use super::{
-    absence_clock::AbsenceClock, leader_projections::LeaderProjections, push_reads::PushReads,
-    reconciler_threads::ReconcilerThreads, runner_liveness::RunnerLiveness, sessions::Sessions, skipped_pushes::SkippedPushes,
+    absence_clock::AbsenceClock, leader_projections::LeaderProjections, push_reads::PushReads, runner_liveness::RunnerLiveness,
+    sessions::Sessions, skipped_pushes::SkippedPushes, threads::Threads,
 };
 use swell_artifacts::store::ContentStore;
 use swell_git::Mirrors;
@@ -26,6 +26,9 @@ use swell_repositories::HostedRepositories;
 
 /// How long an actor waits until the projections show what it proposed.
 const SHOWN_WITHIN: Duration = Duration::from_secs(5);
+
+/// Reconciliations that read state at once. They read synchronously, some for half a second.
+const RECONCILER_THREADS: usize = 4;
 
 /// Builds that pipelines request at once. A push may concern thousands of them, and a rollback that somebody asks for waits behind these.
 const BUILD_REQUESTS_MAX: usize = 100;
@@ -59,7 +62,7 @@ pub(super) struct LeaderContext {
     /// The right to request a build after a push.
     pub build_requests: Semaphore,
     /// Where reconcilers read and decide.
-    pub threads: ReconcilerThreads,
+    pub threads: Threads,
     pub archive: ArchiveSettings,
     projections: RwLock<LeaderProjections>,
     /// Log index of the projections.
@@ -75,7 +78,7 @@ impl LeaderContext {
             pushes: PushReads::new(repositories.clone(), mirrors),
             skipped_pushes: SkippedPushes::new(),
             build_requests: Semaphore::new(BUILD_REQUESTS_MAX),
-            threads: ReconcilerThreads::start()?,
+            threads: Threads::start("reconciler", RECONCILER_THREADS)?,
             projections: RwLock::default(),
             applied: watch::channel(0).0,
             node,
@@ -167,7 +170,14 @@ pub(crate) mod tests {
         LeaderArguments {
             epoch: Epoch(term),
             server: 1,
-            sessions: Sessions::start(node.clone(), 1, Arc::clone(&content), dir.join("gateways")).0,
+            sessions: Sessions::start(
+                node.clone(),
+                1,
+                Arc::clone(&content),
+                dir.join("gateways"),
+                &Threads::start("actors", 1).unwrap(),
+            )
+            .0,
             runners: Arc::new(RunnerLiveness::new()),
             repositories: HostedRepositories::open(dir.join("repositories"), Arc::new(sink)).await.unwrap(),
             mirrors: Mirrors::open(dir.join("mirrors")).await.unwrap(),

@@ -33,7 +33,6 @@ mod periodic;
 mod pipeline;
 mod push_reads;
 mod reconciler;
-mod reconciler_threads;
 mod restored_state;
 mod retention;
 mod rollout;
@@ -45,6 +44,7 @@ mod skipped_pushes;
 mod stragglers;
 mod supervise;
 mod sweep;
+mod threads;
 
 pub use archiver::{ArchiveError, ArchiveSource, Archiver, Propose};
 pub use node::{Handle, Options, start};

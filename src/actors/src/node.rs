@@ -15,6 +15,7 @@ use super::{
     runner_liveness::RunnerLiveness,
     sessions::{SessionTasks, Sessions},
     supervise::Failures,
+    threads::Threads,
 };
 use swell_artifacts::store::ContentStore;
 use swell_git::Mirrors;
@@ -51,6 +52,7 @@ pub struct Handle {
     ended: tokio::task::JoinHandle<()>,
     sessions: Sessions,
     _session_tasks: SessionTasks,
+    _threads: Threads,
 }
 
 impl Handle {
@@ -75,15 +77,18 @@ impl Handle {
     }
 }
 
-/// Starts a node's tree.
+/// Starts a node's tree on a thread of its own. An abort passes through several of its tasks, and each would wait behind thousands of sessions
+/// while a wave reports.
 ///
 /// # Errors
 /// When an actor cannot be started at all.
 pub async fn start(options: Options) -> Result<Handle, SpawnErr> {
+    let threads = Threads::start("actors", 1).map_err(|error| SpawnErr::StartupFailed(error.into()))?;
     let (node, content) = (options.node.clone(), Arc::clone(&options.content));
-    let (sessions, tasks) = Sessions::start(node, options.server, content, options.gateways_file.clone());
-    let (root, ended) = Actor::spawn(None, NodeActor, (options, sessions.clone())).await?;
-    Ok(Handle { root, ended, sessions, _session_tasks: tasks })
+    let (sessions, tasks) = Sessions::start(node, options.server, content, options.gateways_file.clone(), &threads);
+    let started = threads.run(Actor::spawn(None, NodeActor, (options, sessions.clone()))).await;
+    let (root, ended) = started.ok_or_else(|| SpawnErr::StartupFailed("the server stops".into()))??;
+    Ok(Handle { root, ended, sessions, _session_tasks: tasks, _threads: threads })
 }
 
 struct NodeActor;

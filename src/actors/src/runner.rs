@@ -283,3 +283,7 @@ async fn source(repositories: &HostedRepositories, pipeline: &Pipeline) -> Resul
         },
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

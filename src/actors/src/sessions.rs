@@ -32,6 +32,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     gateway_sessions::{GATEWAY_GRACE, GatewaySessions},
     supervise::keep_running,
+    threads::Threads,
 };
 use recorder::PresenceError;
 use reports::{Reports, ReportsInbox};
@@ -60,12 +61,24 @@ pub(super) struct SessionTasks {
 }
 
 impl Sessions {
-    /// Starts what serves the sessions of server number `server`.
-    pub(super) fn start(node: Node, server: u64, content: Arc<dyn ContentStore>, gateways: PathBuf) -> (Self, SessionTasks) {
-        Self::start_with(node, server, content, GatewaySessions::new(GATEWAY_GRACE, gateways))
+    /// Starts what serves the sessions of server number `server`. The change feed is followed on `threads`, ahead of all sessions.
+    pub(super) fn start(
+        node: Node,
+        server: u64,
+        content: Arc<dyn ContentStore>,
+        gateways: PathBuf,
+        threads: &Threads,
+    ) -> (Self, SessionTasks) {
+        Self::start_with(node, server, content, GatewaySessions::new(GATEWAY_GRACE, gateways), threads)
     }
 
-    fn start_with(node: Node, server: u64, content: Arc<dyn ContentStore>, gateways: GatewaySessions) -> (Self, SessionTasks) {
+    fn start_with(
+        node: Node,
+        server: u64,
+        content: Arc<dyn ContentStore>,
+        gateways: GatewaySessions,
+        threads: &Threads,
+    ) -> (Self, SessionTasks) {
         let (sessions, view) = (Arc::new(SessionTable::new()), Arc::new(FleetView::new()));
         let (reports, inbox) = ReportsInbox::new();
         let (is_in_touch, in_touch) = watch::channel(true);
@@ -81,17 +94,17 @@ impl Sessions {
         });
         let this = Self { agents, gateways: gateways.clone() };
         let tasks = vec![
-            {
+            threads.enter(|| {
                 let node = node.clone();
                 keep_running("routes", move || gateways.clone().publish(node.clone()))
-            },
-            {
+            }),
+            threads.enter(|| {
                 let (node, sessions) = (node.clone(), Arc::clone(&sessions));
                 keep_running("fleet view", move || {
                     let (node, sessions, view) = (node.clone(), Arc::clone(&sessions), Arc::clone(&view));
                     async move { view.follow(node, sessions).await }
                 })
-            },
+            }),
             {
                 let (proposer, awaited_routes): (Arc<dyn Proposer>, _) = (Arc::new(node.clone()), awaited_routes.clone());
                 let sessions = Arc::clone(&sessions);

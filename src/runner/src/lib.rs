@@ -57,10 +57,8 @@ use swell_model::{
     ids::{BuildId, RunnerName},
     interfaces::{ArtifactRecords, LogChunk, LogSource, Proposer},
 };
-use swell_sandbox::{
-    isolation::Level,
-    runtime::{self, ShimRuntime},
-};
+pub use swell_sandbox::isolation::Level;
+use swell_sandbox::runtime::{self, ShimRuntime};
 use swell_system::{error_chain::chain, files::failed};
 
 /// What one attempt holds while something works on it; what is done aside has a share, so that nobody else begins before that has ended.

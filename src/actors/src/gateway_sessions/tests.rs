@@ -118,13 +118,15 @@ async fn gateway_that_keeps_routes_on_disk_obeys_them_when_they_are_saved() {
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
     timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     let sessions = GatewaySessions::new(GATEWAY_GRACE, dir.path().join("gateways"));
+    create_environment(&node, "production").await;
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
+    // A gateway that comes before the first routes is ahead of them, and obeys nothing.
+    timeout(PATIENCE, sessions.0.published.subscribe().wait_for(|published| published.index > 1)).await.unwrap().unwrap();
     let mut obeyed = sessions.obeyed();
     // It holds another table than it should.
     let old = StateVersion { cluster: 1, index: 1 };
     let mut hash = RoutesHash::default();
     hash.add(ServiceHash { instances: 1, weights: 0 });
-    create_environment(&node, "production").await;
     let mut gateway = Gateway::connect(&sessions, &node, GatewayHello { saved: Some(old), ..hello(old, hash) });
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else { panic!("no routes") };
     gateway.sending.try_send(GatewayToServer::Routed { state_version: update.to }).unwrap();
@@ -157,6 +159,25 @@ async fn gateway_that_cannot_save_the_newest_routes_delays_departures_for_its_gr
     timeout(PATIENCE, obeyed.changed()).await.unwrap().unwrap();
     timeout(PATIENCE, obeyed.wait_for(Option::is_none)).await.unwrap().unwrap();
     publishing.abort();
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_routes_of_a_gateway_are_not_older_than_what_was_applied_before_it_came() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
+    timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+    let sessions = GatewaySessions::new(GATEWAY_GRACE, dir.path().join("gateways"));
+    let update_routes = || sessions.0.follow(FeedItem::StartOver(node.view()), &node.view()).unwrap();
+    let routed = create_environment(&node, "production").await;
+    update_routes();
+    let applied = create_environment(&node, "staging").await;
+    let mut gateway = Gateway::connect(&sessions, &node, hello(StateVersion::default(), RoutesHash::default()));
+    timeout(PATIENCE, sessions.obeyed().wait_for(|obeyed| *obeyed == Some(routed))).await.unwrap().unwrap();
+    assert!(timeout(10 * UPDATE_EVERY, gateway.receive()).await.is_err(), "the routes lag");
+    update_routes();
+    let Some(ServerToGateway::Routes(update)) = gateway.receive().await else { panic!("no routes") };
+    assert_eq!(update.to.index, applied);
     node.shutdown().await.unwrap();
 }
 

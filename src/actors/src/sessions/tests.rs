@@ -37,7 +37,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 struct Server {
     node: Node,
     sessions: Sessions,
-    _tasks: SessionTasks,
+    tasks: SessionTasks,
+    _threads: Threads,
     _dir: tempfile::TempDir,
 }
 
@@ -52,8 +53,9 @@ impl Server {
         timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
         let content = Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap();
         let gateways = GatewaySessions::new(gateway_grace, dir.path().join("gateways"));
-        let (sessions, tasks) = Sessions::start_with(node.clone(), 1, Arc::new(content), gateways);
-        Self { node, sessions, _tasks: tasks, _dir: dir }
+        let threads = Threads::start("actors", 1).unwrap();
+        let (sessions, tasks) = Sessions::start_with(node.clone(), 1, Arc::new(content), gateways, &threads);
+        Self { node, sessions, tasks, _threads: threads, _dir: dir }
     }
 
     /// A session that begins with `hello`.
@@ -290,6 +292,28 @@ async fn agent_that_follows_a_later_state_than_the_cluster_had_is_refused_until_
     let mut agent = server.connect(ahead);
     agent.welcome().await;
     assert_eq!(agent.desired().await.state_version.cluster, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn agent_from_a_server_that_was_ahead_is_sent_its_desired_state_once_this_one_caught_up() {
+    let mut server = Server::start().await;
+    let shared = Arc::clone(&server.sessions.agents);
+    let joined = server.apply(FleetAction::Join { info: hello("a", 1).info }).await.unwrap();
+    shared.view.shows(joined.last_event.index).await;
+    // From here on the projections lag.
+    for task in server.tasks._tasks.drain(..) {
+        task.abort();
+        task.await.unwrap_err();
+    }
+    let later = server.apply(FleetAction::Join { info: hello("b", 2).info }).await.unwrap();
+    let following = StateVersion { cluster: 1, index: later.last_event.index };
+    let mut agent = server.connect(AgentHello { following, desired_hash: Some(Digest::of(b"bad release")), ..hello("a", 1) });
+    agent.welcome().await;
+    assert!(timeout(Duration::from_millis(100), agent.receive()).await.is_err(), "an older state is not sent");
+    tokio::select! {
+        desired = agent.desired() => assert!(desired.state_version >= following),
+        _ = shared.view.follow(server.node.clone(), Arc::clone(&shared.sessions)) => panic!("the node stopped"),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

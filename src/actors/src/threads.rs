@@ -1,28 +1,31 @@
-//! A few threads of their own for the leader's reconcilers: they read state synchronously, some for half a second, and must keep neither
-//! requests nor sessions waiting meanwhile. Knows nothing of what they reconcile.
+//! Threads of their own for some tasks, which then neither wait behind requests and sessions nor keep those waiting. Knows nothing of the
+//! tasks.
 
 use std::io;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Reconciliations that read state at once.
-const THREADS: usize = 4;
-
 /// A runtime that may be dropped anywhere; what still runs on it then is aborted.
-pub(super) struct ReconcilerThreads(Option<Runtime>);
+pub(super) struct Threads(Option<Runtime>);
 
-impl ReconcilerThreads {
+impl Threads {
     /// Starts the threads.
     ///
     /// # Errors
     /// When the system allows no further thread.
-    pub fn start() -> io::Result<Self> {
-        let runtime = Builder::new_multi_thread().worker_threads(THREADS).thread_name("reconciler").enable_all().build()?;
+    pub fn start(name: &str, count: usize) -> io::Result<Self> {
+        let runtime = Builder::new_multi_thread().worker_threads(count).thread_name(name).enable_all().build()?;
         Ok(Self(Some(runtime)))
     }
 
-    /// Runs `work` on them. A panic there goes on here; `None`: they are stopping.
+    /// Calls `spawn` here; the tasks that it spawns run on these threads.
+    pub fn enter<T>(&self, spawn: impl FnOnce() -> T) -> T {
+        let _entered = self.0.as_ref().map(Runtime::enter);
+        spawn()
+    }
+
+    /// Runs `work` on them, and what it spawns. A panic there goes on here; `None`: they are stopping.
     pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
         match AbortOnDropHandle::new(self.0.as_ref()?.spawn(work)).await {
             Ok(done) => Some(done),
@@ -32,7 +35,7 @@ impl ReconcilerThreads {
     }
 }
 
-impl Drop for ReconcilerThreads {
+impl Drop for Threads {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             // Waiting for them is not allowed in async code.
@@ -50,7 +53,7 @@ mod tests {
 
     #[tokio::test]
     async fn reconciliation_that_reads_for_long_does_not_hold_up_the_only_thread_of_requests() {
-        let threads = ReconcilerThreads::start().unwrap();
+        let threads = Threads::start("reconciler", 1).unwrap();
         let (release, held) = mpsc::channel();
         let reading = threads.run(async move { held.recv().unwrap() });
         // Runs on this test's one thread while the other one blocks.
