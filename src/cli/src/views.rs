@@ -144,7 +144,10 @@ views! {
         why: Option<String>, data: BTreeMap<String, String>,
     }
     /// The evidence about a build or rollout.
-    Why { id: String, summary: String, hint: Option<String>, build: Option<Build>, rollout: Option<Rollout>, events: Vec<Event>, }
+    Why {
+        id: String, summary: String, hint: Option<String>, build: Option<Build>, rollout: Option<Rollout>, events: Vec<Event>,
+        events_truncated: bool,
+    }
 
     /// A pipeline with its settings.
     Pipeline {
@@ -152,7 +155,7 @@ views! {
         retention_age_ms: u64, retention_history_ms: u64, newest_release: Option<String>, created_at: u64,
     }
     /// A hosted repository.
-    Repository { name: String, path: String, default_branch: String, created_at: u64, refs: Vec<Ref>, }
+    Repository { name: String, path: String, default_branch: String, created_at: u64, ref_count: u64, refs: Vec<Ref>, }
     /// A ref of a hosted repository.
     Ref { name: String, commit: String, moved_at: u64, moved_by: String, }
     /// An artifact in the content store; `deleted_at` is set once its bytes are gone.

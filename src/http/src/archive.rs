@@ -10,7 +10,7 @@ use super::{app::App, problem::Problem};
 use swell_artifacts::{
     segments::{
         Limits, SegmentError, SegmentReader,
-        events::{EventsRead, Wanted, events_after, newest_about},
+        events::{EventsRead, NewestEvents, Wanted, events_after, newest_about},
         records::{self, Order, RecordsRead},
     },
     store::StoreError,
@@ -19,7 +19,7 @@ use swell_model::{
     archive::{ArchiveKind, SegmentSummary, segments_of},
     build::Build,
     cluster::Cluster,
-    event::{Event, EventSeq, Subject},
+    event::{EventSeq, Subject},
     ids::PipelineName,
     rollout::{Rollout, RolloutHead},
     tables::{ReadTables, TablesError, key},
@@ -138,7 +138,7 @@ pub async fn events_about(
     subject: &Subject,
     window: (Timestamp, Timestamp),
     limit: usize,
-) -> Result<Vec<Event>, Problem> {
+) -> Result<NewestEvents, Problem> {
     let mut archive = ArchiveRead::begin(app, ArchiveKind::Events).await?;
     loop {
         let roots = archive.roots().await?;

@@ -163,13 +163,16 @@ impl<S: Send + Sync> FromRequestParts<S> for Guards {
         let scope = |key| format!("http:{}", Digest::of(format!("{} {} {key}", parts.method, parts.uri.path()).as_bytes()).hex());
         let if_match = header(&parts.headers, IF_MATCH.as_str())?;
         let if_revision = if_match.filter(|tag| *tag != "*").map(revision).transpose()?;
-        let caller = parts.extensions.get::<Caller>().map(|caller| caller.0.to_string()).unwrap_or_default();
-        let received = parts.extensions.get::<Received>().map(|received| received.0.hex()).unwrap_or_default();
-        // Without the host: a retry may go to another server.
-        let path = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
-        let request = || Digest::of(format!("{caller} {} {path} {received}", parts.method).as_bytes());
-        Ok(Self { idempotency_key: key.map(scope), fingerprint: key.map(|_| request()), if_revision })
+        Ok(Self { idempotency_key: key.map(scope), fingerprint: key.map(|_| fingerprint(parts)), if_revision })
     }
+}
+
+fn fingerprint(parts: &Parts) -> Digest {
+    let caller = parts.extensions.get::<Caller>().map(|caller| caller.0.to_string()).unwrap_or_default();
+    let received = parts.extensions.get::<Received>().map(|received| received.0.hex()).unwrap_or_default();
+    // Without the host: a retry may go to another server.
+    let path = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+    Digest::of(format!("{caller} {} {path} {received}", parts.method).as_bytes())
 }
 
 fn header<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, Problem> {

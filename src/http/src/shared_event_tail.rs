@@ -20,9 +20,9 @@ use swell_model::{
 use swell_projections::event_tail::EventTail;
 use swell_raft::{FeedItem, Node};
 
-/// Bounds of the tail: some minutes of a busy cluster.
-const TAIL_EVENTS_MAX: usize = 50_000;
-const TAIL_BYTES_MAX: usize = 32 << 20;
+/// Bounds of the tail: a minute of a busy cluster.
+const TAIL_EVENTS_MAX: usize = 10_000;
+const TAIL_BYTES_MAX: usize = 8 << 20;
 /// How many streams read the database at the same time; the others wait in turn. Few, so that hundreds of streams that start at the
 /// oldest event cannot starve requests of processors or blocking threads.
 const DATABASE_READS_MAX: usize = 2;

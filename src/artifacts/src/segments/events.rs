@@ -236,9 +236,18 @@ pub struct EventsRead {
     pub up_to: EventSeq,
 }
 
-/// The segments below `roots` with events after `after`, oldest first.
-async fn after(reader: &mut SegmentReader, roots: Vec<SegmentSummary>, after: EventSeq) -> Result<Vec<SegmentSummary>> {
-    let may_follow = move |segment: &SegmentSummary| segment.numbers.max().is_some_and(|last| last >= after.index);
+/// The segments below `roots` that may have `wanted` events after `after`, oldest first, and the last one, which says where the archive ends.
+async fn after(
+    reader: &mut SegmentReader,
+    roots: Vec<SegmentSummary>,
+    after: EventSeq,
+    wanted: Wanted<'_>,
+) -> Result<Vec<SegmentSummary>> {
+    let end = roots.iter().filter_map(|segment| segment.numbers.max()).max();
+    let may_follow = move |segment: &SegmentSummary| {
+        let is_about_others = matches!(wanted, Wanted::About(subject) if !segment.may_be_about(subject));
+        segment.numbers.max() >= Some(after.index) && (!is_about_others || segment.numbers.max() == end)
+    };
     let mut segments = list::holding(reader, roots, may_follow).await?;
     segments.reverse();
     Ok(segments)
@@ -256,7 +265,7 @@ pub async fn events_after(
     limit: usize,
 ) -> Result<EventsRead> {
     let mut read = EventsRead { events: Vec::new(), up_to: cursor };
-    for segment in after(reader, roots, cursor).await? {
+    for segment in after(reader, roots, cursor, wanted).await? {
         match read_segment(reader, &segment, wanted, limit, &mut read).await {
             Ok(ControlFlow::Continue(())) => {}
             Ok(ControlFlow::Break(())) => break,
@@ -312,7 +321,15 @@ fn blocks_of(index: &EventsIndex, wanted: Wanted<'_>) -> Vec<usize> {
     blocks.into_iter().flatten().map(|number| *number as usize).collect()
 }
 
-/// The newest sealed events about `subject`, oldest first, at most `limit`: of those that happened between `from` and `to`. `roots`: the
+/// The newest events about a subject, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewestEvents {
+    pub events: Vec<Event>,
+    /// Whether a limit ended the read, so that older events may be missing.
+    pub is_truncated: bool,
+}
+
+/// The newest sealed events about `subject`, at most `limit`: of those that happened between `from` and `to`. `roots`: the
 /// segments of events that state names. Returns less where the limits of `reader` are reached: the newest that were found until then.
 ///
 /// # Errors
@@ -323,16 +340,16 @@ pub async fn newest_about(
     subject: &Subject,
     window: (Timestamp, Timestamp),
     limit: usize,
-) -> Result<Vec<Event>> {
-    let mut newest_first = Vec::new();
-    match read_newest(reader, roots, subject, window, limit, &mut newest_first).await {
-        Ok(()) => {}
-        Err(error @ SegmentError::OverLimit { .. }) => tracing::debug!(%subject, %error, "older events of the archive left out"),
+) -> Result<NewestEvents> {
+    let mut events = Vec::new();
+    let is_truncated = match read_newest(reader, roots, subject, window, limit + 1, &mut events).await {
+        Ok(()) => events.len() > limit,
+        Err(SegmentError::OverLimit { .. }) => true,
         Err(error) => return Err(error),
-    }
-    newest_first.truncate(limit);
-    newest_first.reverse();
-    Ok(newest_first)
+    };
+    events.truncate(limit);
+    events.reverse();
+    Ok(NewestEvents { events, is_truncated })
 }
 
 async fn read_newest(

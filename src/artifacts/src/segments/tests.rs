@@ -114,18 +114,22 @@ async fn sealed_events_of_a_subject_are_found_without_reading_the_others() {
     let read = events_after(&mut reader, segments.clone(), seq(0, 0), Wanted::About(&subject), 10_000).await.unwrap();
     assert_eq!(read.events, of_it);
     assert_eq!(read.up_to, seq(3009, 1), "everything was looked at");
+    let (before, other) = (reader.read_bytes(), Subject::Build(BuildId(9)));
+    let none = events_after(&mut reader, segments.clone(), seq(0, 0), Wanted::About(&other), 10_000).await.unwrap();
+    assert_eq!((none.events, none.up_to), (Vec::new(), seq(3009, 1)));
+    assert_eq!(reader.read_bytes() - before, segments[0].bytes.min(container::END_BYTES) + 9, "only the last index");
     let window = (Timestamp(0), Timestamp(u64::MAX));
     let newest = newest_about(&mut reader, segments.clone(), &subject, window, 50).await.unwrap();
-    assert_eq!(newest, of_it[of_it.len() - 50..]);
+    assert_eq!((&newest.events[..], newest.is_truncated), (&of_it[of_it.len() - 50..], true));
     let before = reader.read_bytes();
     let none = newest_about(&mut reader, segments.clone(), &Subject::Build(BuildId(9)), window, 50).await.unwrap();
-    assert_eq!((none, reader.read_bytes()), (Vec::new(), before), "summaries say that there is none");
+    assert_eq!((none.events, reader.read_bytes()), (Vec::new(), before), "summaries say that there is none");
     let none = newest_about(&mut reader, segments.clone(), &Subject::Cluster, window, 50).await.unwrap();
-    assert_eq!(none, []);
+    assert_eq!((none.events, none.is_truncated), (Vec::new(), false));
     let ends: u64 = segments.iter().map(|segment| segment.bytes.min(container::END_BYTES) + 9).sum();
     assert_eq!(reader.read_bytes() - before, ends, "only the indexes");
     let early = newest_about(&mut reader, segments, &subject, (Timestamp(0), Timestamp(1000)), 50).await.unwrap();
-    assert!(early.iter().all(|event| event.seq.index <= 1001), "only segments of that time");
+    assert!(early.events.iter().all(|event| event.seq.index <= 1001), "only segments of that time");
 }
 
 #[tokio::test]
@@ -155,7 +159,8 @@ async fn newest_events_of_a_subject_are_returned_without_reading_beyond_their_li
         let mut reader = SegmentReader::new(Arc::clone(&store), Limits { bytes, time: PATIENCE });
         let window = (Timestamp(0), Timestamp(u64::MAX));
         let found = newest_about(&mut reader, segments.clone(), &subject, window, limit).await.unwrap();
-        (found, reader.read_bytes())
+        assert_eq!(found.is_truncated, found.events.len() < of_it.len());
+        (found.events, reader.read_bytes())
     };
     let (found, latest_segment) = newest(5, u64::MAX).await;
     assert_eq!(found, of_it[of_it.len() - 5..]);

@@ -347,6 +347,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn lease_outlasts_a_jump_of_the_wall_clock() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut layout = Layout::open(dir.path(), EmbeddedOptions::default()).unwrap();
+        // The store was opened, and the object stored, before the clock jumped ahead by a year.
+        layout.opened.0 -= Duration::from_secs(365 * 86_400);
+        let (digest, partial) = (Digest::of(b"artifact"), layout.put_file(0));
+        fs::write(&partial, "artifact").unwrap();
+        layout.publish(&partial, digest, 8).unwrap();
+        File::open(layout.object(digest)).unwrap().set_modified(layout.opened.0).unwrap();
+        assert!(matches!(layout.delete(digest, Millis(0)), Err(StoreError::Leased { .. })));
+    }
+
+    #[test]
     fn tombstone_that_was_restored_since_it_was_listed_is_not_removed() {
         let dir = tempfile::tempdir().unwrap();
         let options = EmbeddedOptions { lease: Millis(0), tombstone: Millis(0), ..EmbeddedOptions::default() };

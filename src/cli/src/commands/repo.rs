@@ -75,9 +75,14 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
                 let row = |r: views::Ref| {
                     [short_ref(&r.name).to_owned(), human::short(&r.commit).to_owned(), human::ago(r.moved_at, now), r.moved_by]
                 };
+                let more = match repository.ref_count.saturating_sub(repository.refs.len() as u64) {
+                    0 => String::new(),
+                    more => format!("and {more} more; `git ls-remote` lists all\n"),
+                };
                 shown
                     + "\n"
                     + &table(["REF", "COMMIT", "MOVED", "BY"], repository.refs.into_iter().map(row), "no branches or tags")
+                    + &more
             })?;
         }
     }

@@ -46,6 +46,10 @@ fn text(context: &Context, why: Why) -> String {
     if !why.events.is_empty() {
         out += "\n";
     }
+    if why.events_truncated {
+        let kind = if matches!(resource, Some(FollowedResource::Build(_))) { "build" } else { "rollout" };
+        out += &format!("older events are left out; list them with `swell events --subject {kind}/{} --after 0.0`\n", why.id);
+    }
     for event in &why.events {
         out += &events::line(context, event);
     }

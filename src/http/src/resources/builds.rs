@@ -92,7 +92,7 @@ fn live(
     let is_wanted = |state: BuildState| states.is_none_or(|states| states.contains(&state));
     let only_open = states.is_some_and(|states| states.iter().all(|state| !state.is_end()));
     let of = |id: BuildId| view.get::<Build>(&key(id.0));
-    let (items, more_below) = match pipeline {
+    let (items, more_below) = match pipeline.filter(|_| !only_open) {
         Some(pipeline) => {
             let prefix = key(pipeline.as_str());
             let after = before.map(|id| prefix.clone().then(id.0));
@@ -104,7 +104,10 @@ fn live(
         None => {
             let scan = Scan { after: before.map(|id| key(id.0)), ..Scan::all().backwards() };
             if only_open {
-                let found = |open: &OpenBuild| Ok(of(open.build)?.filter(|build| is_wanted(build.state)));
+                let found = |open: &OpenBuild| match pipeline {
+                    Some(pipeline) if open.pipeline != *pipeline => Ok(None),
+                    _ => Ok(of(open.build)?.filter(|build| is_wanted(build.state))),
+                };
                 let (builds, last) = page::collect_indexed(view, scan, limit, found)?;
                 (builds, last.map(|open: OpenBuild| open.build))
             } else {

@@ -33,7 +33,7 @@ use crate::{
     shared_event_tail::json_of,
     views::event::EventView,
 };
-use swell_artifacts::segments::events::Wanted;
+use swell_artifacts::segments::events::{NewestEvents, Wanted};
 use swell_model::{
     archive::ArchiveKind,
     event::{Event, EventSeq, Subject},
@@ -238,24 +238,25 @@ async fn over_websocket(mut socket: WebSocket, stream: EventStream, _slot: Slot)
 
 /// The newest events about `subject`, oldest first, from the event log and the archive. `from` and `to`: when it was created and when it
 /// ended; none of its events that happened much later is archived with the others, and none is read.
-pub async fn about(app: &App, subject: Subject, from: Timestamp, to: Option<Timestamp>) -> Result<Vec<EventView>, Problem> {
+pub async fn about(app: &App, subject: Subject, from: Timestamp, to: Option<Timestamp>) -> Result<NewestEvents, Problem> {
     let (events, wanted) = (app.node.events(), subject.clone());
     let read = app.read(move |view| {
-        let newest = events.by_subject(&wanted, None, true, ABOUT_MAX).map_err(Problem::internal)?;
+        let newest = events.by_subject(&wanted, None, true, ABOUT_MAX + 1).map_err(Problem::internal)?;
         let archived = archive::roots(view, ArchiveKind::Events)?;
         Ok((newest, archived.iter().map(|segment| segment.last_at).max()))
     });
     let (mut newest, archived_to) = read.await?;
-    let left = ABOUT_MAX.saturating_sub(newest.len());
-    if left > 0 && archived_to.is_some_and(|archived_to| archived_to >= from) {
+    let mut is_truncated = false;
+    if newest.len() <= ABOUT_MAX && archived_to.is_some_and(|archived_to| archived_to >= from) {
         let to = to.map_or(Timestamp(u64::MAX), |to| to.plus(ABOUT_AFTER_END));
         let oldest = newest.last().map(|event| event.seq);
-        let mut archived = archive::events_about(app, &subject, (from, to), left).await?;
+        let archived = archive::events_about(app, &subject, (from, to), ABOUT_MAX).await?;
+        is_truncated = archived.is_truncated;
         // What is sealed leaves the event log a little later.
-        archived.retain(|event| oldest.is_none_or(|oldest| event.seq < oldest));
-        newest.extend(archived.into_iter().rev());
+        newest.extend(archived.events.into_iter().rev().filter(|event| oldest.is_none_or(|oldest| event.seq < oldest)));
     }
-    Ok(newest.into_iter().rev().map(EventView::from).collect())
+    is_truncated |= newest.len() > ABOUT_MAX;
+    Ok(NewestEvents { events: newest.into_iter().take(ABOUT_MAX).rev().collect(), is_truncated })
 }
 
 #[cfg(test)]

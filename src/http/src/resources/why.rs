@@ -14,6 +14,7 @@ use crate::{
     views::{build::BuildView, event::EventView, rollout::RolloutView},
     waits::Waits,
 };
+use swell_artifacts::segments::events::NewestEvents;
 use swell_model::{
     build::Build,
     event::Subject,
@@ -37,6 +38,8 @@ pub struct WhyView {
     rollout: Option<RolloutView>,
     /// Its newest 200 events, oldest first.
     events: Vec<EventView>,
+    /// Whether older events may be missing from `events`. `/v1/events` lists all events of a subject.
+    events_truncated: bool,
 }
 
 /// Explains the state of a build (`b42`) or rollout (`r7`), also of one that is in the archive.
@@ -60,7 +63,7 @@ pub async fn get(State(app): State<App>, At(id): At<String>) -> Result<Json<WhyV
     Err(Problem::invalid(format!("`{id}` is not the id of a build or rollout"), "write an id such as `b42` or `r7`"))
 }
 
-fn of_build(view: &View, waits: &Waits, events: Vec<EventView>, build: Build) -> Result<WhyView, Problem> {
+fn of_build(view: &View, waits: &Waits, newest: NewestEvents, build: Build) -> Result<WhyView, Problem> {
     let id = build.id;
     let shown = builds::full(view, waits, build)?;
     let failure = shown.attempts.last().and_then(|attempt| attempt.failure.as_ref());
@@ -72,13 +75,14 @@ fn of_build(view: &View, waits: &Waits, events: Vec<EventView>, build: Build) ->
             false => sentence(id, &shown.state, because),
         },
         hint: failure.map(|failure| failure.hint.clone()),
-        events,
+        events: newest.events.into_iter().map(EventView::from).collect(),
+        events_truncated: newest.is_truncated,
         build: Some(shown),
         rollout: None,
     })
 }
 
-fn of_rollout(view: &View, waits: &Waits, events: Vec<EventView>, rollout: &Rollout) -> Result<WhyView, Problem> {
+fn of_rollout(view: &View, waits: &Waits, newest: NewestEvents, rollout: &Rollout) -> Result<WhyView, Problem> {
     let id = rollout.id;
     let shown = rollouts::full(view, waits, rollout)?;
     let failing = shown.verdicts.iter().rev().find(|verdict| verdict.verdict == "fail").map(|verdict| &verdict.evidence);
@@ -87,7 +91,8 @@ fn of_rollout(view: &View, waits: &Waits, events: Vec<EventView>, rollout: &Roll
         id: id.to_string(),
         summary: sentence(id, &shown.state, because),
         hint: shown.failures.first().map(|failed| failed.failure.hint.clone()),
-        events,
+        events: newest.events.into_iter().map(EventView::from).collect(),
+        events_truncated: newest.is_truncated,
         build: None,
         rollout: Some(shown),
     })

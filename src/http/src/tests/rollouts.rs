@@ -262,6 +262,19 @@ async fn plan_matches_rollout_that_can_be_paused_resumed_and_aborted() {
     let kinds: Vec<_> = why["events"].as_array().unwrap().iter().map(|event| event["kind"].as_str().unwrap()).collect();
     assert_eq!(kinds.first(), Some(&"rollout.created"));
     assert!(kinds.contains(&"rollout.paused"), "{kinds:?}");
+    assert_eq!(why["events_truncated"], false);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn why_says_that_it_leaves_older_events_out() {
+    let server = fleet(1).await;
+    release(&server, 1).await;
+    server.done("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" })).await;
+    for _ in 0..200 {
+        server.apply(RolloutAction::Pause { rollout: RolloutId(1), why: None }).await;
+    }
+    let (_, why) = server.get("/v1/why/r1").await;
+    assert_eq!((why["events"].as_array().unwrap().len(), &why["events_truncated"]), (200, &json!(true)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -48,8 +48,12 @@ pub struct FreezeView {
 impl EnvironmentView {
     /// The environment with the names of at most `named_max` targets.
     pub fn new<T: ReadTables>(tables: &T, environment: Environment, named_max: usize) -> Result<Self, TablesError> {
+        let members = match environment.target_count.min(named_max as u64) {
+            0 => TargetSet { count: environment.target_count, names: Vec::new() },
+            _ => TargetSet::of(tables, &members(tables, &environment.name)?, named_max)?,
+        };
         Ok(Self {
-            members: TargetSet::of(tables, &members(tables, &environment.name)?, named_max)?,
+            members,
             name: environment.name.to_string(),
             selector: environment.selector,
             frozen: environment.frozen.map(|f| FreezeView { why: f.why, by: f.by.to_string(), at: f.at.0 }),

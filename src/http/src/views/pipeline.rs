@@ -91,7 +91,9 @@ pub struct RepositoryView {
     pub default_branch: String,
     /// Time of its creation.
     pub created_at: u64,
-    /// Refs, at most 1,000; empty in lists.
+    /// Number of its branches and tags.
+    pub ref_count: u32,
+    /// The first 1,000 refs by name; empty in lists.
     pub refs: Vec<RefView>,
 }
 
@@ -112,6 +114,7 @@ impl RepositoryView {
             name: repository.name.to_string(),
             default_branch: repository.default_branch,
             created_at: repository.created_at.0,
+            ref_count: repository.ref_count,
             refs,
         }
     }
