@@ -1,111 +1,67 @@
-//! What carrying out one command costs as the fleet grows: records read, bytes written and time, at 1,000, 10,000 and 50,000 targets.
+//! What applying one command costs as the fleet grows: records read, bytes written and time, at 1,000, 10,000 and 50,000 targets.
 //!
-//! State is in memory, so that the numbers are the rules' own: how many records they touch. Bytes are those of the records as
-//! MessagePack, which is how storage encodes them.
+//! State is in RocksDB. The time is that of the rules with their reads; writing the batch follows from the bytes. First the fleet grows around
+//! an environment that stays as it is, and nothing may cost more. Then the environment grows with the fleet, and the steps that check a whole
+//! rollout may cost no more for each target (docs/adr/0010-steps-read-the-whole-rollout.md).
 
-mod counting;
-mod world;
+mod commands;
+pub mod world;
 
 use anyhow::{Context as _, Result};
-use swell_model::{
-    command::{Action, EnvironmentAction, FleetAction, RolloutAction},
-    fleet::observation::Progress,
-    rollout::Purpose,
-};
 
-use self::world::{Cost, ENVIRONMENT, World, info};
+use self::{
+    commands::{COMMANDS, Growth},
+    world::World,
+};
 use crate::{
     Setup,
+    goal::Goal,
     report::Report,
-    sample::{Paired, median, ms},
+    sample::{Paired, ms},
 };
 
 /// Targets at 1 ×, 10 × and 50 ×.
 const SIZES: [u32; 3] = [1_000, 10_000, 50_000];
 
-/// How often each command is carried out, each time on a copy of the same state.
-const RUNS: usize = 7;
+/// How often each command is applied to the same state.
+const ROUNDS: usize = 101;
 
-/// Targets in one batch of reports.
-const BATCH: u32 = 100;
+/// How much longer a command may take and count as flat: a lookup in a larger table takes a few more steps.
+const FLAT: f64 = 1.5;
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[]);
-    let sizes = if setup.quick { [10, 100, 500] } else { SIZES };
-    let mut smallest = Vec::new();
-    for (place, size) in sizes.into_iter().enumerate() {
-        let setup = setup.clone();
-        // Not on the runtime's threads: it computes for seconds.
-        let costs = tokio::task::spawn_blocking(move || costs(&setup, size)).await.context("a measurement panicked")??;
-        if place == 0 {
-            smallest.clone_from(&costs);
+    let (sizes, rounds) = (if setup.quick { [200, 400, 600] } else { SIZES }, setup.rounds(ROUNDS));
+    let both = move || {
+        measure(&report, sizes.map(|fleet| (fleet, sizes[0])), rounds)?;
+        measure(&report, [sizes[0], sizes[2]].map(|fleet| (fleet, fleet)), rounds)
+    };
+    tokio::task::spawn_blocking(both).await.context("a measurement panicked")?
+}
+
+/// Applies every command to clusters of these sizes of fleet and environment, and reports each beside the first.
+fn measure<const N: usize>(report: &Report, sizes: [(u32, u32); N], rounds: usize) -> Result<()> {
+    let mut worlds = sizes.iter().map(|(fleet, members)| World::new(*fleet, *members)).collect::<Result<Vec<_>>>()?;
+    for (name, growth, prepare) in COMMANDS {
+        let actions = worlds.iter_mut().map(prepare).collect::<Result<Vec<_>>>().context(*name)?;
+        let (smallest, its_action) = (&worlds[0], &actions[0]);
+        for (world, action) in worlds.iter().zip(&actions).skip(1) {
+            let round = |_| Ok(Paired { ours: ms(world.time(action)?) * 1000.0, peer: ms(smallest.time(its_action)?) * 1000.0 });
+            let times = (0..rounds).map(round).collect::<Result<Vec<_>>>().context(*name)?;
+            let [ours, peer] = [world.count(action)?, smallest.count(its_action)?]
+                .map(|counts| format!("{} read, {} B written", counts.gets + counts.scanned_records, counts.written_bytes));
+            let factor = match growth {
+                Growth::None => 1,
+                Growth::Environment => world.members / smallest.members,
+                Growth::Fleet => world.fleet / smallest.fleet,
+            };
+            let case = format!("{name}, {} of {} targets", world.members, world.fleet);
+            let note = format!("{ours}; at {}: {peer}", smallest.fleet);
+            report.compared(&case, &times, "µs", Some(Goal::MaxRatio(FLAT * f64::from(factor))), &note)?;
         }
-        for ((name, cost), (_, least)) in costs.iter().zip(&smallest) {
-            let case = format!("{name}, {size} targets");
-            let note = format!("{} records read, {} bytes written; beside {} targets", cost.reads, cost.bytes, sizes[0]);
-            report.compared(&case, &[Paired { ours: cost.time_ms, peer: least.time_ms }], "ms", None, &note)?;
+        for (world, action) in worlds.iter_mut().zip(actions) {
+            world.apply(action)?;
         }
     }
     Ok(())
-}
-
-/// The median cost of a command.
-#[derive(Debug, Clone, Copy)]
-struct Measured {
-    reads: u64,
-    bytes: u64,
-    time_ms: f64,
-}
-
-fn costs(setup: &Setup, size: u32) -> Result<Vec<(&'static str, Measured)>> {
-    let mut world = World::with_fleet(size)?;
-    let stable = world.import(1)?;
-    let first = world.start(&stable)?;
-    world.complete(first)?;
-    let next = world.import(2)?;
-    let mut costs = Vec::new();
-    let mut add = |name: &'static str, world: &World, action: Action| -> Result<()> {
-        let runs = (0..setup.rounds(RUNS)).map(|_| world.clone().apply(action.clone())).collect::<Result<Vec<_>>>();
-        costs.push((name, measured(&runs.with_context(|| name.to_owned())?)?));
-        Ok(())
-    };
-
-    add("a target joins", &world, FleetAction::Join { info: info(size)? }.into())?;
-    add(
-        "a session ends",
-        &world,
-        FleetAction::RecordPresence { server: 1, connected: Default::default(), disconnected: [size - 1].into() }.into(),
-    )?;
-    let why = "measured".to_owned();
-    let freeze = EnvironmentAction::Freeze { name: ENVIRONMENT.parse()?, why: why.clone() };
-    add("an environment is frozen", &world, freeze.into())?;
-    let start = RolloutAction::Create {
-        environment: ENVIRONMENT.parse()?,
-        release: next.clone(),
-        purpose: Purpose::Deploy,
-        why: None,
-        if_plan: None,
-    };
-    add("a rollout starts", &world, start.into())?;
-    let rollout = world.create(&next)?;
-    let begin = world.plan(rollout)?;
-    add("a rollout begins", &world, begin.clone().into())?;
-    world.apply(begin.into())?;
-    let all = || (0..size).collect();
-    let change = RolloutAction::ChangeTargets { rollout, targets: all(), left_out: Default::default() };
-    add("all targets are told", &world, change.clone().into())?;
-    world.apply(change.into())?;
-    let reported = world.reports(0..BATCH.min(size), &world.rollout(rollout)?, Progress::Healthy)?;
-    add("100 targets report", &world, reported.into())?;
-    let abort = RolloutAction::Abort { rollout, why: Some(why) };
-    add("a rollout is aborted", &world, abort.clone().into())?;
-    world.apply(abort.into())?;
-    add("all targets are told to go back", &world, RolloutAction::RevertTargets { rollout, targets: all() }.into())?;
-    Ok(costs)
-}
-
-fn measured(runs: &[Cost]) -> Result<Measured> {
-    let times: Vec<f64> = runs.iter().map(|cost| ms(cost.time)).collect();
-    let first = runs.first().context("nothing was measured")?;
-    Ok(Measured { reads: first.reads, bytes: first.bytes, time_ms: median(&times).context("nothing was measured")? })
 }

@@ -11,7 +11,7 @@ use anyhow::Result;
 
 use self::{
     measure::{Figure, figures},
-    scale::Scale,
+    scale::{GATEWAYS, Scale, WATCHERS},
 };
 use crate::{Setup, goal::Goal, report::Report, sample::Paired};
 
@@ -23,7 +23,13 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let base = Scale::base(setup.quick);
     let alone = figures(setup, base).await?;
     for Figure { case, value, unit, goal } in &alone {
-        report.alone(case, &[*value], unit, Some(*goal), &format!("{} agents", base.agents))?;
+        report.alone(
+            case,
+            &[*value],
+            unit,
+            Some(*goal),
+            &format!("{} agents, {GATEWAYS} gateways, {WATCHERS} watchers", base.agents),
+        )?;
     }
     let large = Scale::large(setup.quick);
     let note = format!(
@@ -36,6 +42,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     for (with, without) in figures(setup, large).await?.iter().zip(&alone) {
         let pair = Paired { ours: with.value, peer: without.value };
         report.compared(&format!("{}, large", with.case), &[pair], with.unit, Some(Goal::MaxRatio(1.5)), &note)?;
+        report.alone(&format!("{}, large", with.case), &[with.value], with.unit, Some(with.goal), "by itself")?;
     }
     Ok(())
 }

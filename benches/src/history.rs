@@ -24,16 +24,20 @@ use crate::{
 /// How often each request is measured.
 const ROUNDS: usize = 20;
 
-/// One request: what it is called, its path, and its goal.
-const REQUESTS: [(&str, &str, Goal); 8] = [
-    ("why, a build of today", "/v1/why/NEWEST", Goal::Max(50.0)),
-    ("why, the first build (archive)", "/v1/why/b1", Goal::Max(500.0)),
-    ("builds, newest", "/v1/builds", Goal::Max(50.0)),
-    ("builds of a pipeline", "/v1/builds?pipeline=PIPELINE&limit=500", Goal::Max(50.0)),
-    ("failed builds of a pipeline", "/v1/builds?pipeline=PIPELINE&state=build-failed", Goal::Max(50.0)),
-    ("releases of a pipeline", "/v1/releases?pipeline=PIPELINE", Goal::Max(50.0)),
-    ("artifacts of a pipeline", "/v1/artifacts?pipeline=PIPELINE", Goal::Max(50.0)),
-    ("metrics", "/metrics", Goal::Max(50.0)),
+/// Names and paths of the requests. Each round asks for another pipeline, and for a build and a rollout of another age.
+const REQUESTS: [(&str, &str); 12] = [
+    ("why, a build", "/v1/why/BUILD"),
+    ("why, a rollout", "/v1/why/ROLLOUT"),
+    ("builds", "/v1/builds?cursor=BUILD"),
+    ("500 builds of a pipeline", "/v1/builds?pipeline=PIPELINE&limit=500"),
+    ("open builds of a pipeline", "/v1/builds?pipeline=PIPELINE&state=open"),
+    ("builds in a state that none has", "/v1/builds?state=timed-out&cursor=BUILD"),
+    ("rollouts", "/v1/rollouts?cursor=ROLLOUT"),
+    ("rollouts of a pipeline", "/v1/rollouts?pipeline=PIPELINE"),
+    ("releases of a pipeline", "/v1/releases?pipeline=PIPELINE"),
+    ("artifacts of a pipeline", "/v1/artifacts?pipeline=PIPELINE"),
+    ("events of a build", "/v1/events?after=0.0&subject=build/BUILD"),
+    ("metrics", "/metrics"),
 ];
 
 /// A size that shows only that the benchmark works.
@@ -71,22 +75,26 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
     let mut figures =
         vec![Figure { case: "start until ready", values: vec![ms(began.elapsed())], unit: "ms", goal: Some(Goal::Max(3_000.0)) }];
     let mut connection = server.api()?.connect().await?;
-    let newest = format!("b{}", size.builds - 50);
-    for (case, path, goal) in REQUESTS {
-        let path = path.replace("NEWEST", &newest).replace("PIPELINE", pipeline(1)?.as_str());
+    for (case, path) in REQUESTS {
         let mut values = Vec::new();
-        for _ in 0..setup.rounds(ROUNDS) {
+        for round in 0..setup.rounds(ROUNDS) as u64 {
+            let number = |count: u64| 1 + count * round / ROUNDS as u64;
+            let (build, rollout) = (format!("b{}", number(size.builds)), format!("r{}", number(size.releases)));
+            let path = path.replace("BUILD", &build).replace("ROLLOUT", &rollout).replace("PIPELINE", pipeline(round)?.as_str());
             values.push(ms(timed(&mut connection, &path).await?));
         }
-        figures.push(Figure { case, values, unit: "ms", goal: Some(goal) });
+        eprintln!("{case}: {values:.0?}");
+        figures.push(Figure { case, values, unit: "ms", goal: Some(Goal::Max(50.0)) });
     }
+    // The leader's first round of retention and archiving is over by then.
+    tokio::time::sleep(Duration::from_secs(if setup.quick { 1 } else { 15 })).await;
     let resident = server.usage()?.resident / f64::from(1 << 20);
     figures.push(Figure { case: "resident memory", values: vec![resident], unit: "MiB", goal: Some(Goal::MaxRatio(1.5)) });
     server.kill().await?;
-    for (case, goal) in [("first snapshot, which hashes all files", None), ("snapshot", Some(Goal::Max(2_000.0)))] {
+    for case in ["first snapshot, which hashes all files", "next snapshot"] {
         let (data, began) = (server.data(), Instant::now());
         tokio::task::spawn_blocking(move || swell_raft::bulk::take_snapshot(&data)).await??;
-        figures.push(Figure { case, values: vec![ms(began.elapsed())], unit: "ms", goal });
+        figures.push(Figure { case, values: vec![ms(began.elapsed())], unit: "ms", goal: Some(Goal::Max(2_000.0)) });
     }
     server.stop().await?;
     Ok(figures)

@@ -26,6 +26,10 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::report::Report;
 
+/// That of `swell`, whose rules and storage `apply` measures in this process.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Writes a data folder with a history instead of measuring one: `make-history DIR [--days N] [--builds N] [--events N] [--releases N]
 /// [--seed N]`.
 const MAKE_HISTORY: &str = "make-history";

@@ -12,7 +12,7 @@ use crate::{
     Setup,
     fleet::{
         PATIENCE,
-        scale::{ENVIRONMENT, Scale, pipeline_name, rolling},
+        scale::{ENVIRONMENT, Scale, clients, pipeline_name, rolling},
     },
     goal::Goal,
     report::Report,
@@ -23,6 +23,9 @@ use crate::{
 /// Time from one rollout to the next.
 const ROUND_EVERY: Duration = Duration::from_secs(60);
 const ROUNDS: usize = 60;
+
+/// 500 builds a minute.
+const BUILD_EVERY: Duration = Duration::from_millis(120);
 
 /// Rounds that are compared, at the end and at the beginning, after as many in which caches fill.
 const COMPARED: usize = 10;
@@ -49,7 +52,7 @@ const FIGURES: [Figure; 4] = [
     ("a release to all targets", |round| round.rollout_ms, "ms"),
     ("list of targets, median", |round| round.list_ms, "ms"),
     ("memory", |round| round.memory_mib, "MiB"),
-    ("descriptors", |round| round.descriptors, "open"),
+    ("descriptors beside those of agents", |round| round.descriptors, "open"),
 ];
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
@@ -59,6 +62,8 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let server = Server::start(setup).await?;
     let fleet = scale.set_up(&server).await?;
     let pipeline = pipeline_name(0);
+    let mut clients = clients(&server)?;
+    clients.add_developer(server.api()?, pipeline.clone(), BUILD_EVERY);
     // Two releases in turns: what differs between rounds is their number alone.
     let releases = [format!("{pipeline}@1"), server.push(&pipeline, &rolling(0, 0), "second").await?];
     let mut rounds = Vec::new();
@@ -66,15 +71,19 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     for number in 0..count {
         sleep_until(began + every * number as u32).await;
         let round = round(&server, &fleet, scale.agents, &releases[(number + 1) % 2]).await?;
-        eprintln!("round {}: {round:?}", number + 1);
+        eprintln!("round {}: {round:.1?}, {:?}", number + 1, clients.totals());
         rounds.push(round);
     }
     fleet.stop().await;
     server.stop().await?;
 
     let (first, last) = (&rounds[compared..2 * compared], &rounds[count - compared..]);
-    let note =
-        format!("{} agents, {count} rollouts in {} min; peer: the beginning", scale.agents, began.elapsed().as_secs() / 60);
+    let note = format!(
+        "{} agents, {count} rollouts and {} builds in {} min; peer: the beginning",
+        scale.agents,
+        clients.totals().builds,
+        began.elapsed().as_secs() / 60
+    );
     for (case, of, unit) in FIGURES {
         let middle = |rounds: &[Round]| median(&rounds.iter().map(of).collect::<Vec<_>>()).unwrap_or_default();
         report.compared(case, &[Paired { ours: middle(last), peer: middle(first) }], unit, Some(Goal::MaxRatio(FLAT)), &note)?;
@@ -102,5 +111,10 @@ async fn round(server: &Server, fleet: &Fleet, agents: u32, release: &str) -> Re
     }
     let usage = server.usage()?;
     let list_ms = median(&reads).unwrap_or_default();
-    Ok(Round { rollout_ms, list_ms, memory_mib: usage.anonymous / f64::from(1 << 20), descriptors: usage.descriptors })
+    Ok(Round {
+        rollout_ms,
+        list_ms,
+        memory_mib: usage.anonymous / f64::from(1 << 20),
+        descriptors: usage.descriptors - f64::from(agents),
+    })
 }

@@ -38,7 +38,7 @@ pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::
     let mut state_version = StateVersion::default();
     let hello = GatewayHello {
         version: PROTOCOL_VERSION,
-        gateway: GatewayId(format!("{:032x}", fastrand::u128(..))),
+        gateway: GatewayId(name.to_owned()),
         name: name.to_owned(),
         zone: "zone-0".to_owned(),
         addresses: Vec::new(),

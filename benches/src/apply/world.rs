@@ -1,16 +1,15 @@
-//! A cluster in memory: a fleet, a pipeline and its rollouts, made by commands as a server applies them. Measures one command at a time.
+//! The state of a cluster in RocksDB: a fleet, a pipeline and its rollouts, made by commands as a server applies them. Measures one command
+//! at a time.
 
 use std::{
-    collections::BTreeMap,
     net::Ipv4Addr,
     ops::Range,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow};
 use swell_model::{
     apply::apply,
-    build::Build,
     cluster::Epoch,
     command::{
         Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction, PipelineAction, RolloutAction,
@@ -22,192 +21,222 @@ use swell_model::{
         PolicyLimits, PortRange, TargetInfo,
         observation::{AssignedBy, Progress, Report, ReportOrigin, TargetReports},
     },
-    ids::{ReleaseId, RolloutId},
+    ids::{BuildId, RolloutId},
     pipeline::{Retention, Source},
     pipeline_file::PipelineFile,
     principal::Principal,
+    repository::CommitId,
     rollout::{Evidence, Gate, Purpose, RolloutHead, Verdict, decide::start_or_reject},
-    tables::{MemoryTables, ReadTables as _, key},
+    tables::{ReadTables as _, Tables, key},
     units::{ByteSize, Millis, Timestamp},
     wire::AgentId,
 };
+use swell_storage::{
+    StateStore,
+    counting::{CountingTables, Counts},
+    state::Applied,
+};
 
-use super::counting::CountingTables;
+use crate::process::folder;
 
-/// The environment of the whole fleet, and the pipeline that runs there.
+/// The environment that is rolled out to, and the pipeline that runs there.
 pub const ENVIRONMENT: &str = "production";
-const PIPELINE: &str = "shop";
+pub const PIPELINE: &str = "shop";
+
+/// The label that names a target's environment.
+const LABEL: &str = "environment";
 
 /// All targets may change at once, and nobody waits.
 const FILE: &str = "[service.web]\ncommand = [\"web\"]\nports = { http = \"auto\" }\nhealth = { http = \"/\" }\n\
                     [deploy.production]\nstrategy = \"rolling\"\nmax_unavailable = \"100%\"\n";
 
-/// Targets that report in one batch while the world is set up.
+/// Targets that report in one batch.
 const BATCH: u32 = 1000;
 
-/// What one command cost.
-#[derive(Debug, Clone, Copy)]
-pub struct Cost {
-    pub reads: u64,
-    pub bytes: u64,
-    pub time: Duration,
-}
-
-/// State and the log's end. A copy shares its records.
-#[derive(Clone)]
+/// State and the log's end.
 pub struct World {
-    tables: MemoryTables,
+    state: StateStore,
     index: u64,
-    targets: u32,
-    created: Option<Subject>,
+    /// Number of targets, and of those that are in [`ENVIRONMENT`]: the first ones.
+    pub fleet: u32,
+    pub members: u32,
+    /// The build and the rollout that commands were about last.
+    pub build: BuildId,
+    pub rollout: RolloutId,
+    folder: tempfile::TempDir,
 }
 
 impl World {
-    /// A pipeline, an environment, and `targets` that are connected.
-    pub fn with_fleet(targets: u32) -> Result<Self> {
-        let mut world = Self { tables: MemoryTables::new(), index: 0, targets, created: None };
-        world.apply(ClusterAction::BeginEpoch { epoch: Epoch(1), server: 1 }.into())?;
-        let create = PipelineAction::Create {
-            name: PIPELINE.parse()?,
-            source: Source::Remote("https://git.example/shop".into()),
-            file: "swell.toml".into(),
-            concurrency: 1,
-            supersede: true,
-            retention: Retention::default(),
-        };
-        world.apply(create.into())?;
-        let (name, policy) = (ENVIRONMENT.parse()?, PolicyLimits::default());
-        world.apply(EnvironmentAction::Create { name, selector: BTreeMap::new(), policy }.into())?;
-        for number in 0..targets {
-            world.apply(FleetAction::Join { info: info(number)? }.into())?;
+    /// Connected targets, of which `members` run the first release.
+    pub fn new(fleet: u32, members: u32) -> Result<Self> {
+        let folder = folder()?;
+        let state = StateStore::open(folder.path())?;
+        let mut world = Self { state, index: 0, fleet, members, build: BuildId(0), rollout: RolloutId(0), folder };
+        world.apply(ClusterAction::BeginEpoch { epoch: Epoch(1), server: 1 })?;
+        world.apply(create_pipeline(PIPELINE)?)?;
+        world.apply(create_environment(ENVIRONMENT)?)?;
+        for number in 0..fleet {
+            world.apply(FleetAction::Join { info: info(number, if number < members { ENVIRONMENT } else { "other" })? })?;
         }
-        world.apply(
-            FleetAction::RecordPresence { server: 1, connected: (0..targets).collect(), disconnected: Default::default() }.into(),
-        )?;
+        world.apply(FleetAction::RecordPresence { server: 1, connected: (0..fleet).collect(), disconnected: [].into() })?;
+        world.apply(import(1)?)?;
+        let verdict = world.roll_out(1)?;
+        world.apply(verdict)?;
+        // A snapshot moves records from memory to files, as it has in every cluster that ran for a while, however small.
+        world.state.current().checkpoint(&world.folder.path().join("snapshot"))?;
         Ok(world)
     }
 
-    /// Carries out one command.
-    pub fn apply(&mut self, action: Action) -> Result<Cost> {
+    /// Applies a command and commits it.
+    pub fn apply(&mut self, action: impl Into<Action>) -> Result<()> {
+        let db = self.state.current();
+        let mut tx = db.transaction();
+        match self.run(&mut tx, action.into())? {
+            Subject::Build(build) => self.build = build,
+            Subject::Rollout(rollout) => self.rollout = rollout,
+            _ => {}
+        }
         self.index += 1;
+        Ok(tx.commit(&Applied { index: self.index, ..Applied::default() })?)
+    }
+
+    /// Times a command, and leaves state as it is.
+    pub fn time(&self, action: &Action) -> Result<Duration> {
+        let (db, action, began) = (self.state.current(), action.clone(), Instant::now());
+        self.run(&mut db.transaction(), action)?;
+        Ok(began.elapsed())
+    }
+
+    /// Counts what a command reads and writes, and leaves state as it is.
+    pub fn count(&self, action: &Action) -> Result<Counts> {
+        let db = self.state.current();
+        let mut tables = CountingTables::new(db.transaction());
+        self.run(&mut tables, action.clone())?;
+        Ok(tables.counts())
+    }
+
+    fn run(&self, tables: &mut impl Tables, action: Action) -> Result<Subject> {
+        let index = self.index + 1;
         let command = Command {
             action,
             principal: Principal::system("bench"),
-            at: Timestamp(self.index * 1000),
+            at: Timestamp(index * 1000),
             monotonic: Default::default(),
             idempotency_key: None,
             fingerprint: None,
             epoch: None,
             if_revision: None,
         };
-        let mut tables = CountingTables::new(std::mem::take(&mut self.tables));
-        let began = Instant::now();
-        let applied = apply(&mut tables, EventSeq { index: self.index, ordinal: 0 }, &command);
-        let time = began.elapsed();
-        let cost = Cost { reads: tables.reads.get(), bytes: tables.bytes, time };
-        self.tables = tables.tables;
-        self.created = Some(applied.map_err(|error| anyhow!("a command was refused: {error}"))?.outcome.subject);
-        Ok(cost)
+        Ok(apply(tables, EventSeq { index, ordinal: 0 }, &command).context("a command was refused")?.outcome.subject)
     }
 
-    /// Makes a release of the `number`-th commit.
-    pub fn import(&mut self, number: u8) -> Result<ReleaseId> {
-        let file = PipelineFile::parse(FILE).map_err(|wrong| anyhow!("the pipeline file is wrong: {wrong:?}"))?;
-        let artifact = StoredArtifact {
-            digest: Digest::of(&[number]),
-            size: ByteSize(100),
-            unpacked_size: ByteSize(200),
-            manifest: Digest::of(&[number, 1]),
-            lost_manifest: None,
-        };
-        let import = BuildAction::ImportArtifact {
-            pipeline: PIPELINE.parse()?,
-            commit: format!("{number:040x}").parse()?,
-            git_ref: "HEAD".into(),
-            artifact,
-            file: Box::new(file),
-        };
-        self.apply(import.into())?;
-        let Some(Subject::Build(id)) = self.created else { bail!("an import made {:?}", self.created) };
-        let build: Build = self.tables.get(&key(id.0))?.context("a build without a record")?;
-        build.release.context("an import without a release")
+    pub fn head(&self) -> Result<RolloutHead> {
+        self.state.view().get(&key(self.rollout.0))?.context("a rollout without a record")
     }
 
-    /// Starts moving the fleet to a release, and begins it.
-    pub fn start(&mut self, release: &ReleaseId) -> Result<RolloutId> {
-        let id = self.create(release)?;
-        self.apply(self.plan(id)?.into())?;
-        Ok(id)
+    /// Creates a rollout of the release `number`.
+    pub fn deploy(number: u8) -> Result<RolloutAction> {
+        let (environment, release) = (ENVIRONMENT.parse()?, format!("{PIPELINE}@{number}").parse()?);
+        Ok(RolloutAction::Create { environment, release, purpose: Purpose::Deploy, why: None, if_plan: None })
     }
 
-    /// Starts a rollout that waits for its plan.
-    pub fn create(&mut self, release: &ReleaseId) -> Result<RolloutId> {
-        let environment = ENVIRONMENT.parse()?;
-        let (release, purpose) = (release.clone(), Purpose::Deploy);
-        self.apply(RolloutAction::Create { environment, release, purpose, why: None, if_plan: None }.into())?;
-        match &self.created {
-            Some(Subject::Rollout(id)) => Ok(*id),
-            other => bail!("a rollout's start made {other:?}"),
+    pub fn start(&self) -> Result<RolloutAction> {
+        Ok(start_or_reject(&self.state.view(), &self.head()?)?)
+    }
+
+    pub fn change(&self, targets: Range<u32>) -> RolloutAction {
+        RolloutAction::ChangeTargets { rollout: self.rollout, targets: targets.collect(), left_out: [].into() }
+    }
+
+    /// Takes the release `number` to all members, and returns the verdict that ends its rollout.
+    pub fn roll_out(&mut self, number: u8) -> Result<RolloutAction> {
+        self.apply(Self::deploy(number)?)?;
+        self.apply(self.start()?)?;
+        self.apply(self.change(0..self.members))?;
+        self.converge(AssignedBy::Change)?;
+        Ok(pass(self.rollout, self.members))
+    }
+
+    /// Lets all members report that they are healthy after `step`.
+    pub fn converge(&mut self, step: fn(RolloutId) -> AssignedBy) -> Result<()> {
+        for first in (0..self.members).step_by(BATCH as usize) {
+            self.apply(self.healthy(first..self.members.min(first + BATCH), step)?)?;
         }
+        Ok(())
     }
 
-    /// What begins a rollout that waits for its plan.
-    pub fn plan(&self, id: RolloutId) -> Result<RolloutAction> {
-        Ok(start_or_reject(&self.tables, &self.rollout(id)?)?)
-    }
-
-    pub fn rollout(&self, id: RolloutId) -> Result<RolloutHead> {
-        self.tables.get(&key(id.0))?.context("a rollout without a record")
-    }
-
-    /// Takes a rollout to its end, with every target healthy.
-    pub fn complete(&mut self, id: RolloutId) -> Result<()> {
-        loop {
-            let rollout = self.rollout(id)?;
-            if rollout.state.is_end() {
-                return Ok(());
-            }
-            if rollout.gate == Gate::Convergence {
-                let targets = (0..self.targets).collect();
-                self.apply(RolloutAction::ChangeTargets { rollout: id, targets, left_out: Default::default() }.into())?;
-                for first in (0..self.targets).step_by(BATCH as usize) {
-                    let batch = self.reports(first..self.targets.min(first + BATCH), &rollout, Progress::Healthy)?;
-                    self.apply(batch.into())?;
-                }
-            }
-            let (wave, gate) = (rollout.wave, rollout.gate);
-            let evidence = Evidence::Baked { healthy: self.targets.into(), changed: self.targets.into(), duration: Millis(0) };
-            let verdict = RolloutAction::RecordVerdict { rollout: id, wave, gate, verdict: Verdict::Pass, evidence };
-            self.apply(verdict.into())?;
-        }
-    }
-
-    /// What `targets`, which `rollout` changed, report of its release.
-    pub fn reports(&self, targets: Range<u32>, rollout: &RolloutHead, progress: Progress) -> Result<FleetAction> {
-        let of = |target: u32| {
-            let report = Report {
-                pipeline: rollout.pipeline.clone(),
-                release: Some(rollout.release.clone()),
-                answers: Some(AssignedBy::Change(rollout.id)),
-                progress,
-                serving: true,
-                instances: Vec::new(),
-                failure: None,
-            };
-            let origin = ReportOrigin { agent: AgentId(format!("{target:032x}")), incarnation: 1, sequence: self.index };
-            TargetReports { target, origin, reports: vec![report] }
-        };
-        Ok(FleetAction::RecordReports { targets: targets.map(of).collect() })
+    /// The reports of `targets` that are healthy after `step`.
+    pub fn healthy(&self, targets: Range<u32>, step: fn(RolloutId) -> AssignedBy) -> Result<FleetAction> {
+        Ok(healthy(self.head()?, targets, step(self.rollout), self.index))
     }
 }
 
-/// What target `number` says of itself.
-pub fn info(number: u32) -> Result<TargetInfo> {
+/// The reports, numbered `sequence`, of `targets` that are healthy after `step` of the rollout `head`.
+pub fn healthy(head: RolloutHead, targets: Range<u32>, step: AssignedBy, sequence: u64) -> FleetAction {
+    let report = Report {
+        pipeline: head.pipeline,
+        release: if matches!(step, AssignedBy::Revert(_)) { head.stable } else { Some(head.release) },
+        answers: Some(step),
+        progress: Progress::Healthy,
+        serving: true,
+        instances: Vec::new(),
+        failure: None,
+    };
+    let of = |target: u32| {
+        let origin = ReportOrigin { agent: AgentId(format!("{target:032x}")), incarnation: 1, sequence };
+        TargetReports { target, origin, reports: vec![report.clone()] }
+    };
+    FleetAction::RecordReports { targets: targets.map(of).collect() }
+}
+
+/// The verdict that ends a rollout to so many `targets`.
+pub fn pass(rollout: RolloutId, targets: u32) -> RolloutAction {
+    let evidence = Evidence::Baked { healthy: targets.into(), changed: targets.into(), duration: Millis(0) };
+    RolloutAction::RecordVerdict { rollout, wave: 0, gate: Gate::Convergence, verdict: Verdict::Pass, evidence }
+}
+
+pub fn create_pipeline(name: &str) -> Result<PipelineAction> {
+    Ok(PipelineAction::Create {
+        name: name.parse()?,
+        source: Source::Remote("https://git.example/shop".into()),
+        file: "swell.toml".into(),
+        concurrency: 1,
+        supersede: true,
+        retention: Retention::default(),
+    })
+}
+
+pub fn create_environment(name: &str) -> Result<EnvironmentAction> {
+    let selector = [(LABEL.to_owned(), name.to_owned())].into();
+    Ok(EnvironmentAction::Create { name: name.parse()?, selector, policy: PolicyLimits::default() })
+}
+
+/// Makes a release of the commit `number`.
+pub fn import(number: u8) -> Result<BuildAction> {
+    let (pipeline, commit) = (PIPELINE.parse()?, commit(number)?);
+    Ok(BuildAction::ImportArtifact { pipeline, commit, git_ref: "HEAD".into(), artifact: artifact(number), file: file()? })
+}
+
+pub fn commit(number: u8) -> Result<CommitId> {
+    Ok(format!("{number:040x}").parse()?)
+}
+
+pub fn artifact(number: u8) -> StoredArtifact {
+    let (digest, manifest) = (Digest::of(&[number]), Digest::of(&[number, 1]));
+    StoredArtifact { digest, size: ByteSize(100), unpacked_size: ByteSize(200), manifest, lost_manifest: None }
+}
+
+pub fn file() -> Result<Box<PipelineFile>> {
+    PipelineFile::parse(FILE).map(Box::new).map_err(|wrong| anyhow!("the pipeline file is wrong: {wrong:?}"))
+}
+
+/// What target `number` of `environment` says of itself.
+pub fn info(number: u32, environment: &str) -> Result<TargetInfo> {
     Ok(TargetInfo {
         name: format!("target-{number}").parse()?,
         region: "region".into(),
         zone: format!("zone-{}", number % 3),
-        labels: BTreeMap::new(),
+        labels: [(LABEL.to_owned(), environment.to_owned())].into(),
         address: Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + number).into(),
         ports: PortRange::default(),
         agent_version: "0".into(),

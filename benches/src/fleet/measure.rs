@@ -10,12 +10,13 @@ use tokio::time::sleep;
 
 use super::{
     PATIENCE,
-    scale::{ENVIRONMENT, START, Scale, canary, pipeline_name, rolling},
+    scale::{ENVIRONMENT, START, Scale, canary, clients, pipeline_name, rolling},
 };
 use crate::{
     Setup,
     goal::Goal,
-    sample::{ms, percentile},
+    one_thread,
+    sample::{median, ms, percentile},
     server::Server,
 };
 
@@ -25,6 +26,9 @@ const STALLED: u32 = 2;
 
 /// Rollouts whose canaries are timed.
 const CANARIES: usize = 20;
+
+/// Rollouts to all targets that are aborted; the median counts.
+const ABORTS: usize = 3;
 
 /// One figure and what it should be.
 #[derive(Debug)]
@@ -49,6 +53,7 @@ pub async fn figures(setup: &Setup, scale: Scale) -> Result<Vec<Figure>> {
 
 async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Vec<Figure>> {
     let mut fleet = scale.set_up(server).await.context("setting up")?;
+    let clients = clients(server)?;
     let stable: ReleaseId = format!("{}@1", pipeline_name(0)).parse()?;
     let mut figures = Vec::new();
     let mut figure = |case, value, unit, goal| {
@@ -58,7 +63,14 @@ async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Ve
 
     let canaries = canaries(setup, server, &fleet).await.context("timing canaries")?;
     figure("deploy to first canary told, 99th percentile", canaries, "ms", Goal::Max(1_000.0));
-    let [told, restored] = abort(server, &fleet, scale, &stable).await.context("aborting a rollout")?;
+    let mut aborts = Vec::new();
+    for _ in 0..setup.rounds(ABORTS) {
+        aborts.push(abort(server, &fleet, scale, &stable).await.context("aborting a rollout")?);
+    }
+    let totals = clients.totals();
+    eprintln!("aborts, until told and restored: {aborts:.0?}; {totals:?}");
+    ensure!(totals.route_frames > 0 && totals.events > 0, "gateways or watchers received nothing");
+    let [told, restored] = [0, 1].map(|at| median(&aborts.iter().map(|abort| abort[at]).collect::<Vec<_>>()).unwrap_or_default());
     figure("abort to last target told", told, "ms", Goal::Max(2_000.0));
     figure("abort to all restored, beyond the instances' start", restored, "ms", Goal::Max(10_000.0));
     settle(setup).await;
@@ -126,8 +138,11 @@ async fn abort(server: &Server, fleet: &Fleet, scale: Scale, stable: &ReleaseId)
     fleet.counters().wait("changing all targets", PATIENCE, |_, timeline| changed(timeline.release(&id))).await?;
 
     fleet.counters().clear_timeline();
-    let began = Instant::now();
-    server.api()?.post(&format!("/v1/rollouts/{rollout}/abort"), &json!({ "why": "measured" })).await?;
+    let (api, path, began) = (server.api()?, format!("/v1/rollouts/{rollout}/abort"), Instant::now());
+    // On a thread of its own: a person's request does not wait behind the simulated agents of this process.
+    let request = move || anyhow::Ok(one_thread()?.block_on(api.post(&path, &json!({ "why": "measured" })))?);
+    tokio::task::spawn_blocking(request).await??;
+    eprintln!("abort accepted after {:.0?}", began.elapsed());
     let is_restored = |timeline: &swell_loadgen::counters::Timeline| timeline.release(stable).healthy.count >= all;
     fleet.counters().wait("restoring all targets", PATIENCE, |_, timeline| is_restored(timeline)).await?;
     let told = since(began, timeline_span(fleet, stable, |spans| spans.assigned).last)?;
@@ -145,7 +160,7 @@ async fn idle_cpu(setup: &Setup, server: &Server) -> Result<f64> {
     Ok((server.usage()?.cpu_seconds - before) / began.elapsed().as_secs_f64() * 100.0)
 }
 
-/// Kills the server under its agents and starts it again: how long until all are back, and how often they changed state.
+/// Kills the server under its agents and starts it again: how long until all are back, and how often they reported or joined anew.
 async fn restart(setup: &Setup, server: &mut Server, fleet: &Fleet) -> Result<[f64; 2]> {
     let last = server.api()?.get("/v1/cluster").await?["last_event"].as_str().context("a cluster without events")?.to_owned();
     let reports = fleet.counters().totals().report_frames;
@@ -158,8 +173,7 @@ async fn restart(setup: &Setup, server: &mut Server, fleet: &Fleet) -> Result<[f
     settle(setup).await;
     let written = target_events(server, last).await?;
     let sent = fleet.counters().totals().report_frames - reports;
-    eprintln!("agents sent {sent} reports after the restart");
-    Ok([ms(back), written as f64])
+    Ok([ms(back), (written as u64 + sent) as f64])
 }
 
 /// Events after `cursor` that say that targets joined or reported.

@@ -5,6 +5,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::json;
 use swell_loadgen::{
+    api::Api,
+    clients::Clients,
     fleet::{Fleet, FleetOptions},
     target::{FAIL_PERCENT, STALL_PERCENT, START_MS},
 };
@@ -20,6 +22,9 @@ const GROUP: &str = "group";
 
 /// Time that instances take to start, in milliseconds.
 pub const START: u64 = 500;
+
+pub const GATEWAYS: u32 = 2;
+pub const WATCHERS: u32 = 20;
 
 /// How much there is.
 #[derive(Debug, Clone, Copy)]
@@ -83,6 +88,18 @@ impl Scale {
         }
         Ok(fleet)
     }
+}
+
+/// Connects gateways and watchers, to which the server sends routes and events while it is measured.
+pub fn clients(server: &Server) -> Result<Clients> {
+    let mut clients = Clients::default();
+    for _ in 0..GATEWAYS {
+        clients.add_gateway(Api { server: server.listen, token: server.token(Role::Gateway)? });
+    }
+    for _ in 0..WATCHERS {
+        clients.add_watcher(server.api()?);
+    }
+    Ok(clients)
 }
 
 /// Name of a pipeline.

@@ -7,13 +7,12 @@
 
 use std::{
     collections::BTreeMap,
-    net::Ipv4Addr,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::{Instant, SystemTime},
 };
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use swell_actors::{ArchiveSource, Archiver};
 use swell_artifacts::{
     segments::events::{EventsWriter, SealedEvents},
@@ -21,21 +20,23 @@ use swell_artifacts::{
 };
 use swell_model::{
     archive::decide::ArchiveSettings,
-    build::{AttemptEnd, BuildFailure, Cause, Phase, PhaseRecord, Resources},
+    build::{AttemptEnd, Build, BuildFailure, Cause, Phase, PhaseRecord, Resources},
     clock::MonotonicTime,
     command::{
         Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction, Outcome, PipelineAction, RepositoryAction,
-        StoredArtifact,
+        RolloutAction, StoredArtifact,
     },
     digest::Digest,
     event::{Event, EventKind, EventSeq, Subject},
-    fleet::{PolicyLimits, PortRange, TargetInfo},
-    ids::{BuildId, PipelineName, RunnerName},
+    fleet::{PolicyLimits, observation::AssignedBy},
+    ids::{BuildId, EnvironmentName, PipelineName, RunnerName},
     interfaces::ProposeError,
     pipeline::{Retention, Source},
     pipeline_file::PipelineFile,
     principal::Principal,
-    rejection::RuleError,
+    rejection::{Rejection, RuleError},
+    rollout::{Purpose, RolloutHead, decide::start_or_reject},
+    tables::{ReadTables as _, key},
     units::{ByteSize, Millis, Timestamp},
 };
 use swell_raft::{
@@ -43,23 +44,20 @@ use swell_raft::{
     bulk::{Batch, BulkFolder},
 };
 
+use crate::apply::world::{ENVIRONMENT, file, healthy, info, pass};
+
 const DAY_MS: u64 = 86_400_000;
 
 /// Pipelines, runners and targets of the cluster.
 pub const PIPELINES: u64 = 40;
 const RUNNERS: u64 = 20;
-const TARGETS: u32 = 50;
+const TARGETS: u32 = 12;
 
 /// Builds that are written in one transaction.
 const BATCH: u64 = 100;
 
 /// Builds that still wait at the end.
 const QUEUED: u64 = 20;
-
-/// The pipeline file of every release.
-const FILE: &str = "[build]\nrun = \"make\"\n[package]\nrun = \"make install\"\n[service.web]\ncommand = [\"bin/web\"]\n\
-                    ports = { http = \"auto\" }\nhealth = { port = \"http\", http = \"/healthz\" }\n\
-                    [deploy.production]\nwaves = [1, \"50%\", \"100%\"]\nbake = \"10s\"\n";
 
 /// How large a history is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,7 +151,7 @@ struct Maker {
 
 impl Maker {
     fn new(folder: BulkFolder, content: Arc<dyn ContentStore>, size: Size, to: Timestamp) -> Result<Self> {
-        let file = PipelineFile::parse(FILE).map_err(|wrong| anyhow!("the pipeline file is wrong: {wrong:?}"))?;
+        let file = *file()?;
         let from = Timestamp(to.0.saturating_sub(size.days * DAY_MS));
         let (settings, writer) = (ArchiveSettings::default(), Some(EventsWriter::new(Digest::default())));
         Ok(Self { folder, content, size, from, to, settings, file, writer, events: 0 })
@@ -181,7 +179,7 @@ impl Maker {
     /// Pipelines, runners, an environment and its targets.
     async fn begin(&mut self) -> Result<()> {
         let mut actions: Vec<Action> = vec![
-            EnvironmentAction::Create { name: "production".parse()?, selector: BTreeMap::new(), policy: PolicyLimits::default() }
+            EnvironmentAction::Create { name: ENVIRONMENT.parse()?, selector: BTreeMap::new(), policy: PolicyLimits::default() }
                 .into(),
         ];
         for number in 0..PIPELINES {
@@ -203,8 +201,10 @@ impl Maker {
             actions.push(FleetAction::RegisterRunner { name: format!("runner-{number}").parse()?, resources }.into());
         }
         for number in 0..TARGETS {
-            actions.push(FleetAction::Join { info: info(number)? }.into());
+            actions.push(FleetAction::Join { info: info(number, ENVIRONMENT)? }.into());
         }
+        actions
+            .push(FleetAction::RecordPresence { server: 1, connected: (0..TARGETS).collect(), disconnected: [].into() }.into());
         let commands: Vec<Command> = actions.into_iter().map(|action| self.command(self.from, action)).collect();
         let events = self.folder.batch(|batch| {
             let mut events = Vec::new();
@@ -218,7 +218,7 @@ impl Maker {
 
     /// The builds with these numbers, each from its request to its end, and the events that fall between.
     async fn builds(&mut self, numbers: std::ops::Range<u64>) -> Result<()> {
-        let (size, before) = (self.size, self.events);
+        let (size, before, environment) = (self.size, self.events, ENVIRONMENT.parse()?);
         let wanted = |builds: u64| (u128::from(size.events) * u128::from(builds) / u128::from(size.builds)) as u64;
         let mut steps: Vec<(u64, Timestamp, Vec<Command>)> = Vec::new();
         for number in numbers {
@@ -230,7 +230,7 @@ impl Maker {
         let events = self.folder.batch(|batch| {
             let mut events = Vec::new();
             for (number, at, commands) in steps {
-                events.extend(one_build(batch, commands)?);
+                events.extend(one_build(batch, commands, &environment)?);
                 let missing = wanted(number + 1).saturating_sub(before + events.len() as u64) as u32;
                 events.extend(batch.note(missing, |seq, previous| report(size.seed, seq, previous, at))?);
             }
@@ -395,8 +395,8 @@ impl ArchiveSource for Shared {
     }
 }
 
-/// Applies the commands of one build, with the id that its request got.
-fn one_build(batch: &mut Batch<'_>, commands: Vec<Command>) -> Result<Vec<Event>, RuleError> {
+/// Applies the commands of one build, with the id that its request got, and deploys its release.
+fn one_build(batch: &mut Batch<'_>, commands: Vec<Command>, environment: &EnvironmentName) -> Result<Vec<Event>, RuleError> {
     let (mut id, mut events) = (BuildId(0), Vec::new());
     for mut command in commands {
         if let Action::Build(
@@ -413,6 +413,36 @@ fn one_build(batch: &mut Batch<'_>, commands: Vec<Command>) -> Result<Vec<Event>
             id = build;
         }
         events.extend(happened);
+        if matches!(command.action, Action::Build(BuildAction::ImportArtifact { .. }))
+            && let Some(release) = batch.tables().get::<Build>(&key(id.0))?.and_then(|build| build.release)
+        {
+            let create = RolloutAction::Create {
+                environment: environment.clone(),
+                release,
+                purpose: Purpose::Deploy,
+                why: None,
+                if_plan: None,
+            };
+            events.extend(one_rollout(batch, Command { action: create.into(), ..command })?);
+        }
+    }
+    Ok(events)
+}
+
+/// Creates a rollout and takes it to its end.
+fn one_rollout(batch: &mut Batch<'_>, create: Command) -> Result<Vec<Event>, RuleError> {
+    let (outcome, mut events) = batch.apply(&create)?;
+    let missing = || RuleError::from(Rejection::NotFound(outcome.subject.clone()));
+    let Subject::Rollout(rollout) = outcome.subject else { return Err(missing()) };
+    let head: RolloutHead = batch.tables().get(&key(rollout.0))?.ok_or_else(missing)?;
+    let steps: [Action; 4] = [
+        start_or_reject(batch.tables(), &head)?.into(),
+        RolloutAction::ChangeTargets { rollout, targets: (0..TARGETS).collect(), left_out: [].into() }.into(),
+        healthy(head, 0..TARGETS, AssignedBy::Change(rollout), rollout.0).into(),
+        pass(rollout, TARGETS).into(),
+    ];
+    for action in steps {
+        events.extend(batch.apply(&Command { action, ..create.clone() })?.1);
     }
     Ok(events)
 }
@@ -439,16 +469,4 @@ fn report(seed: u64, seq: EventSeq, previous: Digest, at: Timestamp) -> Event {
         data: BTreeMap::new(),
         previous,
     }
-}
-
-fn info(number: u32) -> Result<TargetInfo> {
-    Ok(TargetInfo {
-        name: format!("target-{number}").parse()?,
-        region: "region".into(),
-        zone: format!("zone-{}", number % 3),
-        labels: BTreeMap::new(),
-        address: Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + number).into(),
-        ports: PortRange::default(),
-        agent_version: "0".into(),
-    })
 }

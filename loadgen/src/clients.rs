@@ -1,0 +1,74 @@
+//! The clients that a server has beside its agents: gateways, watchers and developers. Each connects again when its connection ends.
+
+use std::time::Duration;
+
+use tokio::{sync::watch, task::JoinSet, time::sleep};
+
+use crate::{Error, api::Api, builds, gateway, watcher};
+
+const RECONNECT_AFTER: Duration = Duration::from_secs(1);
+
+/// Clients that run until this is dropped, and the totals of each kind.
+#[derive(Default)]
+pub struct Clients {
+    tasks: JoinSet<()>,
+    routes: watch::Sender<gateway::Received>,
+    events: watch::Sender<watcher::Received>,
+    builds: watch::Sender<u64>,
+}
+
+/// What all clients have done so far.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientTotals {
+    pub route_frames: u64,
+    pub events: u64,
+    pub builds: u64,
+}
+
+impl Clients {
+    /// Adds a gateway that serves every service; `api` has a gateway's token.
+    pub fn add_gateway(&mut self, api: Api) {
+        let (name, routes) = (format!("gateway-{}", self.tasks.len()), self.routes.clone());
+        self.tasks.spawn(async move {
+            loop {
+                pause(gateway::run(api.server, &api.token, &name, &routes).await).await;
+            }
+        });
+    }
+
+    /// Adds a user who watches all events.
+    pub fn add_watcher(&mut self, api: Api) {
+        let events = self.events.clone();
+        self.tasks.spawn(async move {
+            loop {
+                pause(watcher::run(&api, 0, &events).await).await;
+            }
+        });
+    }
+
+    /// Adds a developer who requests a build of `pipeline` once in `every`.
+    pub fn add_developer(&mut self, api: Api, pipeline: String, every: Duration) {
+        let builds = self.builds.clone();
+        self.tasks.spawn(async move {
+            loop {
+                pause(builds::run(&api, &pipeline, every, &builds).await).await;
+            }
+        });
+    }
+
+    /// Sums up what the clients received and requested.
+    pub fn totals(&self) -> ClientTotals {
+        ClientTotals {
+            route_frames: self.routes.borrow().frames,
+            events: self.events.borrow().events,
+            builds: *self.builds.borrow(),
+        }
+    }
+}
+
+async fn pause(ended: Result<(), Error>) {
+    if let Err(error) = ended {
+        tracing::warn!(%error, "client disconnected, connecting again");
+    }
+    sleep(RECONNECT_AFTER).await;
+}
