@@ -383,16 +383,42 @@ pub trait Tables: ReadTables {
     fn delete<R: Record>(&mut self, key: &Key) -> Result<(), TablesError>;
 }
 
-/// State in an ordered map, for tests and simulations. Cloning it is cheap: records are shared.
+/// The records of one table in memory. Keys are shared like records, so that a copy allocates little.
+type MemoryTable = BTreeMap<Arc<Key>, Arc<dyn Any + Send + Sync>>;
+
+/// State in ordered maps, for tests and simulations. Cloning it is cheap: a table is shared until it is written.
 #[derive(Clone, Default)]
 pub struct MemoryTables {
-    records: BTreeMap<(Table, Key), Arc<dyn Any + Send + Sync>>,
+    /// By the position in [`Table::ALL`]. Empty until the first write.
+    tables: Vec<Option<Arc<MemoryTable>>>,
 }
 
 impl MemoryTables {
     /// Tables without any record.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// All records of a table in the order of their keys, without copying them.
+    #[cfg(test)]
+    pub(crate) fn records<R: Record>(&self) -> impl Iterator<Item = &R> {
+        self.table(R::TABLE).values().filter_map(|value| value.downcast_ref())
+    }
+
+    /// The record under `key`, without copying it.
+    #[cfg(test)]
+    pub(crate) fn find<R: Record>(&self, key: &Key) -> Option<&R> {
+        self.table(R::TABLE).get(key)?.downcast_ref()
+    }
+
+    fn table(&self, table: Table) -> &MemoryTable {
+        static EMPTY: MemoryTable = BTreeMap::new();
+        self.tables.get(table as usize).and_then(Option::as_deref).unwrap_or(&EMPTY)
+    }
+
+    fn table_mut(&mut self, table: Table) -> &mut MemoryTable {
+        self.tables.resize(Table::ALL.len(), None);
+        Arc::make_mut(self.tables[table as usize].get_or_insert_default())
     }
 
     fn record<R: Record>(value: &Arc<dyn Any + Send + Sync>) -> Result<R, TablesError> {
@@ -406,7 +432,7 @@ impl MemoryTables {
 
 impl ReadTables for MemoryTables {
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError> {
-        self.records.get(&(R::TABLE, key.clone())).map(Self::record).transpose()
+        self.table(R::TABLE).get(key).map(Self::record).transpose()
     }
 
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
@@ -415,14 +441,13 @@ impl ReadTables for MemoryTables {
             Some(after) if !scan.backwards => after.max(&scan.prefix),
             _ => &scan.prefix,
         };
-        let first = (R::TABLE, first.clone());
-        let selected = self.records.range(first..).take_while(|((table, key), _)| *table == R::TABLE && within(key));
+        let selected = self.table(R::TABLE).range::<Key, _>(first..).take_while(|(key, _)| within(key));
         let beyond = |key: &Key| match &scan.after {
             None => true,
             Some(after) if scan.backwards => key < after,
             Some(after) => key > after,
         };
-        let selected = selected.filter(|((_, key), _)| beyond(key)).map(|(_, value)| Self::record(value));
+        let selected = selected.filter(|(key, _)| beyond(key)).map(|(_, value)| Self::record(value));
         if scan.backwards {
             let mut all = selected.collect::<Result<Vec<_>, _>>()?;
             all.reverse();
@@ -435,12 +460,12 @@ impl ReadTables for MemoryTables {
 
 impl Tables for MemoryTables {
     fn put<R: Record>(&mut self, record: &R) -> Result<(), TablesError> {
-        self.records.insert((R::TABLE, record.key()), Arc::new(record.clone()));
+        self.table_mut(R::TABLE).insert(Arc::new(record.key()), Arc::new(record.clone()));
         Ok(())
     }
 
     fn delete<R: Record>(&mut self, key: &Key) -> Result<(), TablesError> {
-        self.records.remove(&(R::TABLE, key.clone()));
+        self.table_mut(R::TABLE).remove(key);
         Ok(())
     }
 }
