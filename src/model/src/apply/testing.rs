@@ -107,15 +107,17 @@ impl World {
     }
 
     pub fn propose(&mut self, command: Command) -> Result<Applied, Rejection> {
+        self.execute(&command).inspect(|applied| self.applied.push(applied.clone()))
+    }
+
+    /// Applies a command without adding its result to `applied`.
+    pub(crate) fn execute(&mut self, command: &Command) -> Result<Applied, Rejection> {
         self.index += 1;
         let mut tables = Savepoint { tables: &mut self.tables, undo: Vec::new(), reads: Cell::new(0) };
-        let result = apply(&mut tables, EventSeq { index: self.index, ordinal: 0 }, &command);
+        let result = apply(&mut tables, EventSeq { index: self.index, ordinal: 0 }, command);
         self.reads = tables.reads.get();
         match result {
-            Ok(applied) => {
-                self.applied.push(applied.clone());
-                Ok(applied)
-            }
+            Ok(applied) => Ok(applied),
             Err(RuleError::Rejected(rejection)) => {
                 tables.roll_back();
                 Err(rejection)

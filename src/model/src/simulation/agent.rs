@@ -36,7 +36,8 @@ pub enum PortState {
     Stopped,
 }
 
-/// Conditions of one step of a workload.
+/// Conditions of one step of a workload. `in_place` and `taken` are set only while it fetches or starts.
+#[derive(Default)]
 struct Luck {
     /// Whether an instance that is started fails.
     unlucky: bool,
@@ -76,7 +77,7 @@ pub struct Workload {
     /// The step of a rollout that assigned it.
     assigned_by: Option<AssignedBy>,
     pub progress: Progress,
-    ports: Vec<u16>,
+    ports: Option<[u16; 2]>,
     instances: Vec<Instance>,
     /// Whether something changed that no message has reported yet.
     pub is_unsaid: bool,
@@ -94,7 +95,7 @@ pub struct Desired {
     pub environment: Option<EnvironmentName>,
     /// The step of a rollout that assigned it.
     pub by: Option<AssignedBy>,
-    pub ports: Vec<u16>,
+    pub ports: Option<[u16; 2]>,
 }
 
 /// A connection to a server, which does not survive a restart of the server.
@@ -179,7 +180,7 @@ impl Agent {
         match self.workloads.get(pipeline) {
             None => release.is_some() || by.is_some(),
             Some(workload) => {
-                let has_other_ports = !ports.is_empty() && *ports != workload.ports;
+                let has_other_ports = ports.is_some() && *ports != workload.ports;
                 let is_moved = environment.as_ref().is_some_and(|environment| *environment != workload.environment);
                 workload.assigned != *release || is_moved || has_other_ports || by.is_some() && *by != workload.assigned_by
             }
@@ -196,13 +197,13 @@ impl Agent {
             environment: name("none"),
             assigned_by: None,
             progress: Progress::Stopped,
-            ports: Vec::new(),
+            ports: None,
             instances: Vec::new(),
             is_unsaid: false,
             said: None,
             is_routed: false,
         });
-        if !ports.is_empty() {
+        if ports.is_some() {
             workload.ports = ports;
         }
         let is_new_attempt = by.is_some() && by != workload.assigned_by;
@@ -216,18 +217,29 @@ impl Agent {
         }
     }
 
-    /// Takes one step towards the assigned release of `pipeline`.
-    pub fn work(&mut self, pipeline: &PipelineName, behavior: Behavior, in_place: bool, faults: bool, random: &mut Random) {
-        let unlucky = match behavior {
-            Behavior::Good => faults && random.chance(2),
-            Behavior::Bad(of) => u64::from(self.number) % of == 0,
-            Behavior::Slow => random.chance(40),
-        };
-        let recovers = !matches!(behavior, Behavior::Bad(_));
-        let others = self.workloads.iter().filter(|(other, _)| *other != pipeline);
-        let taken = others.flat_map(|(_, workload)| &workload.instances).map(|instance| instance.port).collect();
-        if let Some(workload) = self.workloads.get_mut(pipeline) {
-            workload.work(&Luck { unlucky, recovers, in_place, faults, taken }, random, &mut self.ports);
+    /// Takes one step towards the assigned release of each pipeline.
+    pub fn work(
+        &mut self,
+        behavior: fn(&ReleaseId) -> Behavior,
+        is_in_place: impl Fn(&ReleaseId) -> bool,
+        faults: bool,
+        random: &mut Random,
+    ) {
+        for place in 0..self.workloads.len() {
+            let (pipeline, workload) = self.workloads.iter().nth(place).unwrap();
+            let behavior = workload.assigned.as_ref().map_or(Behavior::Good, behavior);
+            let unlucky = match behavior {
+                Behavior::Good => faults && random.chance(2),
+                Behavior::Bad(of) => u64::from(self.number) % of == 0,
+                Behavior::Slow => random.chance(40),
+            };
+            let mut luck = Luck { unlucky, recovers: !matches!(behavior, Behavior::Bad(_)), faults, ..Luck::default() };
+            if matches!(workload.progress, Progress::Fetching | Progress::Starting) {
+                let others = self.workloads.iter().filter(|(other, _)| *other != pipeline);
+                luck.taken = others.flat_map(|(_, workload)| &workload.instances).map(|instance| instance.port).collect();
+                luck.in_place = workload.assigned.as_ref().is_some_and(&is_in_place);
+            }
+            self.workloads.values_mut().nth(place).unwrap().work(&luck, random, &mut self.ports);
         }
     }
 
@@ -445,7 +457,7 @@ impl Workload {
         }
         let own = self.instances.iter().map(|instance| instance.port).collect();
         // None while two instances leave.
-        let Some(port) = free_port(&self.ports, &own, &luck.taken, info(0).ports) else { return };
+        let Some(port) = free_port(self.ports.as_slice().as_flattened(), &own, &luck.taken, info(0).ports) else { return };
         if luck.unlucky || luck.taken.contains(&port) {
             return self.to(Progress::Failed);
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     routing::{
-        table::{RouteTable, ServiceKey},
+        table::{RouteTable, ServiceKey, ServiceRoute},
         update::{RouteUpdate, UpdateError},
     },
     units::Timestamp,
@@ -31,9 +31,8 @@ impl Gateway {
     /// Applies the update that is on its way. `newest_routed` is the log index of the newest `Routed` that was sent to agents.
     pub fn take(&mut self, newest_routed: u64) -> Result<(), UpdateError> {
         let Some((update, index)) = self.update.take() else { return Ok(()) };
-        match self.table.updated(update) {
-            Ok(table) => {
-                self.table = table;
+        match self.table.update(update) {
+            Ok(_) => {
                 self.obeyed = Some(index);
                 self.is_forgotten &= index < newest_routed;
                 Ok(())
@@ -54,11 +53,11 @@ impl Gateway {
 
 /// The update from one table to another, as a server sends it.
 pub fn difference(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
-    let hash_of = |services: &BTreeMap<_, Arc<_>>, key: &ServiceKey| {
-        services.get(key).map(|route: &Arc<crate::routing::table::ServiceRoute>| route.hash(key))
-    };
     let (before, after) = (from.services(), to.services());
-    let is_changed = |key: &ServiceKey| hash_of(before, key) != hash_of(after, key);
+    let is_same = |old: &ServiceRoute, new: &ServiceRoute| {
+        old.hosts == new.hosts && old.releases == new.releases && old.weights.shares == new.weights.shares
+    };
+    let is_changed = |key: &ServiceKey| before.get(key).is_none_or(|old| !is_same(old, &after[key]));
     let services = after.iter().filter(|(key, _)| is_changed(key)).map(|(key, route)| (key.clone(), Arc::clone(route)));
     RouteUpdate {
         from: Some(from.state_version),

@@ -13,7 +13,7 @@ mod setup;
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::Arc,
+    rc::Rc,
 };
 
 use crate::simulation::{
@@ -24,6 +24,7 @@ use crate::simulation::{
     plant::{self, Plant},
     random::Random,
     server::Server,
+    snapshot::Snapshot,
     state,
 };
 use crate::{
@@ -35,15 +36,12 @@ use crate::{
     cluster::Epoch,
     command::{Action, Command},
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId, TargetName},
-    pipeline_file::{PipelineFile, Start},
     principal::Principal,
-    release::{Release, release_key},
     rollout::{Rollout, StageClock, WaitReason, stragglers::StepClock},
-    tables::MemoryTables,
     units::Timestamp,
 };
 
-/// Number of the last commands that a failure prints.
+/// Number of the last commands that a failure prints, unless a variable sets it.
 const TRACE: usize = 30;
 const TRACE_CHARS: usize = 500;
 
@@ -76,6 +74,8 @@ pub struct History {
     /// Counts of [`super::coverage::HAPPENINGS`].
     pub happened: BTreeMap<&'static str, usize>,
     trace: VecDeque<(&'static str, u64, Command)>,
+    /// Number of commands that `trace` keeps.
+    pub trace_max: usize,
     /// Wait reason of each open rollout.
     pub waits: BTreeMap<RolloutId, WaitReason>,
     /// Commands of deposed leaders that arrive late.
@@ -87,11 +87,11 @@ pub struct History {
     routings: Vec<Routing>,
     /// The log index of the newest `Routed` that was sent to agents.
     newest_routed: u64,
-    /// The last copy of state, with its log index.
-    snapshot: (u64, Arc<MemoryTables>),
+    /// The last copy of state.
+    snapshot: Rc<Snapshot>,
+    /// The log index whose routes were checked last.
+    routes_checked: u64,
     sessions: u64,
-    files: Vec<PipelineFile>,
-    in_place: BTreeMap<ReleaseId, bool>,
     faults: bool,
     next_commit: u8,
     /// Chance of a runner to lose an attempt in a step, in percent.
@@ -165,39 +165,36 @@ impl History {
 
     /// Applies a command, by the planted rules where there are some, and checks the invariants.
     fn propose(&mut self, command: Command) -> Result<Option<Applied>, String> {
-        let proposed = command.clone();
         let outcome = match self.plant {
-            Some(plant) => plant::apply(self, plant, command),
-            None => self.world.propose(command),
+            Some(plant) => plant::apply(self, plant, command.clone()),
+            None => self.world.execute(&command),
         };
-        self.world.applied.clear();
-        if self.trace.len() == TRACE {
-            self.trace.pop_front();
-        }
-        let what = if outcome.is_ok() { "applied" } else { "rejected" };
-        self.trace.push_back((what, self.world.index, proposed.clone()));
         let mut checks = std::mem::take(&mut self.checks);
         let checked = match &outcome {
             Ok(applied) => {
                 self.applied += 1;
                 self.asleep.wake(&self.world.tables, &applied.changes);
-                checks.after(self, &proposed, applied)
+                checks.after(self, &command, applied)
             }
             Err(rejection) => {
                 *self.rejected.entry(rejection.code()).or_default() += 1;
-                checks.rejected(self, &proposed, rejection)
+                checks.rejected(self, &command, rejection)
             }
         };
         self.checks = checks;
+        if self.trace.len() == self.trace_max {
+            self.trace.pop_front();
+        }
+        self.trace.push_back((if outcome.is_ok() { "applied" } else { "rejected" }, self.world.index, command));
         checked?;
         Ok(outcome.ok())
     }
 
-    /// The last commands with their outcomes, a line each.
+    /// The last commands with their outcomes, a line each. Lines are cut, unless more commands than usual were asked for.
     pub fn last_commands(&self) -> String {
         let line = |(what, index, command): &(&str, u64, Command)| {
             let text = format!("{what} at {index}, by {}: {:?}", command.principal, command.action);
-            text.chars().take(TRACE_CHARS).chain(['\n']).collect::<String>()
+            text.chars().take(if self.trace_max > TRACE { usize::MAX } else { TRACE_CHARS }).chain(['\n']).collect::<String>()
         };
         self.trace.iter().map(line).collect()
     }
@@ -265,16 +262,6 @@ impl History {
             8 => Behavior::Slow,
             _ => Behavior::Good,
         }
-    }
-
-    fn is_in_place(&mut self, release: &ReleaseId) -> bool {
-        if let Some(known) = self.in_place.get(release) {
-            return *known;
-        }
-        let kept: Release = self.world.get(release_key(release));
-        let in_place = kept.file.service.values().any(|service| service.start == Start::InPlace);
-        self.in_place.insert(release.clone(), in_place);
-        in_place
     }
 
     /// Whether the command is of a deposed leader.

@@ -127,7 +127,7 @@ impl Checks {
 
     /// Checks all records, including those that no command was about.
     pub fn everything(&mut self, history: &History) -> Check {
-        for rollout in state::rollouts(&history.world.tables) {
+        for rollout in state::rollout_heads(&history.world.tables) {
             self.same_state(Subject::Rollout(rollout.id), rollout.state.name())?;
         }
         self.all_builds(history)?;

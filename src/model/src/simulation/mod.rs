@@ -24,7 +24,7 @@
 //! | everything ends | `history/settle` | | `Stuck` |
 //!
 //! `SEEDS=N` runs N histories, `SEED=N` the one of seed N, and `SEED=N HISTORIES=M` runs M histories from seed N on, as `cargo xtask
-//! simulate` does in an optimized build.
+//! simulate` does in an optimized build. `TRACE=N` prints the last N commands of a failure.
 
 #![allow(clippy::unwrap_used)]
 
@@ -37,10 +37,12 @@ mod invariants;
 mod plant;
 mod random;
 mod server;
+mod snapshot;
 mod state;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Mutex,
         atomic::{AtomicU64, Ordering},
@@ -51,6 +53,16 @@ use std::{
 use coverage::{Arrow, HAPPENINGS, arrows};
 use history::History;
 use plant::Plant;
+
+/// Most of the time of a history goes into small allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Number of failed histories after which a run begins no more.
+const FAILURES_MAX: usize = 50;
+
+/// Number of histories between two lines of progress.
+const PROGRESS_EVERY: u64 = 1000;
 
 /// Number of histories unless a variable sets it.
 const HISTORIES: u64 = 100;
@@ -77,6 +89,7 @@ struct Seen {
     arrows: BTreeSet<Arrow>,
     happened: BTreeMap<&'static str, usize>,
     rejected: BTreeMap<&'static str, usize>,
+    histories: u64,
     applied: usize,
     failures: BTreeMap<u64, String>,
 }
@@ -84,6 +97,7 @@ struct Seen {
 impl Seen {
     fn add(&mut self, mut history: History) {
         self.arrows.append(&mut history.checks.transitions);
+        self.histories += 1;
         self.applied += history.applied;
         for (what, count) in history.happened {
             *self.happened.entry(what).or_default() += count;
@@ -98,7 +112,12 @@ fn threads() -> usize {
     thread::available_parallelism().map_or(1, |threads| threads.get())
 }
 
-/// Runs histories on every processor, until one fails.
+/// Runs a history. A panic counts as its failure, so that its seed is reported.
+fn outcome(history: &mut History, length: usize) -> Result<(), String> {
+    catch_unwind(AssertUnwindSafe(|| history.run(length))).unwrap_or_else(|_| Err("it panicked".to_owned()))
+}
+
+/// Runs histories on every processor, until [`FAILURES_MAX`] have failed. Prints failures and progress as they come.
 fn run(first: u64, count: u64) -> Seen {
     let (next, seen) = (AtomicU64::new(0), Mutex::new(Seen::default()));
     thread::scope(|scope| {
@@ -110,13 +129,19 @@ fn run(first: u64, count: u64) -> Seen {
                         return;
                     }
                     let mut history = History::new(seed, None);
-                    let outcome = history.run(commands(seed));
+                    let outcome = outcome(&mut history, commands(seed));
                     let mut seen = seen.lock().unwrap();
                     if let Err(why) = outcome {
-                        next.store(count, Ordering::Relaxed);
+                        println!("seed {seed} failed: {why:.300}");
                         seen.failures.insert(seed, why);
                     }
                     seen.add(history);
+                    if seen.histories.is_multiple_of(PROGRESS_EVERY) {
+                        println!("{} of {count} histories, {} failed", seen.histories, seen.failures.len());
+                    }
+                    if seen.failures.len() >= FAILURES_MAX {
+                        next.store(count, Ordering::Relaxed);
+                    }
                 }
             });
         }
@@ -129,7 +154,8 @@ fn shrunk(seed: u64) -> String {
     let lengths = (1..=12).map(|step| commands(seed) * step / 12);
     for length in lengths {
         let mut history = History::new(seed, None);
-        if let Err(why) = history.run(length) {
+        history.trace_max = number("TRACE").map_or(history.trace_max, |commands| commands as usize);
+        if let Err(why) = outcome(&mut history, length) {
             return format!("after {} commands, faults for {length}: {why}\n{}", history.applied, history.last_commands());
         }
     }
@@ -143,7 +169,8 @@ fn invariants_hold_in_every_history_and_everything_ends() {
     let (first, count) = (first.unwrap_or(0), number("HISTORIES").unwrap_or(default));
     let seen = run(first, count);
     if let Some((seed, why)) = seen.failures.first_key_value() {
-        panic!("{why}\nto repeat: cargo xtask simulate --seed {seed} --histories 1\n{}", shrunk(*seed));
+        let failed = format!("{} of {} histories failed: {:?}", seen.failures.len(), seen.histories, seen.failures.keys());
+        panic!("{failed}\n{why}\nto repeat: cargo xtask simulate --seed {seed} --histories 1\n{}", shrunk(*seed));
     }
     let all = arrows();
     let missed: Vec<_> = all.difference(&seen.arrows).collect();

@@ -143,7 +143,7 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
         (Plant::Concurrency, Action::Build(BuildAction::Assign { build, .. })) => {
             let pipeline = history.world.get::<Build>(key(build.0)).pipeline;
             let concurrency = set_concurrency(history, &pipeline, 64);
-            let applied = history.world.propose(command);
+            let applied = history.world.execute(&command);
             set_concurrency(history, &pipeline, concurrency);
             return applied;
         }
@@ -161,7 +161,7 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
             let (most, spread) = (changed.plan.max_unavailable, changed.plan.spread_zone);
             (changed.plan.max_unavailable, changed.plan.spread_zone) = (u32::MAX, false);
             state::put_rollout(&mut history.world, &changed);
-            let applied = history.world.propose(command);
+            let applied = history.world.execute(&command);
             let mut changed = history.rollout(id);
             (changed.plan.max_unavailable, changed.plan.spread_zone) = (most, spread);
             state::put_rollout(&mut history.world, &changed);
@@ -176,7 +176,7 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
         }
         (Plant::EarlyEnd, Action::Rollout(RolloutAction::RevertTargets { rollout, .. })) => {
             let id = *rollout;
-            let applied = history.world.propose(command);
+            let applied = history.world.execute(&command);
             let mut rollout = history.rollout(id);
             rollout.sets.reverted = rollout.touched();
             rollout.sets.restored = rollout.touched();
@@ -197,7 +197,7 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
         _ => {}
     }
     let is_join = matches!(command.action, Action::Fleet(FleetAction::Join { .. }));
-    let mut applied = history.world.propose(command)?;
+    let mut applied = history.world.execute(&command)?;
     match plant {
         Plant::Membership if is_join => {
             for mut rollout in history.open_rollouts() {

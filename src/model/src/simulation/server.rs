@@ -1,12 +1,12 @@
 //! A simulated server: proposes the reports of its agents in batches that may be late, repeated or out of order, reads state with a
 //! delay, and has a wall clock that may be wrong. Knows nothing of rollouts.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use crate::{
     clock::MonotonicTime,
     fleet::observation::TargetReports,
-    tables::MemoryTables,
+    simulation::snapshot::Snapshot,
     units::{Millis, Timestamp},
 };
 
@@ -27,9 +27,8 @@ pub struct Server {
     pub is_up: bool,
     pub silent_since: Option<Timestamp>,
     pub inbox: Vec<Message>,
-    /// The state that it has applied, and its log index.
-    pub view: Arc<MemoryTables>,
-    pub view_index: u64,
+    /// The state that it has applied.
+    pub view: Rc<Snapshot>,
     /// Number of starts of its process.
     pub run: u64,
     /// Error of its wall clock, in milliseconds.
@@ -38,16 +37,7 @@ pub struct Server {
 
 impl Server {
     pub fn new(id: u64) -> Self {
-        Self {
-            id,
-            is_up: true,
-            silent_since: None,
-            inbox: Vec::new(),
-            view: Arc::default(),
-            view_index: 0,
-            run: 1,
-            wall_offset: 0,
-        }
+        Self { id, is_up: true, silent_since: None, inbox: Vec::new(), view: Rc::default(), run: 1, wall_offset: 0 }
     }
 
     pub fn wall(&self, now: Timestamp) -> Timestamp {

@@ -36,19 +36,16 @@ pub fn put_rollout(world: &mut World, rollout: &Rollout) {
     world.store(rollout.clone());
 }
 
-pub fn rollouts(tables: &MemoryTables) -> Vec<Rollout> {
-    let heads: Vec<RolloutHead> = tables.scan(&Scan::all(), ALL).unwrap();
-    heads.into_iter().map(|head| Rollout::with_head(tables, head).unwrap()).collect()
+pub fn rollout_heads(tables: &MemoryTables) -> impl Iterator<Item = &RolloutHead> {
+    tables.records()
 }
 
 pub fn open_rollouts(tables: &MemoryTables) -> Vec<Rollout> {
-    let open: Vec<OpenRollout> = tables.scan(&Scan::all(), ALL).unwrap();
-    open.into_iter().map(|open| rollout(tables, open.rollout)).collect()
+    tables.records().map(|open: &OpenRollout| rollout(tables, open.rollout)).collect()
 }
 
-pub fn open_builds(tables: &MemoryTables) -> Vec<Build> {
-    let open: Vec<OpenBuild> = tables.scan(&Scan::all(), ALL).unwrap();
-    open.into_iter().map(|open| tables.get(&key(open.build.0)).unwrap().unwrap()).collect()
+pub fn open_builds(tables: &MemoryTables) -> Vec<&Build> {
+    tables.records().map(|open: &OpenBuild| tables.find(&key(open.build.0)).unwrap()).collect()
 }
 
 pub fn deployments(tables: &MemoryTables) -> Vec<Deployment> {
@@ -60,24 +57,24 @@ pub fn deployment(tables: &MemoryTables, environment: &EnvironmentName, pipeline
 }
 
 /// The deployments with their rollouts at work.
-pub fn deployments_at_work(tables: &MemoryTables) -> Vec<(Deployment, Option<Rollout>)> {
-    let with_rollout = |deployment: Deployment| {
-        let at_work = deployment.rollout.map(|id| rollout(tables, id));
-        (deployment, at_work)
-    };
-    deployments(tables).into_iter().map(with_rollout).collect()
+pub fn deployments_at_work(tables: &MemoryTables) -> impl Iterator<Item = (&Deployment, Option<Rollout>)> {
+    tables.records().map(|deployment: &Deployment| (deployment, deployment.rollout.map(|id| rollout(tables, id))))
+}
+
+pub fn deployments_in_use(tables: &MemoryTables) -> impl Iterator<Item = &Deployment> {
+    tables.records::<Deployment>().filter(|deployment| deployment.is_in_use())
 }
 
 pub fn members(tables: &MemoryTables, environment: &EnvironmentName) -> RoaringBitmap {
     fleet::members(tables, environment).unwrap()
 }
 
-pub fn targets(tables: &MemoryTables) -> Vec<Target> {
-    tables.scan(&Scan::all(), ALL).unwrap()
+pub fn targets(tables: &MemoryTables) -> Vec<&Target> {
+    tables.records().collect()
 }
 
 pub fn target_number(tables: &MemoryTables, name: &TargetName) -> Option<u32> {
-    tables.get::<TargetByName>(&key(name.as_str())).unwrap().map(|known| known.index)
+    tables.find::<TargetByName>(&key(name.as_str())).map(|known| known.index)
 }
 
 pub fn connected_targets(tables: &MemoryTables) -> RoaringBitmap {
@@ -90,8 +87,7 @@ pub fn lost_targets(tables: &MemoryTables) -> RoaringBitmap {
 
 /// The targets that are connected to `server`.
 pub fn connected_to(tables: &MemoryTables, server: u64) -> RoaringBitmap {
-    let all: Vec<Presence> = tables.scan(&Scan::all(), ALL).unwrap();
-    let own = all.iter().filter(|presence| presence.server == server);
+    let own = tables.records::<Presence>().filter(|presence| presence.server == server);
     own.fold(RoaringBitmap::new(), |all, presence| all | presence.connected.bitmap(presence.chunk))
 }
 

@@ -23,7 +23,7 @@ impl History {
             let open = state::open_builds(&self.world.tables);
             // Where runners are lost often, builds run one after another, so that some use up all attempts.
             let oldest = open.first().filter(|_| self.losses == LOSSES_OFTEN);
-            if let Some(build) = oldest.or(self.random.pick(&open)).cloned() {
+            if let Some(build) = oldest.or(self.random.pick(&open)).copied().cloned() {
                 self.build(build)?;
             }
         }

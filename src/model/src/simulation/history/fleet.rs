@@ -1,38 +1,25 @@
 //! Agents that follow their assignments and report, and servers whose batches of reports are late, repeated or out of order.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::rc::Rc;
 
 use roaring::RoaringBitmap;
 
 use crate::simulation::{
-    agent::{Agent, Behavior, Desired, Session},
+    agent::{Agent, Session},
     history::{History, Routing, Step},
     plant::Plant,
     server::Message,
+    snapshot::Snapshot,
     state,
 };
 use crate::{
-    apply::testing::name,
     command::FleetAction,
-    fleet::{
-        PortLeases, Target,
-        chunk::chunk_of,
-        lease_key,
-        observation::{Observation, ReportOrigin, TargetReports, observation_key},
-    },
-    ids::PipelineName,
-    rollout::{
-        Deployment, Rollout,
-        assignment::{assigned_by, assigned_release},
-    },
-    tables::{MemoryTables, ReadTables, key},
+    fleet::observation::{Observation, ReportOrigin, TargetReports, observation_key},
+    ids::{PipelineName, ReleaseId},
+    pipeline_file::Start,
+    release::{Release, release_key},
+    tables::{MemoryTables, ReadTables},
 };
-
-/// A deployment, its rollout at work, and the environment's members.
-type Place = (Deployment, Option<Rollout>, RoaringBitmap);
 
 impl History {
     pub(super) fn fleet(&mut self) -> Step {
@@ -41,12 +28,11 @@ impl History {
                 self.refresh(server);
             }
         }
-        let places: Vec<_> = self.servers.iter().map(|server| places(&server.view)).collect();
         for agent in 0..self.agents.len() {
             if self.agents[agent].is_off || self.faults && self.random.chance(30) {
                 continue;
             }
-            self.follow(agent, &places);
+            self.follow(agent);
             self.work(agent);
             self.hand_over(agent);
         }
@@ -63,41 +49,25 @@ impl History {
 
     /// Lets the server catch up with the present state.
     pub(super) fn refresh(&mut self, server: usize) {
-        if self.snapshot.0 != self.world.index {
-            self.snapshot = (self.world.index, Arc::new(self.world.tables.clone()));
+        if self.snapshot.index != self.world.index {
+            self.snapshot = Rc::new(Snapshot::new(self.world.index, self.world.tables.clone()));
         }
-        (self.servers[server].view_index, self.servers[server].view) = self.snapshot.clone();
+        self.servers[server].view = Rc::clone(&self.snapshot);
     }
 
     /// Sends the agent its desired state, as its server knows it. The agent refuses an older one than it follows.
-    fn follow(&mut self, agent: usize, places: &[Vec<Place>]) {
+    fn follow(&mut self, agent: usize) {
         let Some(Session { server, .. }) = self.agents[agent].session else { return };
         let Some(target) = self.agents[agent].target else { return };
-        let (view, index) = (&self.servers[server].view, self.servers[server].view_index);
-        if index < self.agents[agent].following {
+        let view = &self.servers[server].view;
+        if view.index < self.agents[agent].following {
             self.note("older desired state refused");
             return;
         }
-        if view.get::<Target>(&key(target)).unwrap().is_none() {
-            return;
-        }
-        let agent = &mut self.agents[agent];
-        let mut desired: BTreeMap<PipelineName, Desired> =
-            agent.workloads.keys().map(|pipeline| (pipeline.clone(), Desired::default())).collect();
-        for (deployment, rollout, _) in places[server].iter().filter(|(_, _, members)| members.contains(target)) {
-            let release = assigned_release(deployment, rollout.as_ref(), target);
-            let by = rollout.as_ref().and_then(|rollout| assigned_by(rollout, target));
-            if release.is_some() || by.is_some() {
-                let environment = Some(deployment.environment.clone());
-                desired.insert(deployment.pipeline.clone(), Desired { release, environment, by, ports: Vec::new() });
-            }
-        }
-        for (pipeline, desired) in &mut desired {
-            desired.ports = ports(view, target, pipeline);
-        }
+        let (agent, desired) = (&mut self.agents[agent], view.assignments(target));
         if desired.iter().any(|(pipeline, desired)| agent.is_news(pipeline, desired)) {
-            agent.following = index;
-            desired.into_iter().for_each(|(pipeline, desired)| agent.assign(&pipeline, desired));
+            agent.following = view.index;
+            desired.iter().for_each(|(pipeline, desired)| agent.assign(pipeline, desired.clone()));
         }
     }
 
@@ -106,13 +76,11 @@ impl History {
         if self.plant == Some(Plant::EarlyDrain) {
             self.agents[agent].confirm_all();
         }
-        let assigned =
-            self.agents[agent].workloads.iter().map(|(pipeline, workload)| (pipeline.clone(), workload.assigned.clone()));
-        for (pipeline, release) in assigned.collect::<Vec<_>>() {
-            let behavior = release.as_ref().map_or(Behavior::Good, Self::behavior);
-            let in_place = release.as_ref().is_some_and(|release| self.is_in_place(release));
-            self.agents[agent].work(&pipeline, behavior, in_place, self.faults, &mut self.random);
-        }
+        let is_in_place = |release: &ReleaseId| {
+            let release: &Release = self.world.tables.find(&release_key(release)).unwrap();
+            release.file.service.values().any(|service| service.start == Start::InPlace)
+        };
+        self.agents[agent].work(Self::behavior, is_in_place, self.faults, &mut self.random);
     }
 
     /// Sends the agent's next message to its server.
@@ -214,7 +182,7 @@ impl History {
     fn reports_known(&self, agent: usize, server: usize) -> bool {
         let agent = &self.agents[agent];
         self.pipelines.iter().all(|pipeline| {
-            let known = agent.target.and_then(|target| observation(&self.servers[server].view, pipeline, target));
+            let known = agent.target.and_then(|target| observation(&self.servers[server].view.tables, pipeline, target));
             known.map(|known| known.report) == agent.workloads.get(pipeline).map(|workload| workload.report(pipeline))
         })
     }
@@ -245,7 +213,7 @@ impl History {
         let of_server = self.agents.iter_mut().filter(|agent| agent.session.is_some_and(|session| session.server == server));
         let has_returned = |agent: &mut Agent| {
             let target = agent.target?;
-            agent.has_returned(|| pipelines(view, target)).then_some(target)
+            agent.has_returned(|| view.pipelines(target)).then_some(target)
         };
         of_server.filter_map(has_returned).collect()
     }
@@ -268,30 +236,6 @@ impl History {
     }
 }
 
-/// The deployments with their rollouts and members.
-fn places(view: &MemoryTables) -> Vec<Place> {
-    let with_members = |(deployment, rollout): (Deployment, Option<Rollout>)| {
-        let members = state::members(view, &deployment.environment);
-        (deployment, rollout, members)
-    };
-    state::deployments_at_work(view).into_iter().map(with_members).collect()
-}
-
-/// The pipelines on which the agent of `target` reports.
-fn pipelines(view: &MemoryTables, target: u32) -> BTreeSet<PipelineName> {
-    let is_assigned = |(deployment, rollout, members): &Place| {
-        let by = rollout.as_ref().and_then(|rollout| assigned_by(rollout, target));
-        members.contains(target) && (by.is_some() || assigned_release(deployment, rollout.as_ref(), target).is_some())
-    };
-    places(view).into_iter().filter(is_assigned).map(|(deployment, ..)| deployment.pipeline).collect()
-}
-
 fn observation(tables: &MemoryTables, pipeline: &PipelineName, target: u32) -> Option<Observation> {
     tables.get(&observation_key(pipeline, target)).unwrap()
-}
-
-/// The ports that the target leased to the service of a pipeline.
-fn ports(tables: &MemoryTables, target: u32, pipeline: &PipelineName) -> Vec<u16> {
-    let leases: Option<PortLeases> = tables.get(&lease_key(chunk_of(target), pipeline, &name("web"), &name("http"))).unwrap();
-    leases.and_then(|leases| leases.pair(target)).map(Vec::from).unwrap_or_default()
 }

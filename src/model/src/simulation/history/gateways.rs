@@ -9,7 +9,6 @@ use crate::simulation::{
 use crate::{
     fleet::TARGET_GRACE,
     routing::{
-        derive::route_table,
         table::{InstanceState, RouteTable},
         update::{RouteUpdate, UpdateError},
     },
@@ -57,13 +56,11 @@ impl History {
         if self.gateways[place].update.is_some() {
             return Ok(());
         }
-        let (view, index) = (&self.servers[server].view, self.servers[server].view_index);
-        let table = route_table(view.as_ref(), index).unwrap();
-        if index == self.world.index {
-            let checks = std::mem::take(&mut self.checks);
-            let checked = checks.route_table(self, &table);
-            self.checks = checks;
-            checked?;
+        let view = &self.servers[server].view;
+        let (table, index) = (view.routes(), view.index);
+        if index == self.world.index && index != self.routes_checked {
+            self.checks.route_table(self, table)?;
+            self.routes_checked = index;
         }
         let is_first = self.gateways[place].obeyed.is_none();
         let gateway = &mut self.gateways[place];
@@ -76,7 +73,7 @@ impl History {
         }
         // An update without changes still raises the state version, so that the gateway refuses older routes of a server that lags.
         let whole = is_first || self.random.chance(20) || table.state_version == gateway.table.state_version;
-        let update = if whole { RouteUpdate::snapshot(&table) } else { difference(&gateway.table, &table) };
+        let update = if whole { RouteUpdate::snapshot(table) } else { difference(&gateway.table, table) };
         gateway.update = Some((update, index));
         if self.plant == Some(Plant::EagerGateway) {
             gateway.obeyed = Some(index);

@@ -28,7 +28,7 @@ impl History {
         self.everyone_connects()?;
         for index in self.cordoned() {
             let target = state::targets(&self.world.tables).into_iter().find(|target| target.index == index).unwrap();
-            self.person(FleetAction::Uncordon { name: target.info.name })?;
+            self.person(FleetAction::Uncordon { name: target.info.name.clone() })?;
         }
         for round in 0..400 {
             self.everyone_connects()?;
@@ -37,7 +37,8 @@ impl History {
                 self.route_all()?;
                 self.leader_step()?;
             }
-            for build in state::open_builds(&self.world.tables) {
+            let builds: Vec<_> = state::open_builds(&self.world.tables).into_iter().cloned().collect();
+            for build in builds {
                 self.build(build)?;
             }
             self.time()?;

@@ -2,7 +2,8 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::Arc,
+    rc::Rc,
+    sync::LazyLock,
 };
 
 use crate::simulation::{
@@ -52,6 +53,9 @@ const KINDS: [(&str, &str, &str); 7] = [
 
 /// The first kind that starts in place.
 const IN_PLACE: usize = 4;
+
+/// The pipeline file of each kind.
+static FILES: LazyLock<Vec<PipelineFile>> = LazyLock::new(|| (0..KINDS.len()).map(file).collect());
 
 fn file(kind: usize) -> PipelineFile {
     let (start, ports, deploy) = KINDS[kind];
@@ -154,6 +158,7 @@ impl History {
             rejected: BTreeMap::new(),
             happened: BTreeMap::new(),
             trace: VecDeque::new(),
+            trace_max: super::TRACE,
             waits: BTreeMap::new(),
             in_flight: Vec::new(),
             clocks: BTreeMap::new(),
@@ -162,10 +167,9 @@ impl History {
             gone_since: BTreeMap::new(),
             routings: Vec::new(),
             newest_routed: 0,
-            snapshot: (0, Arc::default()),
+            snapshot: Rc::default(),
+            routes_checked: 0,
             sessions: u64::from(count),
-            files: (0..KINDS.len()).map(file).collect(),
-            in_place: BTreeMap::new(),
             faults: true,
             are_apart,
             next_commit: 1,
@@ -189,6 +193,6 @@ impl History {
         let in_place = (pipeline.as_str() == "stock") == is_usual;
         let kinds = if in_place { IN_PLACE..KINDS.len() } else { 0..IN_PLACE };
         let kind = kinds.start + self.random.below(kinds.len());
-        self.files[kind].clone()
+        FILES[kind].clone()
     }
 }

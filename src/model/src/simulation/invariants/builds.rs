@@ -8,7 +8,7 @@ use crate::{
     command::{Action, BuildAction, Command},
     event::Subject,
     pipeline::Pipeline,
-    tables::{ReadTables, Scan, key},
+    tables::key,
 };
 
 impl Checks {
@@ -18,15 +18,14 @@ impl Checks {
         }
         self.fence(command)?;
         for id in state::changed_builds(applied) {
-            let build: Build = history.world.get(key(id.0));
-            self.build(&build)?;
+            self.build(history.world.tables.find(&key(id.0)).unwrap())?;
         }
         if matches!(command.action, Action::Build(_)) { concurrency(history) } else { Ok(()) }
     }
 
     pub(super) fn all_builds(&mut self, history: &History) -> Check {
-        for build in history.world.tables.scan::<Build>(&Scan::all(), 10_000).unwrap() {
-            self.build(&build)?;
+        for build in history.world.tables.records() {
+            self.build(build)?;
         }
         concurrency(history)
     }
@@ -73,7 +72,7 @@ fn concurrency(history: &History) -> Check {
     for name in &history.pipelines {
         let of_pipeline = open.iter().filter(|build| build.pipeline == *name);
         let at_work = of_pipeline.flat_map(|build| &build.attempts).filter(|attempt| attempt.end.is_none()).count();
-        let most = history.world.get::<Pipeline>(key(name.as_str())).concurrency;
+        let most = history.world.tables.find::<Pipeline>(&key(name.as_str())).unwrap().concurrency;
         if at_work > most as usize {
             return Err(format!("1: {at_work} builds of {name} are at work, and {most} may be"));
         }

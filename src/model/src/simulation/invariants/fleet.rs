@@ -87,10 +87,9 @@ impl Checks {
     }
 
     fn known_report(&self, history: &History, pipeline: &PipelineName, target: u32) -> Check {
-        let known: Option<Observation> = history.world.tables.get(&observation_key(pipeline, target)).unwrap();
-        let known = known.map(|known| known.report);
+        let known = history.world.tables.find::<Observation>(&observation_key(pipeline, target)).map(|known| &known.report);
         let said = self.said.get(&(pipeline.clone(), target)).map(|(_, report)| report);
-        if known.as_ref() == said {
+        if known == said {
             return Ok(());
         }
         Err(format!("reports: target {target} said {said:?} last, and state knows {known:?}"))
@@ -130,16 +129,16 @@ impl Checks {
     pub(super) fn desired(&mut self, history: &History) -> Check {
         let mut reader = DesiredReader::new(&history.world.tables, history.world.index).unwrap();
         for target in state::targets(&history.world.tables) {
-            let desired = reader.of(&target).unwrap().deployments;
+            let desired = reader.of(target).unwrap().deployments;
             let services = desired.values().flat_map(|release| release.services.values());
             if target.cordoned.is_none() && services.flat_map(|service| service.ports.values()).any(Vec::is_empty) {
                 return Err(format!("ports: {} should run {desired:?}, without ports", target.info.name));
             }
             let is_affected = self.affected.contains(&target.index);
-            let before = self.desired.insert(target.index, desired.clone());
-            if before.is_some_and(|before| before != desired) && !is_affected {
+            if self.desired.get(&target.index).is_some_and(|before| *before != desired) && !is_affected {
                 return Err(format!("unannounced: {} should run {desired:?}, and no event says so", target.info.name));
             }
+            self.desired.insert(target.index, desired);
         }
         self.affected.clear();
         Ok(())
@@ -147,7 +146,7 @@ impl Checks {
 
     /// 12: a service that is served has an instance in the routes, and those of lost targets only if there is no other.
     pub fn route_table(&self, history: &History, table: &RouteTable) -> Check {
-        for deployment in state::deployments(&history.world.tables).iter().filter(|deployment| deployment.is_in_use()) {
+        for deployment in state::deployments_in_use(&history.world.tables) {
             self.routes(history, deployment, table)?;
         }
         Ok(())
@@ -209,8 +208,7 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
 
 /// Checks that no target runs a pipeline of two environments.
 fn not_shared(history: &History) -> Check {
-    let used: Vec<_> =
-        state::deployments(&history.world.tables).into_iter().filter(|deployment| deployment.is_in_use()).collect();
+    let used: Vec<_> = state::deployments_in_use(&history.world.tables).collect();
     for (place, deployment) in used.iter().enumerate() {
         for other in used[place + 1..].iter().filter(|other| other.pipeline == deployment.pipeline) {
             let both = history.members(&deployment.environment) & history.members(&other.environment);

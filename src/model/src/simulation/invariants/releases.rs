@@ -6,14 +6,14 @@ use crate::{
     ids::ReleaseId,
     release::{Artifact, Release, release_key, retention::FORMER_RELEASES_KEPT},
     rollout::Deployment,
-    tables::{ReadTables, Scan, key},
+    tables::key,
 };
 
 impl Checks {
     pub(super) fn releases_are_unchanged(&mut self, history: &History) -> Check {
-        for release in history.world.tables.scan::<Release>(&Scan::all(), 10_000).unwrap() {
+        for release in history.world.tables.records::<Release>() {
             let kept = self.releases.entry(release.id.clone()).or_insert_with(|| release.clone());
-            if *kept != release {
+            if kept != release {
                 return Err(format!("11: {} has changed", release.id));
             }
         }
@@ -35,7 +35,7 @@ impl Checks {
             }
         }
         for release in needed {
-            let artifact = history.world.get::<Release>(release_key(&release)).artifact;
+            let artifact = history.world.tables.find::<Release>(&release_key(&release)).unwrap().artifact;
             let artifact: Artifact = history.world.get(key(artifact.hex().as_str()));
             if artifact.deleted_at.is_some() {
                 return Err(format!("11: {release} could be needed, and its artifact is deleted"));

@@ -209,7 +209,7 @@ fn assigned_by_waves(history: &History) -> Check {
         let Some(rollout) = rollout else { continue };
         let planned = rollout.plan.waves.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
         for index in history.members(&deployment.environment) - planned {
-            let assigned = assigned_release(&deployment, Some(&rollout), index);
+            let assigned = assigned_release(deployment, Some(&rollout), index);
             let elsewhere = deployment.retained.iter().chain(&rollout.before);
             let is_known = elsewhere.filter(|(_, targets)| targets.contains(index)).any(|(kept, _)| *kept == assigned);
             if assigned.as_ref() == Some(&rollout.release) && assigned != deployment.stable && !is_known {
