@@ -256,7 +256,7 @@ impl SimulatedTarget {
     /// Notes that the pipeline's report is to be sent, if it changed.
     fn report(&mut self, name: &PipelineName) {
         let Some(pipeline) = self.pipelines.get_mut(name) else { return };
-        let report = Report { answers: self.assigned_by.get(name).copied(), ..pipeline.report(name) };
+        let report = Report { assigned_by: self.assigned_by.get(name).copied(), ..pipeline.report(name) };
         if pipeline.latest.as_ref() == Some(&report) {
             return;
         }
@@ -336,7 +336,7 @@ impl Pipeline {
         Report {
             pipeline: name.clone(),
             release: self.wanted.clone(),
-            answers: None,
+            assigned_by: None,
             progress: self.progress(),
             serving: self.current.is_some(),
             instances,

@@ -145,7 +145,7 @@ impl World {
     }
 
     pub fn change(&self, targets: Range<u32>) -> RolloutAction {
-        RolloutAction::ChangeTargets { rollout: self.rollout, targets: targets.collect(), left_out: [].into() }
+        RolloutAction::AssignTargets { rollout: self.rollout, targets: targets.collect(), left_out: [].into() }
     }
 
     /// Takes the release `number` to all members, and returns the verdict that ends its rollout.
@@ -176,7 +176,7 @@ pub fn healthy(head: RolloutHead, targets: Range<u32>, step: AssignedBy, sequenc
     let report = Report {
         pipeline: head.pipeline,
         release: if matches!(step, AssignedBy::Revert(_)) { head.stable } else { Some(head.release) },
-        answers: Some(step),
+        assigned_by: Some(step),
         progress: Progress::Healthy,
         serving: true,
         instances: Vec::new(),

@@ -418,7 +418,7 @@ impl Pipeline {
             instances: instances.collect(),
             failure: attempt.map(|attempt| attempt.failure.clone()),
             release: desired.map(|release| release.release.clone()),
-            answers: self.assigned_by,
+            assigned_by: self.assigned_by,
         };
         let leaving: Vec<u64> = decide::unconfirmed(&view).map(|instance| instance.id).collect();
         let version = self.context.reports.put(report);

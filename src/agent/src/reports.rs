@@ -236,7 +236,7 @@ mod tests {
 
     fn report(pipeline: &str, progress: Progress) -> Report {
         let pipeline = pipeline.parse().unwrap();
-        Report { pipeline, release: None, answers: None, progress, serving: false, instances: vec![], failure: None }
+        Report { pipeline, release: None, assigned_by: None, progress, serving: false, instances: vec![], failure: None }
     }
 
     fn welcomed(reports: &Reports, reports_known: bool) {

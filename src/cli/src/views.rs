@@ -124,7 +124,7 @@ views! {
         probe: Option<String>, output: String, output_blob: Option<String>,
     }
     /// The least time that a rollout and a rollback take.
-    Timing { least_ms: u64, least_rollback_ms: u64, }
+    Timing { min_duration_ms: u64, min_rollback_ms: u64, }
 
     /// A dry run.
     Plan {
@@ -170,8 +170,8 @@ views! {
     }
     /// An environment with the targets that its selector matches.
     Environment {
-        name: String, selector: BTreeMap<String, String>, members: TargetSet, frozen: Option<Pause>, least_bake_ms: Option<u64>,
-        first_wave_max: Option<String>, created_at: u64,
+        name: String, selector: BTreeMap<String, String>, members: TargetSet, frozen: Option<Pause>, min_bake_ms: Option<u64>,
+        max_first_wave: Option<String>, created_at: u64,
     }
     /// A pipeline's releases in an environment.
     Deployment {

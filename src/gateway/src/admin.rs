@@ -89,7 +89,7 @@ impl Admin {
             .collect();
         writeln!(out, "# TYPE swell_gateway_requests_total counter")?;
         for (labels, counts) in &totals {
-            for (class, count) in counts.answers.iter().enumerate() {
+            for (class, count) in counts.responses.iter().enumerate() {
                 writeln!(out, "swell_gateway_requests_total{{{labels},class=\"{}xx\"}} {count}", class + 1)?;
             }
             writeln!(out, "swell_gateway_requests_total{{{labels},class=\"unanswered\"}} {}", counts.unanswered)?;

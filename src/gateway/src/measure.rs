@@ -156,7 +156,7 @@ mod tests {
         assert_eq!(meter.total().requests(), 2000);
         let seconds = meters.seconds(0, u64::MAX);
         assert_eq!((seconds.len(), seconds[0].second), (600, 1400));
-        assert!(seconds.iter().all(|second| second.counts.answers[1] == 1 && second.counts.unanswered == 1));
+        assert!(seconds.iter().all(|second| second.counts.responses[1] == 1 && second.counts.unanswered == 1));
         assert_eq!(meters.seconds(1990, 1995).len(), 5);
     }
 

@@ -26,7 +26,7 @@ use super::{
 };
 use swell_artifacts::store::ContentStore;
 use swell_model::{
-    cluster::Answer as Remembered,
+    cluster::IdempotencyRecord,
     command::{Action, Outcome},
     event::Subject,
     interfaces::{LogSource, Proposal, Proposer, SessionSink},
@@ -172,7 +172,7 @@ impl App {
         let Some(idempotency_key) = guards.idempotency_key.clone() else { return Ok(None) };
         let fingerprint = guards.fingerprint;
         self.read_latest(move |view| {
-            let kept: Option<Remembered> = view.get(&key(idempotency_key.as_str()))?;
+            let kept: Option<IdempotencyRecord> = view.get(&key(idempotency_key.as_str()))?;
             Ok(kept.map(|kept| kept.replay(fingerprint)).transpose()?)
         })
         .await

@@ -148,10 +148,10 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::NoFreePorts { .. }
         | Rejection::FixedPortInRange { .. }
         | Rejection::SharedTarget { .. }
-        | Rejection::RunsAlready { .. }
+        | Rejection::AlreadyDeployed { .. }
         | Rejection::NeverRan { .. }
         | Rejection::Archive(_)
-        | Rejection::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
+        | Rejection::IdempotencyKeyReused => StatusCode::UNPROCESSABLE_ENTITY,
         Rejection::RevisionChanged { .. } => StatusCode::PRECONDITION_FAILED,
         Rejection::ArtifactDeleted(_) => StatusCode::GONE,
         Rejection::Exists(_)

@@ -22,10 +22,10 @@ use crate::{
 pub struct Epoch(pub u64);
 
 /// Time for which the answer to a command with an idempotency key is kept.
-pub const ANSWER_AGE_MAX: Millis = Millis(24 * 3_600_000);
+pub const IDEMPOTENCY_KEY_AGE_MAX: Millis = Millis(24 * 3_600_000);
 
 /// The most answers that are kept.
-pub const ANSWERS_MAX: u64 = 200_000;
+pub const IDEMPOTENCY_KEYS_MAX: u64 = 200_000;
 
 /// The record of the cluster as a whole, of which there is one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub struct Cluster {
     #[serde(default)]
     pub next_segment: u64,
     /// Number of kept answers.
-    pub answer_count: u64,
+    pub idempotency_key_count: u64,
 }
 
 impl Default for Cluster {
@@ -78,7 +78,7 @@ impl Default for Cluster {
             next_target: 0,
             target_count: 0,
             next_segment: 0,
-            answer_count: 0,
+            idempotency_key_count: 0,
         }
     }
 }
@@ -108,7 +108,7 @@ impl Record for Cluster {
 
 /// The answer to a command with an idempotency key, which a retry gets as well.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answer {
+pub struct IdempotencyRecord {
     /// The idempotency key.
     pub key: String,
     /// Digest of the request that the key stands for, if the proposer gave one.
@@ -118,21 +118,21 @@ pub struct Answer {
     pub outcome: Outcome,
 }
 
-impl Answer {
+impl IdempotencyRecord {
     /// Returns the answer for a retry with `fingerprint`.
     ///
     /// # Errors
-    /// [`Rejection::KeyReused`] where the key stood for another request.
+    /// [`Rejection::IdempotencyKeyReused`] where the key stood for another request.
     pub fn replay(self, fingerprint: Option<Digest>) -> Result<Outcome, Rejection> {
         if self.fingerprint != fingerprint {
-            return Err(Rejection::KeyReused);
+            return Err(Rejection::IdempotencyKeyReused);
         }
         Ok(Outcome { replayed: true, ..self.outcome })
     }
 }
 
-impl Record for Answer {
-    const TABLE: Table = Table::Answers;
+impl Record for IdempotencyRecord {
+    const TABLE: Table = Table::IdempotencyKeys;
 
     fn key(&self) -> Key {
         key(self.key.as_str())
@@ -141,14 +141,14 @@ impl Record for Answer {
 
 /// Index of answers by time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AnswerByTime {
+pub struct IdempotencyKeyByTime {
     pub at: Timestamp,
     /// The idempotency key.
     pub key: String,
 }
 
-impl Record for AnswerByTime {
-    const TABLE: Table = Table::AnswersByTime;
+impl Record for IdempotencyKeyByTime {
+    const TABLE: Table = Table::IdempotencyKeysByTime;
 
     fn key(&self) -> Key {
         key(self.at.0).then(self.key.as_str())

@@ -80,7 +80,7 @@ pub enum Action {
     Rollout(RolloutAction),
 }
 
-/// Actions on the cluster as a whole. Proposed by its leader.
+/// Actions on the cluster as a whole. Proposed by its leader unless they say otherwise.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ClusterAction {
     /// Begins a leadership: commands of an older epoch are rejected from now on. Rejected if a newer one has begun.
@@ -361,9 +361,9 @@ pub enum RolloutAction {
     },
     /// Cancels a rollout for which no plan can be made, with the rejection as the reason: `rollout.canceled`.
     Reject { rollout: RolloutId, rejection: Box<Rejection> },
-    /// Assigns the release to targets of the present wave: `rollout.targets-changed`. Rejected when more targets would be unavailable than
+    /// Assigns the release to targets of the present wave: `rollout.targets-assigned`. Rejected when more targets would be unavailable than
     /// allowed, and for targets that are cordoned or of another wave.
-    ChangeTargets {
+    AssignTargets {
         rollout: RolloutId,
         targets: RoaringBitmap,
         /// Targets of the wave that are left out because their agents are not connected.

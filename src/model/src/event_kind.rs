@@ -138,7 +138,7 @@ names! {
     RolloutExpanded => "rollout.expanded",
     RolloutWaveStarted => "rollout.wave-started",
     /// Targets were assigned the release.
-    RolloutTargetsChanged => "rollout.targets-changed",
+    RolloutTargetsAssigned => "rollout.targets-assigned",
     /// The numbers of healthy, failed or restored targets changed.
     RolloutProgressed => "rollout.progressed",
     RolloutGateJudged => "rollout.gate-judged",

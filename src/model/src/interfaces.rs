@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn proposal_is_repeated_unless_the_rules_or_the_server_end_it() {
         let of_rules = |rejection| ProposeError::Rejected(rejection).retryable();
-        assert!(of_rules(Rejection::ClockUnsteady) && !of_rules(Rejection::KeyReused));
+        assert!(of_rules(Rejection::ClockUnsteady) && !of_rules(Rejection::IdempotencyKeyReused));
         assert!([ProposeError::NoLeader, ProposeError::Busy, ProposeError::TimedOut].iter().all(ProposeError::retryable));
         assert!(!ProposeError::Stopped("its disk is full".into()).retryable());
     }

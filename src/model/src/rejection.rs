@@ -105,7 +105,7 @@ pub enum Rejection {
     RevisionChanged { subject: Subject, expected: u64, now: u64 },
     /// The idempotency key was used for another request.
     #[error("this Idempotency-Key was used for another request: use a new one")]
-    KeyReused,
+    IdempotencyKeyReused,
     /// A ref has moved since the pusher fetched it.
     #[error("{git_ref} of {subject} has moved: it is at {now}")]
     RefMoved { subject: Subject, git_ref: String, now: String },
@@ -193,7 +193,7 @@ pub enum Rejection {
     SharedTarget { target: TargetName, one: EnvironmentName, other: EnvironmentName, pipeline: PipelineName },
     /// The environment runs the release to which it should go back.
     #[error("{environment} runs {release} already")]
-    RunsAlready { environment: Subject, release: ReleaseId },
+    AlreadyDeployed { environment: Subject, release: ReleaseId },
     /// A newer release that never ran in the environment is no way back.
     #[error("{environment} never ran {release}, so that it cannot go back to it")]
     NeverRan { environment: Subject, release: ReleaseId },
@@ -216,7 +216,7 @@ impl Rejection {
             Rejection::StaleEpoch { .. } => "stale_epoch",
             Rejection::StaleAttempt(..) => "stale_attempt",
             Rejection::RevisionChanged { .. } => "revision_changed",
-            Rejection::KeyReused => "key_reused",
+            Rejection::IdempotencyKeyReused => "idempotency_key_reused",
             Rejection::RefMoved { .. } => "ref_moved",
             Rejection::Held { .. } => "held",
             Rejection::NewerRelease { .. } => "newer_release",
@@ -238,7 +238,7 @@ impl Rejection {
             Rejection::NoFreePorts { .. } => "no_free_ports",
             Rejection::FixedPortInRange { .. } => "fixed_port_in_range",
             Rejection::SharedTarget { .. } => "shared_target",
-            Rejection::RunsAlready { .. } => "runs_already",
+            Rejection::AlreadyDeployed { .. } => "already_deployed",
             Rejection::NeverRan { .. } => "never_ran",
             Rejection::Archive(_) => "invalid",
             Rejection::ArtifactDeleted(_) => "artifact_deleted",
@@ -260,7 +260,7 @@ impl Rejection {
             Rejection::Illegal { subject, .. } => format!("`swell status {}` shows where it is", id_of(subject)),
             Rejection::StaleEpoch { .. } | Rejection::StaleAttempt(..) => "nothing: whoever took over goes on".into(),
             Rejection::RevisionChanged { .. } => "look again, then repeat the command if it still applies".into(),
-            Rejection::KeyReused => "a key is for one request and its retries: choose a new one, such as a UUID".into(),
+            Rejection::IdempotencyKeyReused => "a key is for one request and its retries: choose a new one, such as a UUID".into(),
             Rejection::RefMoved { .. } => "fetch, merge or rebase, and push again".into(),
             Rejection::NewerRelease { release, .. } => {
                 format!("nothing, or deploy the older one: `swell deploy {} --release RELEASE`", release.pipeline)
@@ -299,7 +299,7 @@ impl Rejection {
             Rejection::SharedTarget { .. } => {
                 "change the labels of the target or the selector of an environment, so that it belongs to one of them".into()
             }
-            Rejection::RunsAlready { .. } => "nothing, or name another release with --to: `swell history` lists them".into(),
+            Rejection::AlreadyDeployed { .. } => "nothing, or name another release with --to: `swell history` lists them".into(),
             Rejection::NeverRan { release, .. } => {
                 format!("deploy it: `swell deploy {} --release {release}`", release.pipeline)
             }

@@ -72,9 +72,9 @@ pub enum Table {
     /// Actors that keep failing, by subject.
     ActorFailures,
     /// Answers to commands that carried an idempotency key.
-    Answers,
+    IdempotencyKeys,
     /// Keys of these answers, oldest first.
-    AnswersByTime,
+    IdempotencyKeysByTime,
     /// Builds that wait for a runner, the longest waiting first.
     QueuedBuilds,
     /// Builds that wait for a runner, by ref.
@@ -141,8 +141,8 @@ impl Table {
         Table::ObservedTargets,
         Table::Runners,
         Table::ActorFailures,
-        Table::Answers,
-        Table::AnswersByTime,
+        Table::IdempotencyKeys,
+        Table::IdempotencyKeysByTime,
         Table::QueuedBuilds,
         Table::QueuedByRef,
         Table::PipelineLoads,
@@ -195,8 +195,8 @@ impl Table {
             Table::ObservedTargets => "observed_targets",
             Table::Runners => "runners",
             Table::ActorFailures => "actor_failures",
-            Table::Answers => "answers",
-            Table::AnswersByTime => "answers_by_time",
+            Table::IdempotencyKeys => "idempotency_keys",
+            Table::IdempotencyKeysByTime => "idempotency_keys_by_time",
             Table::QueuedBuilds => "queued_builds",
             Table::QueuedByRef => "queued_by_ref",
             Table::PipelineLoads => "pipeline_loads",

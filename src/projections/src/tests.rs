@@ -117,7 +117,7 @@ impl History {
                     let wave = self.world.wave_targets(rollout.id) - &rollout.sets.changed;
                     let targets = self.random.some_of(&wave);
                     let left_out = RoaringBitmap::new();
-                    self.attempt(RolloutAction::ChangeTargets { rollout: rollout.id, targets, left_out });
+                    self.attempt(RolloutAction::AssignTargets { rollout: rollout.id, targets, left_out });
                 }
             }
             9 | 10 => self.report(target, rollout.as_ref()),
@@ -211,8 +211,8 @@ impl History {
             [Progress::Fetching, Progress::Healthy, Progress::Failed, Progress::Stopped][self.random.below(4) as usize];
         let release = rollout.map(|rollout| rollout.release.clone());
         let serving = progress == Progress::Healthy;
-        let (pipeline, answers) = (name("shop"), self.world.assigned_by(target));
-        let report = Report { pipeline, release, answers, progress, serving, instances: Vec::new(), failure: None };
+        let (pipeline, assigned_by) = (name("shop"), self.world.assigned_by(target));
+        let report = Report { pipeline, release, assigned_by, progress, serving, instances: Vec::new(), failure: None };
         let action = self.world.reports(vec![(target, report)]);
         self.attempt(action);
     }
@@ -394,14 +394,14 @@ fn rollout_step_changes_the_assignments_of_its_targets_alone() {
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let mut assignments = Assignments::from_tables(&world.tables, world.index).unwrap();
     let wave = world.wave_targets(id);
-    let applied = world.ok(RolloutAction::ChangeTargets { rollout: id, targets: wave.clone(), left_out: Default::default() });
+    let applied = world.ok(RolloutAction::AssignTargets { rollout: id, targets: wave.clone(), left_out: Default::default() });
     let batch = AppliedBatch { index: world.index, changes: applied.changes, events: Vec::new() };
     assert_eq!(assignments.update(&batch, &world.tables).unwrap(), wave);
     let target = wave.min().unwrap();
     let report = Report {
         pipeline: name("shop"),
         release: Some(release),
-        answers: world.assigned_by(target),
+        assigned_by: world.assigned_by(target),
         progress: Progress::Healthy,
         serving: true,
         instances: Vec::new(),

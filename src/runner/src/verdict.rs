@@ -88,7 +88,9 @@ pub(super) fn verdict(
         }
         (Outcome::Signaled(_), _) => "the phase's last output says more",
         (_, Phase::Test) => "a test failed: the phase's last output says which",
-        _ => "the phase's last output says why; run the same script in a clean checkout to repeat it",
+        _ => {
+            "the phase's last output says why; builds have no network, so run the same script offline in a clean checkout to repeat it"
+        }
     };
     Some(AttemptEnd::Failed(failure(format!("{script} {}", how_it_ended(&exit.outcome)), hint)))
 }

@@ -29,7 +29,7 @@ use crate::{
 pub struct Options {
     /// The server's port; the peers' port is the next one. Unset: the product's default.
     pub port: Option<u16>,
-    /// Leave everything running at the end, with the dashboard's address.
+    /// Leaves everything running at the end.
     pub keep: bool,
 }
 

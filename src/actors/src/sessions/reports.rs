@@ -310,7 +310,7 @@ mod tests {
         let origin = ReportOrigin { agent: AgentId("a".to_owned()), incarnation: 1, sequence };
         let pipeline = pipeline.parse().unwrap();
         let report =
-            Report { pipeline, release: None, answers: None, progress, serving: true, instances: Vec::new(), failure: None };
+            Report { pipeline, release: None, assigned_by: None, progress, serving: true, instances: Vec::new(), failure: None };
         let answer = Answer { outbox: Arc::clone(outbox), sequence, is_given: false };
         let permit = || Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
         Message { target, origin, reports: vec![report], answer, _credits: [permit(), permit()] }

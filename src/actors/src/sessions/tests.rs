@@ -204,7 +204,7 @@ fn shop() -> PipelineName {
 }
 
 fn report(progress: Progress) -> Report {
-    Report { pipeline: shop(), release: None, answers: None, progress, serving: true, instances: Vec::new(), failure: None }
+    Report { pipeline: shop(), release: None, assigned_by: None, progress, serving: true, instances: Vec::new(), failure: None }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

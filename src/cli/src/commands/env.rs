@@ -63,10 +63,10 @@ pub struct CreateArgs {
     pub select: Vec<(String, String)>,
     /// Least bake time of every wave but the last, such as 5m
     #[arg(long, value_name = "TIME")]
-    pub least_bake: Option<Millis>,
+    pub min_bake: Option<Millis>,
     /// Largest first wave: a number of targets such as 3, or a share such as 10%
     #[arg(long, value_name = "AMOUNT")]
-    pub first_wave_max: Option<Amount>,
+    pub max_first_wave: Option<Amount>,
 }
 
 /// Runs `swell env`.
@@ -80,8 +80,8 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
             let request = body([
                 ("name", Some(json!(args.name))),
                 ("selector", Some(json!(selector))),
-                ("least_bake", args.least_bake.map(|bake| json!(bake))),
-                ("first_wave_max", args.first_wave_max.map(|most| json!(most))),
+                ("min_bake", args.min_bake.map(|bake| json!(bake))),
+                ("max_first_wave", args.max_first_wave.map(|most| json!(most))),
             ]);
             done(context, client.post(&["v1", "environments"], &request).await?)
         }
@@ -156,7 +156,7 @@ fn text(environment: &Environment) -> String {
         ("selects", if environment.selector.is_empty() { "every target".to_owned() } else { labels(&environment.selector) }),
         ("targets", format!("{} {}{more}", environment.members.count, names.join(", ")).trim_end().to_owned()),
         ("frozen", environment.frozen.as_ref().map(Pause::sentence).unwrap_or_default()),
-        ("least bake", environment.least_bake_ms.map(human::setting).unwrap_or_default()),
-        ("first wave", environment.first_wave_max.as_ref().map(|most| format!("at most {most}")).unwrap_or_default()),
+        ("least bake", environment.min_bake_ms.map(human::setting).unwrap_or_default()),
+        ("first wave", environment.max_first_wave.as_ref().map(|most| format!("at most {most}")).unwrap_or_default()),
     ])
 }

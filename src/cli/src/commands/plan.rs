@@ -87,7 +87,7 @@ fn text(plan: &Plan) -> String {
         put(format_args!("irreversible: a failing gate pauses the rollout instead of rolling back"));
     }
     let timing = &plan.timing;
-    let (least, back) = (human::duration(timing.least_ms), human::duration(timing.least_rollback_ms));
+    let (least, back) = (human::duration(timing.min_duration_ms), human::duration(timing.min_rollback_ms));
     put(format_args!("takes at least {least}; a rollback at least {back}"));
     if plan.purpose.get() == Some(Purpose::Deploy) {
         let (pipeline, environment) = (&plan.pipeline, &plan.environment);
@@ -114,7 +114,7 @@ mod tests {
                 { "number": 2, "targets": { "count": 5, "names": ["web-1", "web-2"] }, "gates": ["convergence: healthy within 5m"] },
             ],
             "settings": { "strategy": "canary", "max_unavailable": 1 },
-            "timing": { "least_ms": 400_000, "least_rollback_ms": 12_000 },
+            "timing": { "min_duration_ms": 400_000, "min_rollback_ms": 12_000 },
         });
         insta::assert_snapshot!(text(&views::read(&plan).unwrap()), @r"
         production: shop@11 -> shop@12 (deploy, canary)

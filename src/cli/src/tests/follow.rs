@@ -13,7 +13,7 @@ fn rollout(state: &str, more: Value) -> Value {
         "id": "r7", "pipeline": "shop", "environment": "production", "release": "shop@12", "stable": "shop@11", "purpose": "deploy",
         "state": state, "ended": ended, "total": 3, "wave": 1, "created_at": 1_000_000, "ended_at": ended.then_some(1_095_000),
         "waits_for": (!ended).then_some("web-1 to become healthy"),
-        "timing": { "least_ms": 70_000, "least_rollback_ms": 9000 },
+        "timing": { "min_duration_ms": 70_000, "min_rollback_ms": 9000 },
         "waves": [
             { "number": 1, "state": "active", "targets": { "count": 1, "names": ["web-1"] }, "counts": { "waiting": 1 } },
             { "number": 2, "state": "waiting", "targets": { "count": 2, "names": ["web-2", "web-3"] }, "counts": { "waiting": 2 } },

@@ -115,7 +115,7 @@ const RUNS: &[&[&str]] = &[
     &["fleet", "cordon", "web-1", "--why", "disk"],
     &["fleet", "uncordon", "web-1"],
     &["fleet", "rm", "web-1", "--yes"],
-    &["env", "create", "production", "--select", "env=production", "--least-bake", "5m", "--first-wave-max", "10%"],
+    &["env", "create", "production", "--select", "env=production", "--min-bake", "5m", "--max-first-wave", "10%"],
     &["env", "ls"],
     &["env", "show", "production"],
     &["env", "freeze", "production", "--why", "audit"],

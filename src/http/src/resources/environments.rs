@@ -147,10 +147,10 @@ pub struct CreateEnvironment {
     selector: BTreeMap<String, String>,
     /// Least bake time of every wave but the last, such as `5m`.
     #[schema(value_type = Option<String>)]
-    least_bake: Option<Millis>,
+    min_bake: Option<Millis>,
     /// Largest first wave: a number of targets such as `3`, or a share such as `10%`.
     #[schema(value_type = Option<String>)]
-    first_wave_max: Option<Amount>,
+    max_first_wave: Option<Amount>,
 }
 
 /// Creates an environment.
@@ -165,8 +165,8 @@ pub async fn create(
     guards: Guards,
     Body(wanted): Body<CreateEnvironment>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let CreateEnvironment { name, selector, least_bake, first_wave_max } = wanted;
-    let action = EnvironmentAction::Create { name: name.clone(), selector, policy: PolicyLimits { least_bake, first_wave_max } };
+    let CreateEnvironment { name, selector, min_bake, max_first_wave } = wanted;
+    let action = EnvironmentAction::Create { name: name.clone(), selector, policy: PolicyLimits { min_bake, max_first_wave } };
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/environments/{name}");
     Ok(shown(&app, name)?.after(&outcome).created(location))

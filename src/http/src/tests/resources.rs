@@ -97,11 +97,11 @@ async fn builds_are_listed_newest_first_and_filtered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn change_with_stale_etag_is_refused() {
     let server = Server::start().await;
-    server.done("/v1/environments", json!({ "name": "production", "least_bake": "5m", "first_wave_max": "10%" })).await;
+    server.done("/v1/environments", json!({ "name": "production", "min_bake": "5m", "max_first_wave": "10%" })).await;
     let shown = server.request(Method::GET, "/v1/environments/production", Role::Viewer).send().await.unwrap();
     let tag = shown.headers()[ETAG].to_str().unwrap().to_owned();
     let body: Value = shown.json().await.unwrap();
-    assert_eq!((&body["least_bake_ms"], &body["first_wave_max"]), (&json!(300_000), &json!("10%")));
+    assert_eq!((&body["min_bake_ms"], &body["max_first_wave"]), (&json!(300_000), &json!("10%")));
     let freeze = |tag: &str| {
         let request = server.request(Method::POST, "/v1/environments/production/freeze", Role::Admin);
         answer(request.header("if-match", tag).json(&json!({ "why": "black friday" })))
@@ -203,7 +203,7 @@ async fn repeated_idempotency_key_repeats_answer_not_change() {
     assert_eq!((status, replayed), (StatusCode::CREATED, false), "a key counts for one route");
     let other = json!({ "pipeline": "shop", "commit": "2".repeat(40), "again": true });
     let (status, _, body) = send("/v1/builds", other).await;
-    assert_problem(status, &body, "key_reused");
+    assert_problem(status, &body, "idempotency_key_reused");
     assert_eq!(status, StatusCode::UNPROCESSABLE_ENTITY, "another request is not answered with the success of the first");
     let (_, builds) = server.get("/v1/builds").await;
     assert_eq!(builds["items"].as_array().unwrap().len(), 1);

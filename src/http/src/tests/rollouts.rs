@@ -88,7 +88,7 @@ async fn carry_out(server: &Server, id: &str) {
         }
         if shown["gate"]["gate"] == "convergence" {
             let left_out = Default::default();
-            server.apply(RolloutAction::ChangeTargets { rollout, targets: targets.clone(), left_out }).await;
+            server.apply(RolloutAction::AssignTargets { rollout, targets: targets.clone(), left_out }).await;
             let release: ReleaseId = shown["release"].as_str().unwrap().parse().unwrap();
             let report =
                 |target| TargetReports { target, origin: next_origin(target), reports: vec![healthy(rollout, &release)] };
@@ -111,7 +111,7 @@ fn healthy(rollout: RolloutId, release: &ReleaseId) -> Report {
     Report {
         pipeline: name("shop"),
         release: Some(release.clone()),
-        answers: Some(AssignedBy::Change(rollout)),
+        assigned_by: Some(AssignedBy::Change(rollout)),
         progress: Progress::Healthy,
         serving: true,
         instances: Vec::new(),
@@ -227,7 +227,7 @@ async fn plan_matches_rollout_that_can_be_paused_resumed_and_aborted() {
     let counts: Vec<_> = plan["waves"].as_array().unwrap().iter().map(|wave| wave["targets"]["count"].clone()).collect();
     assert_eq!(counts, [1, 2, 3]);
     assert_eq!((&plan["settings"]["bake_ms"], &plan["blocked"]), (&json!(10_000), &Value::Null));
-    assert!(plan["timing"]["least_ms"].as_u64().unwrap() >= 20_000);
+    assert!(plan["timing"]["min_duration_ms"].as_u64().unwrap() >= 20_000);
 
     let wrong = json!({ "pipeline": "shop", "environment": "production", "if_plan": format!("sha256:{}", "0".repeat(64)) });
     let (status, body) = server.post("/v1/rollouts", wrong).await;

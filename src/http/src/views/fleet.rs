@@ -25,9 +25,9 @@ pub struct EnvironmentView {
     /// The freeze, if deploys are forbidden.
     pub frozen: Option<FreezeView>,
     /// Least bake time of every wave but the last.
-    pub least_bake_ms: Option<u64>,
+    pub min_bake_ms: Option<u64>,
     /// Largest first wave: a number of targets or a share.
-    pub first_wave_max: Option<String>,
+    pub max_first_wave: Option<String>,
     /// Time of its creation.
     pub created_at: u64,
     /// Revision, also sent as `ETag`.
@@ -57,8 +57,8 @@ impl EnvironmentView {
             name: environment.name.to_string(),
             selector: environment.selector,
             frozen: environment.frozen.map(|f| FreezeView { why: f.why, by: f.by.to_string(), at: f.at.0 }),
-            least_bake_ms: environment.policy.least_bake.map(|bake| bake.0),
-            first_wave_max: environment.policy.first_wave_max.map(|most| most.to_string()),
+            min_bake_ms: environment.policy.min_bake.map(|bake| bake.0),
+            max_first_wave: environment.policy.max_first_wave.map(|most| most.to_string()),
             created_at: environment.created_at.0,
             revision: environment.revision,
         })

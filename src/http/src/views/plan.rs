@@ -19,9 +19,9 @@ use swell_model::{
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct TimingView {
     /// Least duration from the first change to the end.
-    pub least_ms: u64,
+    pub min_duration_ms: u64,
     /// Least duration of reverting all of it.
-    pub least_rollback_ms: u64,
+    pub min_rollback_ms: u64,
 }
 
 /// Dry run of a rollout.
@@ -141,8 +141,8 @@ impl PlanView {
                 irreversible: settings.irreversible,
             },
             timing: TimingView {
-                least_ms: least_duration(plan, &timing).0,
-                least_rollback_ms: least_rollback_duration(plan, &timing).0,
+                min_duration_ms: least_duration(plan, &timing).0,
+                min_rollback_ms: least_rollback_duration(plan, &timing).0,
             },
         })
     }

@@ -265,8 +265,8 @@ impl RolloutView {
             let timing = Timing::of(&release.file, &release.file.deploy_to(&rollout.environment));
             let timing = timing.within(&rollout.settings);
             TimingView {
-                least_ms: least_duration(&rollout.plan, &timing).0,
-                least_rollback_ms: least_rollback_duration(&rollout.plan, &timing).0,
+                min_duration_ms: least_duration(&rollout.plan, &timing).0,
+                min_rollback_ms: least_rollback_duration(&rollout.plan, &timing).0,
             }
         });
         Ok(view)
@@ -400,7 +400,7 @@ mod tests {
         let release = world.release(1, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();
         let canary = world.rollout(id).plan.waves[0].targets.clone();
-        let change = RolloutAction::ChangeTargets { rollout: id, targets: canary.clone(), left_out: RoaringBitmap::new() };
+        let change = RolloutAction::AssignTargets { rollout: id, targets: canary.clone(), left_out: RoaringBitmap::new() };
         world.ok(change);
 
         let shown = |world: &World| {
@@ -415,7 +415,7 @@ mod tests {
         assert_eq!((view.wait_code.as_deref(), view.needs_person), (Some("convergence"), false));
         let waits_for = view.waits_for.unwrap();
         assert!(waits_for.starts_with(&format!("{name} to become healthy")), "{waits_for}");
-        assert!(view.timing.unwrap().least_ms >= 20_000, "two bakes of 10 s");
+        assert!(view.timing.unwrap().min_duration_ms >= 20_000, "two bakes of 10 s");
 
         world.report(canary.min().unwrap(), Some(&release), Progress::Healthy, true);
         let view = shown(&world);

@@ -15,7 +15,7 @@ use context::Context;
 use crate::{
     change::RecordingTables,
     check::{Check, is_enforced},
-    cluster::{ANSWER_AGE_MAX, ANSWERS_MAX, Answer, AnswerByTime, Cluster},
+    cluster::{Cluster, IDEMPOTENCY_KEY_AGE_MAX, IDEMPOTENCY_KEYS_MAX, IdempotencyKeyByTime, IdempotencyRecord},
     command::{Action, Command, IDEMPOTENCY_KEY_BYTES_MAX, Outcome},
     digest::Digest,
     event::{EventSeq, Subject},
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The most expired answers that one command removes.
-const ANSWERS_FORGOTTEN_AT_ONCE: usize = 4;
+const KEYS_FORGOTTEN_AT_ONCE: usize = 4;
 
 /// Carries out `command` as part of the log entry at `first.index`, with events numbered from `first`.
 ///
@@ -40,7 +40,7 @@ pub fn apply<T: Tables>(tables: &mut T, first: EventSeq, command: &Command) -> R
             let why = format!("it must have between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} printable bytes");
             return Err(Rejection::Invalid { what: "idempotency key".into(), why }.into());
         }
-        if let Some(answer) = tables.get::<Answer>(&key(idempotency_key.as_str()))? {
+        if let Some(answer) = tables.get::<IdempotencyRecord>(&key(idempotency_key.as_str()))? {
             let outcome = answer.replay(command.fingerprint)?;
             return Ok(Applied { outcome, events: Vec::new(), changes: Vec::new() });
         }
@@ -84,16 +84,16 @@ fn remember<T: Tables>(
 ) -> Result<(), TablesError> {
     let mut cluster = Cluster::load(tables)?;
     let at = cluster.clock.now;
-    tables.put(&Answer { key: idempotency_key.to_owned(), fingerprint, at, outcome: outcome.clone() })?;
-    tables.put(&AnswerByTime { at, key: idempotency_key.to_owned() })?;
-    cluster.answer_count += 1;
-    for old in tables.scan::<AnswerByTime>(&Scan::all(), ANSWERS_FORGOTTEN_AT_ONCE)? {
-        if at.since(old.at) <= ANSWER_AGE_MAX && cluster.answer_count <= ANSWERS_MAX {
+    tables.put(&IdempotencyRecord { key: idempotency_key.to_owned(), fingerprint, at, outcome: outcome.clone() })?;
+    tables.put(&IdempotencyKeyByTime { at, key: idempotency_key.to_owned() })?;
+    cluster.idempotency_key_count += 1;
+    for old in tables.scan::<IdempotencyKeyByTime>(&Scan::all(), KEYS_FORGOTTEN_AT_ONCE)? {
+        if at.since(old.at) <= IDEMPOTENCY_KEY_AGE_MAX && cluster.idempotency_key_count <= IDEMPOTENCY_KEYS_MAX {
             break;
         }
-        tables.delete::<Answer>(&key(old.key.as_str()))?;
-        tables.delete::<AnswerByTime>(&old.key())?;
-        cluster.answer_count -= 1;
+        tables.delete::<IdempotencyRecord>(&key(old.key.as_str()))?;
+        tables.delete::<IdempotencyKeyByTime>(&old.key())?;
+        cluster.idempotency_key_count -= 1;
     }
     tables.put(&cluster)
 }

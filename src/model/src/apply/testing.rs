@@ -229,8 +229,8 @@ impl World {
     /// Lets the target report on `release`. The report answers the step that assigned the release, if one did.
     pub fn report(&mut self, target: u32, release: Option<&ReleaseId>, progress: Progress, serving: bool) {
         let (pipeline, release) = (name("shop"), release.cloned());
-        let answers = self.assigned_by(target).filter(|_| self.assigned(target) == release);
-        let report = Report { pipeline, release, answers, progress, serving, instances: Vec::new(), failure: None };
+        let assigned_by = self.assigned_by(target).filter(|_| self.assigned(target) == release);
+        let report = Report { pipeline, release, assigned_by, progress, serving, instances: Vec::new(), failure: None };
         let action = self.reports(vec![(target, report)]);
         self.ok(action);
     }
@@ -302,7 +302,7 @@ impl World {
     /// Assigns every target of the present wave the release.
     pub fn change_wave(&mut self, id: RolloutId) {
         let targets = self.wave_targets(id) - self.rollout(id).sets.changed;
-        self.ok(RolloutAction::ChangeTargets { rollout: id, targets, left_out: Default::default() });
+        self.ok(RolloutAction::AssignTargets { rollout: id, targets, left_out: Default::default() });
     }
 
     /// Records a verdict of the present gate.

@@ -173,7 +173,7 @@ fn deploy_known<T: Tables>(context: &mut Context<'_, T>, build: &Build, git_ref:
     let (Some(id), Some(branch)) = (&build.release, git_ref.strip_prefix("refs/heads/")) else { return Ok(()) };
     let release = context.release(id)?;
     let by = context.principal.clone();
-    rollout_apply::start_automatically(context, &release, &[branch.to_owned()], &by)
+    rollout_apply::create_automatic_rollouts(context, &release, &[branch.to_owned()], &by)
 }
 
 /// Ends the queued builds of a ref, whose place the newer build `by` takes.
@@ -269,7 +269,7 @@ fn create_release<T: Tables>(
         event.data(DataKey::Reason, REF_MOVED).data(DataKey::Ref, &build.git_ref).data(DataKey::Commit, head);
     }
     let subject = save(context, build.clone())?;
-    rollout_apply::start_automatically(context, &release, &Vec::from_iter(branches), &release.by)?;
+    rollout_apply::create_automatic_rollouts(context, &release, &Vec::from_iter(branches), &release.by)?;
     Ok(subject)
 }
 

@@ -55,8 +55,8 @@ fn create<T: Tables>(
         return Err(Rejection::Exists(subject).into());
     }
     check_labels(selector)?;
-    if matches!(policy.first_wave_max, Some(Amount::Count(0))) {
-        return Err(invalid("first_wave_max", "a first wave has at least one target"));
+    if matches!(policy.max_first_wave, Some(Amount::Count(0))) {
+        return Err(invalid("max_first_wave", "a first wave has at least one target"));
     }
     let mut environment = Environment {
         name: name.clone(),
@@ -90,7 +90,7 @@ fn set_frozen<T: Tables>(
     let subject = Subject::Environment(name.clone());
     context.check_revision(&subject, environment.revision)?;
     match &freeze {
-        Some(freeze) if freeze.why.trim().is_empty() => return Err(invalid("why", "say why nothing may be deployed")),
+        Some(freeze) if freeze.why.trim().is_empty() => return Err(invalid("why", "a freeze needs a reason that is not blank")),
         Some(freeze) => context.event(subject.clone(), EventKind::EnvironmentFrozen).why(&freeze.why),
         None => context.event(subject.clone(), EventKind::EnvironmentUnfrozen),
     };

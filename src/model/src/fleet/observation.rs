@@ -126,7 +126,7 @@ pub struct Report {
     /// Step that assigned `release`, as the agent knows it. A rollout counts only reports that answer its own step: an earlier report may be
     /// on the same release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub answers: Option<AssignedBy>,
+    pub assigned_by: Option<AssignedBy>,
     pub progress: Progress,
     /// Whether every service has a healthy instance, of any release.
     pub serving: bool,
@@ -264,7 +264,7 @@ mod tests {
         let report = |serving| Report {
             pipeline: "shop".parse().unwrap(),
             release: None,
-            answers: None,
+            assigned_by: None,
             progress: Progress::Healthy,
             serving,
             instances: Vec::new(),

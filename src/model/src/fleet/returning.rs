@@ -43,7 +43,7 @@ mod tests {
 
     fn report(pipeline: &str) -> Report {
         let (pipeline, progress) = (pipeline.parse().unwrap(), Progress::Starting);
-        Report { pipeline, release: None, answers: None, progress, serving: true, instances: Vec::new(), failure: None }
+        Report { pipeline, release: None, assigned_by: None, progress, serving: true, instances: Vec::new(), failure: None }
     }
 
     #[test]

@@ -211,9 +211,9 @@ pub struct Freeze {
 #[serde(default)]
 pub struct PolicyLimits {
     /// Least time for which every wave but the last bakes.
-    pub least_bake: Option<Millis>,
+    pub min_bake: Option<Millis>,
     /// The most targets of the first wave.
-    pub first_wave_max: Option<Amount>,
+    pub max_first_wave: Option<Amount>,
 }
 
 /// A named set of targets and the policy for changing them.

@@ -27,7 +27,7 @@ pub enum RefusedStep {
     #[error("be promoted")]
     Promote,
     #[error("change targets now")]
-    ChangeTargets,
+    AssignTargets,
     /// Some targets are of another wave, have left the environment or were changed before.
     #[error("change targets of another wave, or that left, or twice")]
     ChangeOtherTargets,

@@ -42,7 +42,7 @@ pub fn left_behind(open: &Rollout, next: &Rollout, members: &RoaringBitmap) -> R
     let touched = open.touched();
     let settled = match (is_stepwise(next), open.settings.in_place) {
         (true, true) => answering(open, &touched),
-        (true, false) => &touched - &open.sets.unserving,
+        (true, false) => &touched - &open.sets.not_serving,
         (false, _) => healthy(open),
     };
     let given_up = if is_stepwise(next) { RoaringBitmap::new() } else { open.given_up() };
@@ -66,7 +66,7 @@ pub fn returned<T: ReadTables>(tables: &T, rollout: &Rollout, members: &RoaringB
 /// The targets of `touched` whose healthy instance stays.
 fn answering(rollout: &Rollout, touched: &RoaringBitmap) -> RoaringBitmap {
     let sets = &rollout.sets;
-    let serving = touched - &sets.unserving;
+    let serving = touched - &sets.not_serving;
     if !is_stepwise(rollout) {
         return serving;
     }

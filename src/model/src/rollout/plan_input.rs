@@ -231,7 +231,7 @@ fn check_goes_back(environment: &Environment, release: &Release, deployment: Opt
     let stable = deployment.stable.as_ref().ok_or_else(nothing)?;
     let (environment, id) = (Subject::Environment(environment.name.clone()), release.id.clone());
     if *stable == id && deployment.rollout.is_none() {
-        return Err(Rejection::RunsAlready { environment, release: id });
+        return Err(Rejection::AlreadyDeployed { environment, release: id });
     }
     let was_there = deployment.history.iter().any(|past| past.end == RolloutState::Deployed && past.release == release.id);
     if release.id.number <= stable.number || was_there {
@@ -293,7 +293,7 @@ pub(crate) fn plan_shape(deploy: &Deploy, environment: &Environment, purpose: Pu
     if purpose == Purpose::Rollback {
         waves = vec![all];
         strategy = Strategy::Rolling;
-    } else if let Some(most) = environment.policy.first_wave_max {
+    } else if let Some(most) = environment.policy.max_first_wave {
         let first = waves.first().filter(|_| strategy == Strategy::Canary).copied().unwrap_or(all);
         if first.rounded_up(total) > most.rounded_up(total) {
             waves.insert(0, most);
@@ -358,7 +358,7 @@ pub(crate) fn settings<T: ReadTables>(
     let rolling = deploy.strategy == Strategy::Rolling && purpose == Purpose::Deploy;
     let bake = match purpose {
         Purpose::Rollback => Millis(0),
-        Purpose::Deploy => deploy.bake.max(environment.policy.least_bake.unwrap_or_default()),
+        Purpose::Deploy => deploy.bake.max(environment.policy.min_bake.unwrap_or_default()),
     };
     let rollback_max_unavailable = deploy.rollback.max_unavailable.rounded_down(total).max(1);
     let deadline_of = |release: &Release| Timing::of(&release.file, &release.file.deploy_to(&environment.name)).batch_deadline;

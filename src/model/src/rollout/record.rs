@@ -388,11 +388,11 @@ chunk_sets!(
     healthy,
     failed,
     accepted,
-    unserving,
+    not_serving,
     reverted,
     given_up,
     restored,
-    unrestored,
+    restore_failed,
     late,
     left_out
 );

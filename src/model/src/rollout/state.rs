@@ -237,7 +237,7 @@ pub struct TargetSets {
     /// Of `changed`: had failed when a person promoted the rollout, and have not been healthy since. No gate fails by them.
     pub accepted: RoaringBitmap,
     /// Have a service without a healthy instance.
-    pub unserving: RoaringBitmap,
+    pub not_serving: RoaringBitmap,
     /// Assigned the stable release again.
     pub reverted: RoaringBitmap,
     /// Of `reverted`: were not restored within the rollback's deadline. The others go back all the same.
@@ -245,7 +245,7 @@ pub struct TargetSets {
     /// Of `reverted`: healthy on the stable release, or stopped where there is none.
     pub restored: RoaringBitmap,
     /// Of `reverted`: reported that they could not run the stable release.
-    pub unrestored: RoaringBitmap,
+    pub restore_failed: RoaringBitmap,
     /// Of `changed`: planned for an earlier wave and changed with the present one.
     pub late: RoaringBitmap,
     /// Left out of their wave, since they were lost, cordoned or without free ports. A later wave changes those that can be changed by

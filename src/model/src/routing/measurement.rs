@@ -29,10 +29,10 @@ pub struct ReleaseSecond {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counts {
     /// Answers by class: 1xx, 2xx, 3xx, 4xx, 5xx.
-    pub answers: [u64; 5],
+    pub responses: [u64; 5],
     /// Attempts without an answer: the connection was refused or reset, or timed out.
     pub unanswered: u64,
-    /// Answers whose body was cut off. They also count in `answers`.
+    /// Responses whose body was cut off. They also count in `responses`.
     pub broken: u64,
     /// Sum of the latencies, from the request to the head of the answer, in microseconds.
     pub latency_us_sum: u64,
@@ -44,14 +44,14 @@ impl Counts {
     /// Counts an answer with the HTTP status `status`.
     pub fn count_answer(&mut self, status: u16, latency_us: u64) {
         let class = usize::from(status / 100).clamp(1, 5) - 1;
-        self.answers[class] += 1;
+        self.responses[class] += 1;
         self.latency_us_sum += latency_us;
         self.latency[LATENCY_BOUNDS_US.partition_point(|bound| *bound < latency_us)] += 1;
     }
 
     /// Adds the counts of `other`.
     pub fn add(&mut self, other: &Counts) {
-        self.answers.iter_mut().zip(other.answers).for_each(|(sum, count)| *sum += count);
+        self.responses.iter_mut().zip(other.responses).for_each(|(sum, count)| *sum += count);
         self.latency.iter_mut().zip(other.latency).for_each(|(sum, count)| *sum += count);
         self.unanswered += other.unanswered;
         self.broken += other.broken;
@@ -60,7 +60,7 @@ impl Counts {
 
     /// Number of all attempts, answered or not.
     pub fn requests(&self) -> u64 {
-        self.answers.iter().sum::<u64>() + self.unanswered
+        self.responses.iter().sum::<u64>() + self.unanswered
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
         for (status, latency_us) in [(200, 0), (200, 250), (404, 251), (503, u64::from(u32::MAX))] {
             counts.count_answer(status, latency_us);
         }
-        assert_eq!(counts.answers, [0, 2, 0, 1, 1]);
+        assert_eq!(counts.responses, [0, 2, 0, 1, 1]);
         assert_eq!((counts.latency[0], counts.latency[1], counts.latency[LATENCY_BUCKETS - 1]), (2, 1, 1));
         assert_eq!(counts.requests(), 4);
     }

@@ -29,7 +29,7 @@ pub enum Behavior {
 /// State of a port of the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PortState {
-    Answers,
+    IdempotencyKeys,
     /// The instance or its machine died.
     Died,
     /// The agent stopped the instance, because another one replaced it.
@@ -503,7 +503,7 @@ impl Workload {
         Report {
             pipeline: pipeline.clone(),
             release: self.assigned.clone(),
-            answers: self.assigned_by,
+            assigned_by: self.assigned_by,
             progress: self.progress,
             serving: self.assigned.is_some() && self.serves().is_some(),
             instances: instances.collect(),

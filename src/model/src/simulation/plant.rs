@@ -154,7 +154,7 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
                 history.world.tables.put(&build).unwrap();
             }
         }
-        (Plant::Availability, Action::Rollout(RolloutAction::ChangeTargets { rollout, targets, .. })) => {
+        (Plant::Availability, Action::Rollout(RolloutAction::AssignTargets { rollout, targets, .. })) => {
             let id = *rollout;
             let mut changed = history.rollout(id);
             *targets = changed.wave_targets(&history.members(&changed.environment)) - &changed.sets.changed - history.cordoned();

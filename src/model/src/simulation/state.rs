@@ -131,7 +131,7 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
         RolloutAction::Create { .. } => return None,
         RolloutAction::Start { rollout, .. }
         | RolloutAction::Reject { rollout, .. }
-        | RolloutAction::ChangeTargets { rollout, .. }
+        | RolloutAction::AssignTargets { rollout, .. }
         | RolloutAction::RecordElapsed { rollout, .. }
         | RolloutAction::RecordVerdict { rollout, .. }
         | RolloutAction::RevertTargets { rollout, .. }

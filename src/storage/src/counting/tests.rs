@@ -151,8 +151,8 @@ fn report_of(world: &World, rollout: RolloutId, target: u32, progress: Progress)
         output: "out of luck".into(),
         output_blob: None,
     });
-    let (pipeline, answers) = (name("shop"), world.assigned_by(target));
-    let report = Report { pipeline, release, answers, progress, serving: true, instances: Vec::new(), failure };
+    let (pipeline, assigned_by) = (name("shop"), world.assigned_by(target));
+    let report = Report { pipeline, release, assigned_by, progress, serving: true, instances: Vec::new(), failure };
     world.reports(vec![(target, report)])
 }
 
@@ -217,7 +217,7 @@ const COMMANDS: &[(&str, Prepare)] = &[
         let rollout = rolling(world, file);
         let targets = world.wave_targets(rollout);
         assert_eq!(targets.len(), 1, "the first wave is as large in every fleet");
-        RolloutAction::ChangeTargets { rollout, targets, left_out: Default::default() }.into()
+        RolloutAction::AssignTargets { rollout, targets, left_out: Default::default() }.into()
     }),
     ("elapsed time of a gate", |world, file| {
         let (rollout, _) = changed(world, file);
@@ -241,7 +241,7 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("change of every target", |world, _| {
         let rollout = whole_fleet(world);
         let targets = world.wave_targets(rollout);
-        RolloutAction::ChangeTargets { rollout, targets, left_out: Default::default() }.into()
+        RolloutAction::AssignTargets { rollout, targets, left_out: Default::default() }.into()
     }),
     ("end of a rollout", |world, _| {
         let rollout = whole_fleet(world);
@@ -320,7 +320,7 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
         let tables = CountingTables::new(world.tables);
         let seen = Conditions::from_state(&tables, &rollout, Millis(0)).unwrap();
         let step = next(&tables, &rollout, &seen).unwrap().action;
-        assert_eq!(step, Some(RolloutAction::ChangeTargets { rollout: id, targets, left_out: Default::default() }));
+        assert_eq!(step, Some(RolloutAction::AssignTargets { rollout: id, targets, left_out: Default::default() }));
         let decided = tables.counts();
         assert!(matches!(start_or_reject(&tables, &rollout).unwrap(), RolloutAction::Start { .. }));
         [decided, tables.counts() - decided]

@@ -10,7 +10,7 @@ use crate::checkpoint::SnapshotStore;
 use swell_model::{
     apply::{apply, testing::World},
     build::{Cause, Resources},
-    cluster::AnswerByTime,
+    cluster::IdempotencyKeyByTime,
     command::{Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction},
     event::{EventSeq, Subject},
     fleet::PolicyLimits,
@@ -242,7 +242,7 @@ fn scan_of_a_queue_does_not_skip_everything_that_ever_left_it() {
     let mut skipped_after = |count: u64| {
         let mut tx = db.transaction();
         for _ in 0..count {
-            tx.delete::<AnswerByTime>(&record(next, 1).key()).unwrap();
+            tx.delete::<IdempotencyKeyByTime>(&record(next, 1).key()).unwrap();
             next += 1;
             tx.put(&record(next, 1)).unwrap();
         }
@@ -250,7 +250,7 @@ fn scan_of_a_queue_does_not_skip_everything_that_ever_left_it() {
         rocksdb::perf::set_perf_stats(rocksdb::PerfStatsLevel::EnableCount);
         let mut counters = rocksdb::PerfContext::default();
         counters.reset();
-        assert_eq!(db.transaction().scan::<AnswerByTime>(&Scan::all(), 1).unwrap(), [record(next, 1)]);
+        assert_eq!(db.transaction().scan::<IdempotencyKeyByTime>(&Scan::all(), 1).unwrap(), [record(next, 1)]);
         counters.metric(rocksdb::PerfMetric::InternalDeleteSkippedCount)
     };
     let many = 2 * TOMBSTONES_MAX as u64;
@@ -283,8 +283,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// A record with a number and a text in its key.
-fn record(at: u64, name: u8) -> AnswerByTime {
-    AnswerByTime { at: Timestamp(at), key: ["", "a", "ab", "b"][name as usize].to_owned() }
+fn record(at: u64, name: u8) -> IdempotencyKeyByTime {
+    IdempotencyKeyByTime { at: Timestamp(at), key: ["", "a", "ab", "b"][name as usize].to_owned() }
 }
 
 fn scans() -> Vec<Scan> {
@@ -304,14 +304,14 @@ fn scans() -> Vec<Scan> {
 fn assert_same(memory: &MemoryTables, rocks: &impl ReadTables) -> Result<(), TestCaseError> {
     for scan in scans() {
         for limit in [0, 1, 3, 100] {
-            let (a, b): (Vec<AnswerByTime>, Vec<AnswerByTime>) =
+            let (a, b): (Vec<IdempotencyKeyByTime>, Vec<IdempotencyKeyByTime>) =
                 (memory.scan(&scan, limit).unwrap(), rocks.scan(&scan, limit).unwrap());
             prop_assert_eq!(a, b, "{:?} {}", scan, limit);
         }
     }
     for (at, name) in (0..4).flat_map(|at| (0..4).map(move |name| (at, name))) {
         let key = record(at, name).key();
-        prop_assert_eq!(memory.get::<AnswerByTime>(&key).unwrap(), rocks.get::<AnswerByTime>(&key).unwrap());
+        prop_assert_eq!(memory.get::<IdempotencyKeyByTime>(&key).unwrap(), rocks.get::<IdempotencyKeyByTime>(&key).unwrap());
     }
     Ok(())
 }
@@ -331,8 +331,8 @@ proptest! {
                     memory.put(&record(at, name)).unwrap();
                 }
                 Step::Delete(at, name) => {
-                    tx.delete::<AnswerByTime>(&record(at, name).key()).unwrap();
-                    memory.delete::<AnswerByTime>(&record(at, name).key()).unwrap();
+                    tx.delete::<IdempotencyKeyByTime>(&record(at, name).key()).unwrap();
+                    memory.delete::<IdempotencyKeyByTime>(&record(at, name).key()).unwrap();
                 }
                 Step::Savepoint => {
                     tx.savepoint();

@@ -52,7 +52,7 @@ impl Server {
         let rollout = RolloutId(number);
         let begin = start_or_reject(&self.node.view(), &self.node.view().get(&key(number)).unwrap().unwrap()).unwrap();
         self.apply(begin).await.unwrap();
-        let change = RolloutAction::ChangeTargets { rollout, targets: [0].into(), left_out: Default::default() };
+        let change = RolloutAction::AssignTargets { rollout, targets: [0].into(), left_out: Default::default() };
         self.apply(change).await.unwrap();
         AssignedBy::Change(rollout)
     }
@@ -68,7 +68,7 @@ impl Server {
 impl Agent {
     /// Reports that it runs `release`, which `step` assigned, and waits until that is applied and routed.
     async fn answer(&mut self, sequence: u64, release: &ReleaseId, step: AssignedBy) {
-        let healthy = Report { release: Some(release.clone()), answers: Some(step), ..report(Progress::Healthy) };
+        let healthy = Report { release: Some(release.clone()), assigned_by: Some(step), ..report(Progress::Healthy) };
         self.sending.send(AgentToServer::Report { sequence, reports: vec![healthy] }).await.unwrap();
         assert_eq!(self.receive().await, Some(ServerToAgent::Acknowledged { sequence }));
         assert_eq!(self.receive().await, Some(ServerToAgent::Routed { sequence }));

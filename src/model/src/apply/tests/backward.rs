@@ -30,8 +30,8 @@ fn rolling_back() -> (World, RolloutId, ReleaseId) {
     let bad = world.release(2, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     while world.rollout(id).sets.changed.len() < 6 {
-        let RolloutAction::ChangeTargets { targets, .. } = change(&world, id, 0).unwrap() else { panic!("no change") };
-        world.ok(RolloutAction::ChangeTargets { rollout: id, targets: targets.clone(), left_out: set([]) });
+        let RolloutAction::AssignTargets { targets, .. } = change(&world, id, 0).unwrap() else { panic!("no change") };
+        world.ok(RolloutAction::AssignTargets { rollout: id, targets: targets.clone(), left_out: set([]) });
         targets.iter().for_each(|target| world.report(target, Some(&bad), Progress::Healthy, true));
     }
     world.ok(RolloutAction::Abort { rollout: id, why: Some("it burns".into()) });
@@ -102,7 +102,7 @@ fn target_that_missed_the_deadline_of_a_rollback_counts_for_the_next_one() {
     world.ok(late);
     let back = world.start(&good, Purpose::Rollback).unwrap();
     assert_eq!(world.rollout(back).sets.disturbed, set([0, 2]));
-    let other_zone = RolloutAction::ChangeTargets { rollout: back, targets: set([1]), left_out: set([]) };
+    let other_zone = RolloutAction::AssignTargets { rollout: back, targets: set([1]), left_out: set([]) };
     assert_eq!(world.refused(other_zone), "too_many_unavailable");
 }
 
@@ -114,11 +114,11 @@ fn target_that_was_down_and_serves_again_counts_when_it_goes_back() {
     let bad = world.release(2, &file);
     world.report(0, Some(&good), Progress::Unhealthy, false);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
-    world.ok(RolloutAction::ChangeTargets { rollout: id, targets: set([0, 1]), left_out: set([]) });
+    world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([0, 1]), left_out: set([]) });
     world.report(1, Some(&bad), Progress::Healthy, true);
     let (pipeline, release) = (name("shop"), Some(good));
     let (progress, instances) = (Progress::Healthy, Vec::new());
-    let recovered = Report { pipeline, release, answers: None, progress, serving: true, instances, failure: None };
+    let recovered = Report { pipeline, release, assigned_by: None, progress, serving: true, instances, failure: None };
     world.ok(world.reports(vec![(0, recovered)]));
     world.ok(RolloutAction::Abort { rollout: id, why: Some("it burns".into()) });
     assert_eq!(world.refused(revert(id, [0, 1])), "too_many_unavailable");
@@ -180,17 +180,17 @@ fn rollback_counts_what_the_rollout_before_it_broke() {
     world.report(0, Some(&bad), Progress::Healthy, true);
     world.report(1, Some(&bad), Progress::Failed, false);
     let back = world.start(&good, Purpose::Rollback).unwrap();
-    let Some(RolloutAction::ChangeTargets { targets, .. }) = step(&world, back) else { panic!("no step") };
+    let Some(RolloutAction::AssignTargets { targets, .. }) = step(&world, back) else { panic!("no step") };
     assert_eq!(targets, set([0, 1, 2, 7]), "what is at risk or down at once, and one more");
-    let too_many = RolloutAction::ChangeTargets { rollout: back, targets: set([0, 1, 2, 3, 7]), left_out: set([]) };
+    let too_many = RolloutAction::AssignTargets { rollout: back, targets: set([0, 1, 2, 3, 7]), left_out: set([]) };
     assert_eq!(world.refused(too_many), "too_many_unavailable");
-    world.ok(RolloutAction::ChangeTargets { rollout: back, targets, left_out: set([]) });
+    world.ok(RolloutAction::AssignTargets { rollout: back, targets, left_out: set([]) });
     assert_eq!(world.rollout(back).sets.down_before, set([7]));
     world.report(7, Some(&good), Progress::Failed, false);
     let next = decide(&world, back, &set(0..8), &set([]), 0);
     assert!(matches!(waits(&next), WaitReason::Convergence { .. }), "{next:?}");
     world.report(1, Some(&good), Progress::Healthy, true);
-    let Some(RolloutAction::ChangeTargets { targets, .. }) = step(&world, back) else { panic!("no step") };
+    let Some(RolloutAction::AssignTargets { targets, .. }) = step(&world, back) else { panic!("no step") };
     assert_eq!(targets, set([3]));
 }
 
@@ -232,12 +232,12 @@ fn preempted(broken: u32) -> (World, RolloutId, RolloutId, ReleaseId) {
 #[test]
 fn target_that_recovers_before_the_rollback_changes_it_is_no_longer_free() {
     let (mut world, forward, back, bad) = preempted(2);
-    let both = RolloutAction::ChangeTargets { rollout: back, targets: set([0, 1]), left_out: set([]) };
+    let both = RolloutAction::AssignTargets { rollout: back, targets: set([0, 1]), left_out: set([]) };
     world.clone().ok(both.clone());
-    let (pipeline, release, answers) = (name("shop"), Some(bad), Some(AssignedBy::Change(forward)));
+    let (pipeline, release, assigned_by) = (name("shop"), Some(bad), Some(AssignedBy::Change(forward)));
     let (progress, instances) = (Progress::Healthy, Vec::new());
-    let late = Report { pipeline, release, answers, progress, serving: true, instances, failure: None };
-    world.ok(world.reports(vec![(0, Report { answers: None, ..late.clone() })]));
+    let late = Report { pipeline, release, assigned_by, progress, serving: true, instances, failure: None };
+    world.ok(world.reports(vec![(0, Report { assigned_by: None, ..late.clone() })]));
     assert_eq!(world.rollout(back).sets.disturbed, set([0, 1]), "that may be from before the step");
     world.ok(world.reports(vec![(0, late)]));
     assert_eq!(world.rollout(back).sets.disturbed, set([1]));
@@ -250,9 +250,9 @@ fn target_that_was_going_back_recovers_under_the_next_rollback() {
     world.ok(revert(aborted, [0, 2]));
     let back = world.start(&good, Purpose::Rollback).unwrap();
     assert_eq!(world.rollout(back).sets.disturbed, set([0, 2]));
-    let (pipeline, release, answers) = (name("shop"), Some(good), Some(AssignedBy::Revert(aborted)));
+    let (pipeline, release, assigned_by) = (name("shop"), Some(good), Some(AssignedBy::Revert(aborted)));
     let (progress, instances) = (Progress::Healthy, Vec::new());
-    let report = Report { pipeline, release, answers, progress, serving: true, instances, failure: None };
+    let report = Report { pipeline, release, assigned_by, progress, serving: true, instances, failure: None };
     world.ok(world.reports(vec![(0, report)]));
     assert_eq!(world.rollout(back).sets.disturbed, set([2]));
 }
@@ -260,10 +260,10 @@ fn target_that_was_going_back_recovers_under_the_next_rollback() {
 #[test]
 fn target_at_risk_that_was_left_out_counts_again_once_it_is_back() {
     let (mut world, _, back, _) = preempted(1);
-    let change = |targets| RolloutAction::ChangeTargets { rollout: back, targets, left_out: set([]) };
+    let change = |targets| RolloutAction::AssignTargets { rollout: back, targets, left_out: set([]) };
     world.connect(1, &set(1..4));
     world.ok(FleetAction::DeclareLost { targets: set([0]) });
-    world.ok(RolloutAction::ChangeTargets { rollout: back, targets: set([]), left_out: set([0]) });
+    world.ok(RolloutAction::AssignTargets { rollout: back, targets: set([]), left_out: set([0]) });
     world.clone().ok(change(set([1])));
     world.connect(1, &set(0..4));
     assert_eq!(world.refused(change(set([1]))), "too_many_unavailable");
@@ -284,9 +284,9 @@ fn report_from_before_a_step_does_not_answer_it() {
     assert!(world.rollout(id).sets.restored.is_empty(), "it may have begun to change since it said that it is healthy");
     let (pipeline, release) = (name("shop"), Some(good.clone()));
     let (progress, instances) = (Progress::Healthy, Vec::new());
-    let before = Report { pipeline, release, answers: None, progress, serving: true, instances, failure: None };
+    let before = Report { pipeline, release, assigned_by: None, progress, serving: true, instances, failure: None };
     let late =
-        world.reports(vec![(canary, Report { answers: Some(AssignedBy::Change(id)), ..before.clone() }), (canary, before)]);
+        world.reports(vec![(canary, Report { assigned_by: Some(AssignedBy::Change(id)), ..before.clone() }), (canary, before)]);
     world.ok(late);
     let next = decide(&world, id, &set(0..4), &set([]), 0);
     assert!(matches!(waits(&next), WaitReason::Restoration { .. }), "{next:?}");

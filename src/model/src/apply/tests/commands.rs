@@ -4,7 +4,7 @@ use crate::{
     actor_failure::{ActorFailure, actor_failure_key},
     apply::testing::*,
     build::Build,
-    cluster::{ANSWER_AGE_MAX, Answer, Cluster, Epoch},
+    cluster::{Cluster, Epoch, IDEMPOTENCY_KEY_AGE_MAX, IdempotencyRecord},
     command::*,
     digest::Digest,
     event::{Event, EventKind, Subject},
@@ -25,14 +25,14 @@ fn retried_command_gets_the_first_answer_for_a_day() {
     assert_eq!((again.outcome.replayed, again.outcome.subject, again.events.len()), (true, first.outcome.subject, 0));
     let mut another = Command { idempotency_key: Some("k".into()), ..world.command(request(2)) };
     another.fingerprint = Some(Digest::of(b"another request"));
-    assert_eq!(world.propose(another).unwrap_err().code(), "key_reused");
-    world.now.0 += ANSWER_AGE_MAX.0 + 1;
+    assert_eq!(world.propose(another).unwrap_err().code(), "idempotency_key_reused");
+    world.now.0 += IDEMPOTENCY_KEY_AGE_MAX.0 + 1;
     let mut other = world.command(request(2));
     other.idempotency_key = Some("l".into());
     world.propose(other).unwrap();
-    assert!(world.tables.get::<Answer>(&key("k")).unwrap().is_none());
+    assert!(world.tables.get::<IdempotencyRecord>(&key("k")).unwrap().is_none());
     assert!(!world.propose(command).unwrap().outcome.replayed, "it is carried out anew");
-    assert_eq!(world.get::<Cluster>(Key::all()).answer_count, 2);
+    assert_eq!(world.get::<Cluster>(Key::all()).idempotency_key_count, 2);
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn events_count_the_waves_from_one() {
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.complete(id);
     let waves = |kind| events(&world, kind).iter().map(|event| event.data[&DataKey::Wave].clone()).collect::<Vec<_>>();
-    assert_eq!(waves(EventKind::RolloutTargetsChanged), ["1", "2", "3"]);
+    assert_eq!(waves(EventKind::RolloutTargetsAssigned), ["1", "2", "3"]);
     assert_eq!(waves(EventKind::RolloutGateJudged), ["1", "1", "2", "2", "3"]);
     assert_eq!(waves(EventKind::RolloutWaveStarted), ["2", "3"]);
 }

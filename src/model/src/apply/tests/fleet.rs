@@ -51,7 +51,7 @@ fn target_that_joins_gets_the_stable_release_and_the_new_one_at_the_end() {
     assert_eq!(world.assigned(3).as_ref(), Some(&first));
     world.report(3, Some(&first), Progress::Healthy, true);
     let stranger =
-        RolloutAction::ChangeTargets { rollout: id, targets: RoaringBitmap::from_iter([3]), left_out: RoaringBitmap::new() };
+        RolloutAction::AssignTargets { rollout: id, targets: RoaringBitmap::from_iter([3]), left_out: RoaringBitmap::new() };
     assert_eq!(world.refused(stranger), "illegal_transition");
     for target in world.wave_targets(id) {
         world.report(target, Some(&second), Progress::Healthy, true);
@@ -119,7 +119,7 @@ fn target_cordoned_during_a_rollout_is_not_changed() {
     let canary = world.wave_targets(id).min().unwrap();
     world.ok(FleetAction::Cordon { name: name(&format!("web-{canary}")), why: "disk".into() });
     let targets = world.wave_targets(id);
-    let tell = RolloutAction::ChangeTargets { rollout: id, targets, left_out: RoaringBitmap::new() };
+    let tell = RolloutAction::AssignTargets { rollout: id, targets, left_out: RoaringBitmap::new() };
     assert_eq!(world.refused(tell), "illegal_transition");
 }
 
@@ -376,7 +376,7 @@ fn report_longer_than_any_agent_sends_is_cut() {
     let report = Report {
         pipeline: name("shop"),
         release: None,
-        answers: None,
+        assigned_by: None,
         progress: Progress::Failed,
         serving: false,
         instances: vec![instance; 10_000],

@@ -63,7 +63,7 @@ fn target_that_left_takes_nothing_of_the_unavailability_budget() {
     world.leave(0);
     world.report(0, None, Progress::Stopped, false);
     let next = decide(&world, id, &all, &none, LATE);
-    assert_eq!(next.action, Some(RolloutAction::ChangeTargets { rollout: id, targets: set([1]), left_out: none }));
+    assert_eq!(next.action, Some(RolloutAction::AssignTargets { rollout: id, targets: set([1]), left_out: none }));
     world.ok(next.action.unwrap());
 }
 

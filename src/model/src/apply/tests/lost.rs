@@ -37,7 +37,7 @@ fn serve(world: &mut World, target: u32, release: &ReleaseId, environment: &str)
     let report = Report {
         pipeline: name("shop"),
         release: Some(release.clone()),
-        answers: None,
+        assigned_by: None,
         progress: Progress::Healthy,
         serving: true,
         instances: vec![instance],

@@ -153,7 +153,7 @@ fn carry_out(world: &mut World, id: RolloutId) {
         let action = decide(world, id, &members, &set([]), 10).action.unwrap();
         let serving = ObservedSets::of(&world.tables, &name("shop"), &members).unwrap().serving;
         world.ok(action.clone());
-        let RolloutAction::ChangeTargets { targets, .. } = action else { continue };
+        let RolloutAction::AssignTargets { targets, .. } = action else { continue };
         let Rollout { head, plan, .. } = world.rollout(id);
         let stopped = &targets & serving;
         let infos = stopped.iter().map(|target| world.get::<Target>(key(target)).info);
@@ -239,7 +239,7 @@ fn rollout_that_cannot_be_planned_ends_with_the_reason() {
     world.ok(FleetAction::Cordon { name: name("web-0"), why: "disk".into() });
     world.begin(id);
     assert_eq!((world.rollout(id).state, refused_for(&world, id)), (RolloutState::Canceled, "no_targets"));
-    let refuse = |rollout| RolloutAction::Reject { rollout, rejection: Box::new(Rejection::KeyReused) };
+    let refuse = |rollout| RolloutAction::Reject { rollout, rejection: Box::new(Rejection::IdempotencyKeyReused) };
     assert_eq!(world.refused(refuse(id)), "illegal_transition");
     world.ok(FleetAction::Uncordon { name: name("web-0") });
     let begun = world.start(&release, Purpose::Deploy).unwrap();
@@ -287,10 +287,10 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
         first_ports.set(TargetChunk::of(&set([canary]), 0), Some(20_000 + 2 * number));
         world.put(&PortLeases { chunk: 0, pipeline, service, port, first_ports });
     }
-    let change = |target| RolloutAction::ChangeTargets { rollout: id, targets: set([target]), left_out: set([]) };
+    let change = |target| RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) };
     assert_eq!(world.refused(change(canary)), "no_free_ports");
     let next = decide(&world, id, &all, &none, 0).action.unwrap();
-    let left_out = RolloutAction::ChangeTargets { rollout: id, targets: set([]), left_out: set([canary]) };
+    let left_out = RolloutAction::AssignTargets { rollout: id, targets: set([]), left_out: set([canary]) };
     assert_eq!(next, left_out);
     world.ok(left_out);
     assert!(decide(&world, id, &all, &none, 0).waits_for.is_some_and(|waits| waits.needs_person()));

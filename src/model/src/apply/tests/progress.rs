@@ -37,7 +37,7 @@ fn fail(world: &mut World, target: u32, reason: &str) {
     let report = Report {
         pipeline: name("shop"),
         release: world.assigned(target),
-        answers: world.assigned_by(target),
+        assigned_by: world.assigned_by(target),
         progress: Progress::Failed,
         serving: false,
         instances: Vec::new(),

@@ -183,7 +183,7 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
     let say = |world: &mut World, target, instances| {
         let (pipeline, release) = (name("shop"), Some(new.clone()));
         let report =
-            Report { pipeline, release, answers: None, progress: Progress::Healthy, serving: true, instances, failure: None };
+            Report { pipeline, release, assigned_by: None, progress: Progress::Healthy, serving: true, instances, failure: None };
         let action = world.reports(vec![(target, report)]);
         world.ok(action);
     };

@@ -122,7 +122,7 @@ fn target_that_cannot_go_back_is_unreachable_or_fails_the_rollout() {
         assert_eq!(rollout.state, expected);
         let expected = if unreachable.is_empty() { RoaringBitmap::new() } else { [moved].into() };
         assert_eq!(rollout.sets.left_out, expected, "only what it touched");
-        assert_eq!(rollout.sets.unrestored.contains(moved), unreachable.is_empty());
+        assert_eq!(rollout.sets.restore_failed.contains(moved), unreachable.is_empty());
         assert_ne!(world.assigned(moved), Some(bad), "whatever the end, it is assigned the stable release");
     }
 }
@@ -198,7 +198,7 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
     assert_eq!(world.rollout(waits).state, RolloutState::Preempted);
     assert_eq!(world.rollout(back).before, vec![(Some(third.clone()), moved.clone())]);
     let sets = world.rollout(back).sets;
-    assert!(sets.unserving.is_empty() && sets.down_before.is_empty(), "the canary serves: {sets:?}");
+    assert!(sets.not_serving.is_empty() && sets.down_before.is_empty(), "the canary serves: {sets:?}");
     assert_eq!((world.assigned(canary), world.assigned((canary + 1) % 6)), (Some(third.clone()), Some(second.clone())));
     let quarantined: Vec<_> = world.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
     assert_eq!(quarantined, [third.clone(), second.clone()]);
@@ -250,7 +250,7 @@ fn release_that_stays_after_an_aborted_rollback_is_one_to_go_back_to() {
 fn rollback_to_the_stable_release_undoes_a_rollout() {
     let (mut world, file) = World::with_fleet(4, FILE);
     let stable = world.deployed(1, &file);
-    assert_eq!(world.start(&stable, Purpose::Rollback).unwrap_err().code(), "runs_already");
+    assert_eq!(world.start(&stable, Purpose::Rollback).unwrap_err().code(), "already_deployed");
     let next = world.release(2, &file);
     let forward = world.start(&next, Purpose::Deploy).unwrap();
     world.change_wave(forward);
@@ -311,7 +311,7 @@ fn failed_rollback_leaves_targets_that_it_did_not_change_alone() {
     let (first, second) = (world.deployed(1, &file), world.deployed(2, &file));
     let back = world.start(&first, Purpose::Rollback).unwrap();
     let (moved, others) = ((0..5).collect::<RoaringBitmap>(), 5..10);
-    world.ok(RolloutAction::ChangeTargets { rollout: back, targets: moved.clone(), left_out: Default::default() });
+    world.ok(RolloutAction::AssignTargets { rollout: back, targets: moved.clone(), left_out: Default::default() });
     moved.iter().for_each(|target| world.report(target, Some(&first), Progress::Failed, false));
     world.judge(back, Verdict::Fail).unwrap();
     assert_eq!(world.rollout(back).state, RolloutState::Failed);
@@ -332,7 +332,7 @@ fn rollback_knows_a_canary_through_every_further_rollback() {
     let canary = world.wave_targets(forward);
     let others = RoaringBitmap::from_iter(0..6) - &canary;
     let moved = others.min().unwrap();
-    let change = |rollout| RolloutAction::ChangeTargets { rollout, targets: [moved].into(), left_out: Default::default() };
+    let change = |rollout| RolloutAction::AssignTargets { rollout, targets: [moved].into(), left_out: Default::default() };
     let preempted = world.start(&first, Purpose::Rollback).unwrap();
     world.ok(change(preempted));
     let back = world.start(&oldest, Purpose::Rollback).unwrap();

@@ -51,14 +51,14 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let first = world.wave_targets(id);
-    let tell = |targets: &RoaringBitmap| RolloutAction::ChangeTargets {
+    let tell = |targets: &RoaringBitmap| RolloutAction::AssignTargets {
         rollout: id,
         targets: targets.clone(),
         left_out: RoaringBitmap::new(),
     };
     let others = RoaringBitmap::from_iter(0..6) - &first;
     assert_eq!(world.refused(tell(&others)), "illegal_transition");
-    let both = RolloutAction::ChangeTargets { rollout: id, targets: others.clone(), left_out: others };
+    let both = RolloutAction::AssignTargets { rollout: id, targets: others.clone(), left_out: others };
     assert_eq!(world.refused(both), "illegal_transition");
     assert_eq!(world.judge(id, Verdict::Pass).unwrap_err().code(), "illegal_transition", "nothing was changed");
     assert_eq!(world.refused(RolloutAction::Promote { rollout: id, why: Some("now".into()) }), "illegal_transition");
@@ -94,7 +94,7 @@ fn in_place_change_is_refused_beyond_max_unavailable_or_one_zone() {
     world.deployed(1, &file);
     let release = world.release(2, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
-    let tell = |targets: &[u32]| RolloutAction::ChangeTargets {
+    let tell = |targets: &[u32]| RolloutAction::AssignTargets {
         rollout: id,
         targets: targets.iter().copied().collect(),
         left_out: RoaringBitmap::new(),
@@ -123,7 +123,7 @@ fn targets_are_not_changed_while_the_wave_bakes_or_goes_back() {
     let wave = world.wave_targets(id);
     let (first, late) = (wave.min().unwrap(), RoaringBitmap::from([wave.max().unwrap()]));
     let change =
-        |targets: RoaringBitmap, unreachable| RolloutAction::ChangeTargets { rollout: id, targets, left_out: unreachable };
+        |targets: RoaringBitmap, unreachable| RolloutAction::AssignTargets { rollout: id, targets, left_out: unreachable };
     world.ok(change([first].into(), late.clone()));
     let mut aborted = world.clone();
     aborted.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
@@ -143,7 +143,7 @@ fn rolling_rollout_expands_with_its_second_batch_and_each_batch_has_its_own_dead
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let mut change = |targets: &[u32], unreachable: &[u32]| {
         let (targets, unreachable) = (targets.iter().copied().collect(), unreachable.iter().copied().collect());
-        world.ok(RolloutAction::ChangeTargets { rollout: id, targets, left_out: unreachable });
+        world.ok(RolloutAction::AssignTargets { rollout: id, targets, left_out: unreachable });
         let rollout = world.rollout(id);
         let (wave, gate, targets, elapsed) = (rollout.wave, rollout.gate, rollout.targets_assigned(), Millis(5000));
         world.ok(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned: targets, elapsed });
@@ -176,7 +176,7 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
     assert_eq!(world.refused(RolloutAction::Resume { rollout: id }), "illegal_transition");
     world.ok(RolloutAction::Pause { rollout: id, why: Some("lunch".into()) });
     let targets = world.wave_targets(id);
-    let tell = RolloutAction::ChangeTargets { rollout: id, targets, left_out: RoaringBitmap::new() };
+    let tell = RolloutAction::AssignTargets { rollout: id, targets, left_out: RoaringBitmap::new() };
     assert_eq!(world.refused(tell), "illegal_transition");
     world.ok(RolloutAction::Resume { rollout: id });
     world.change_wave(id);
@@ -280,8 +280,8 @@ fn each_wave_waits_is_active_passes_or_fails() {
 #[test]
 fn policy_limits_hold_whatever_strategy_the_file_names() {
     let (mut world, _) = World::with_fleet(10, FILE);
-    let policy = PolicyLimits { least_bake: Some(Millis(60_000)), first_wave_max: Some(Amount::Count(1)) };
-    let zero = PolicyLimits { first_wave_max: Some(Amount::Count(0)), ..policy.clone() };
+    let policy = PolicyLimits { min_bake: Some(Millis(60_000)), max_first_wave: Some(Amount::Count(1)) };
+    let zero = PolicyLimits { max_first_wave: Some(Amount::Count(0)), ..policy.clone() };
     let create = |policy| EnvironmentAction::Create { name: name("strict"), selector: Default::default(), policy };
     assert_eq!(world.refused(create(zero)), "invalid");
     world.ok(create(policy.clone()));
@@ -319,7 +319,7 @@ fn batch_of_reports_is_one_event_per_rollout() {
     let report = crate::fleet::observation::Report {
         pipeline: name("shop"),
         release: Some(release),
-        answers: Some(AssignedBy::Change(id)),
+        assigned_by: Some(AssignedBy::Change(id)),
         progress: Progress::Healthy,
         serving: true,
         instances: Vec::new(),
@@ -349,7 +349,7 @@ fn report_that_is_not_newer_for_its_agent_changes_nothing() {
     let report = |progress| crate::fleet::observation::Report {
         pipeline: name("shop"),
         release: Some(release.clone()),
-        answers: Some(AssignedBy::Change(id)),
+        assigned_by: Some(AssignedBy::Change(id)),
         progress,
         serving: true,
         instances: Vec::new(),

@@ -232,7 +232,7 @@ fn stragglers_go_with_the_next_rollout() {
     world.connect(1, &set(0..3));
     world.report(2, Some(&old), Progress::Healthy, true);
     for target in 0..2 {
-        world.ok(RolloutAction::ChangeTargets { rollout: id, targets: set([target]), left_out: set([]) });
+        world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) });
         world.report(target, Some(&new), Progress::Healthy, true);
     }
     world.judge(id, crate::rollout::Verdict::Pass).unwrap();
@@ -240,7 +240,7 @@ fn stragglers_go_with_the_next_rollout() {
     let third = world.release(3, &file);
     let id = world.start(&third, Purpose::Deploy).unwrap();
     assert_eq!((step(&world, 0), world.refused(catch_up([2], []))), (None, "held"));
-    world.ok(RolloutAction::ChangeTargets { rollout: id, targets: set([2]), left_out: set([]) });
+    world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([2]), left_out: set([]) });
     assert_eq!(world.assigned(2), Some(third));
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
     world.ok(RolloutAction::RevertTargets { rollout: id, targets: set([2]) });
@@ -257,7 +257,7 @@ fn targets_that_were_lost_while_others_went_back_in_place_follow_step_by_step() 
     let bad = world.release(2, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     for target in 0..3 {
-        world.ok(RolloutAction::ChangeTargets { rollout: id, targets: set([target]), left_out: set([]) });
+        world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) });
         world.report(target, Some(&bad), Progress::Healthy, true);
     }
     world.connect(1, &set([2, 3]));

@@ -62,7 +62,7 @@ fn wave_is_changed_then_waited_for_by_name() {
     let (mut world, id, canary, release) = begun();
     let (all, none) = (set(0..6), set([]));
     let first = decide(&world, id, &all, &none, 0);
-    assert_eq!(first.action, Some(RolloutAction::ChangeTargets { rollout: id, targets: set([canary]), left_out: none.clone() }));
+    assert_eq!(first.action, Some(RolloutAction::AssignTargets { rollout: id, targets: set([canary]), left_out: none.clone() }));
     world.change_wave(id);
     let next = decide(&world, id, &all, &none, 1);
     assert!(matches!(waits(&next), WaitReason::Convergence { targets, .. } if *targets == sample([canary])), "{next:?}");
@@ -114,7 +114,7 @@ fn wave_without_connected_targets_never_passes() {
     assert_eq!(*waits(&away), WaitReason::Connection { targets: sample([canary]) });
     let left_out = decide(&world, id, &others, &set([canary]), LATE).action.unwrap();
     assert!(
-        matches!(&left_out, RolloutAction::ChangeTargets { targets, left_out: unreachable, .. } if targets.is_empty() && unreachable.contains(canary))
+        matches!(&left_out, RolloutAction::AssignTargets { targets, left_out: unreachable, .. } if targets.is_empty() && unreachable.contains(canary))
     );
     world.ok(left_out);
     assert_eq!(*waits(&decide(&world, id, &others, &set([canary]), LATE)), WaitReason::NoTargetsConnected { wave: 0 });

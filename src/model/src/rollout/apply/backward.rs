@@ -133,6 +133,6 @@ pub(crate) fn finish_rollback<T: Tables>(
         return end(context, rollout, RolloutState::RolledBack, Some(reason));
     }
     let reason = EndReason::NotRestored { targets: stuck.len() };
-    rollout.sets.unrestored = stuck;
+    rollout.sets.restore_failed = stuck;
     end(context, rollout, RolloutState::Failed, Some(reason))
 }

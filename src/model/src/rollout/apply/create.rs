@@ -156,7 +156,7 @@ pub(crate) fn quarantine<T: Tables>(
 
 /// Starts a rollout to each environment that deploys one of `branches` automatically. Where one cannot start, an event says why, and the
 /// others start all the same.
-pub(crate) fn start_automatically<T: Tables>(
+pub(crate) fn create_automatic_rollouts<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
     branches: &[String],

@@ -24,16 +24,16 @@ use crate::{
 };
 
 /// Assigns targets of the present wave the release.
-pub(crate) fn change_targets<T: Tables>(
+pub(crate) fn assign_targets<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
     targets: &RoaringBitmap,
     left_out: &RoaringBitmap,
 ) -> Result<Subject, RuleError> {
-    let mut rollout = open(context, id, RefusedStep::ChangeTargets)?;
+    let mut rollout = open(context, id, RefusedStep::AssignTargets)?;
     let is_forward = rollout.state.is_forward() || !is_enforced(Check::Forward);
     if !is_forward || rollout.gate != Gate::Convergence || rollout.paused.is_some() {
-        return Err(illegal(&rollout, RefusedStep::ChangeTargets));
+        return Err(illegal(&rollout, RefusedStep::AssignTargets));
     }
     let members = members(context.tables, &rollout.environment)?;
     let wave = rollout.wave_targets(&members);
@@ -74,7 +74,7 @@ pub(crate) fn change_targets<T: Tables>(
         // The deadline is one of batches: it starts anew with each.
         rollout.elapsed = Millis(0);
     }
-    let event = context.event(Subject::Rollout(id), EventKind::RolloutTargetsChanged);
+    let event = context.event(Subject::Rollout(id), EventKind::RolloutTargetsAssigned);
     event.data(DataKey::Wave, rollout.wave + 1).data(DataKey::Targets, targets.len()).data(DataKey::LeftOut, left_out.len());
     if rollout.state == RolloutState::Deploying && !rollout.settings.canary && !first_batch {
         move_to(context, &mut rollout, RolloutState::RollingOut, None)?;

@@ -10,7 +10,7 @@ mod start;
 mod steps;
 
 pub(crate) use catch_up::{catch_up, follow_again};
-pub(crate) use create::start_automatically;
+pub(crate) use create::create_automatic_rollouts;
 pub(crate) use progress::Progress;
 
 use crate::{
@@ -35,8 +35,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RolloutAct
         }
         RolloutAction::Start { rollout, plan, basis } => start::start(context, *rollout, plan, basis),
         RolloutAction::Reject { rollout, rejection } => start::reject(context, *rollout, rejection),
-        RolloutAction::ChangeTargets { rollout, targets, left_out } => {
-            forward::change_targets(context, *rollout, targets, left_out)
+        RolloutAction::AssignTargets { rollout, targets, left_out } => {
+            forward::assign_targets(context, *rollout, targets, left_out)
         }
         RolloutAction::RecordElapsed { rollout, wave, gate, targets_assigned: targets, elapsed } => {
             forward::record_elapsed(context, *rollout, (*wave, *gate, *targets), *elapsed)

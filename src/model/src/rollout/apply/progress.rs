@@ -145,8 +145,8 @@ impl AtWork {
 
 /// Whether the report answers the last step that assigned its target a release before the rollout `id` preempted others.
 fn is_last_step<T: ReadTables>(tables: &T, id: RolloutId, observation: &Observation) -> Result<bool, TablesError> {
-    let answers = observation.report.answers;
-    let Some(AssignedBy::Change(mut preempted) | AssignedBy::Revert(mut preempted)) = answers else { return Ok(false) };
+    let assigned_by = observation.report.assigned_by;
+    let Some(AssignedBy::Change(mut preempted) | AssignedBy::Revert(mut preempted)) = assigned_by else { return Ok(false) };
     // Each was preempted by a later one.
     while preempted < id {
         let targets: Option<RolloutTargets> = tables.get(&targets_key(preempted, chunk_of(observation.target)))?;
@@ -155,7 +155,7 @@ fn is_last_step<T: ReadTables>(tables: &T, id: RolloutId, observation: &Observat
             target => sets.changed.contains(target).then_some(AssignedBy::Change(preempted)),
         });
         let head: Option<RolloutHead> = tables.get(&key(preempted.0))?;
-        let Some(next) = head.and_then(|head| head.preempted_by).filter(|_| last.is_none() || last == answers) else {
+        let Some(next) = head.and_then(|head| head.preempted_by).filter(|_| last.is_none() || last == assigned_by) else {
             return Ok(false);
         };
         preempted = next;
@@ -183,11 +183,11 @@ fn count(head: &mut RolloutHead, targets: &mut RolloutTargets, observation: &Obs
         is_changed |= is_other;
         is_other
     };
-    set(&mut sets.unserving, !report.serving);
+    set(&mut sets.not_serving, !report.serving);
     let is_reverting = sets.reverted.contains(target);
     let step = if is_reverting { AssignedBy::Revert(head.id) } else { AssignedBy::Change(head.id) };
     // An earlier report may be on the same release, and no longer hold.
-    let is_answer = report.answers == Some(step);
+    let is_answer = report.assigned_by == Some(step);
     let is_failed = is_answer && matches!(report.progress, Observed::Failed | Observed::Unhealthy);
     if is_reverting {
         let restored = if head.stable.is_none() { Observed::Stopped } else { Observed::Healthy };
@@ -200,7 +200,7 @@ fn count(head: &mut RolloutHead, targets: &mut RolloutTargets, observation: &Obs
             set(&mut sets.down_before, false);
             set(&mut sets.given_up, false);
         }
-        set(&mut sets.unrestored, is_failed);
+        set(&mut sets.restore_failed, is_failed);
     } else if sets.changed.contains(target) {
         let healthy = is_answer && report.progress == Observed::Healthy;
         if set(&mut sets.healthy, healthy) {

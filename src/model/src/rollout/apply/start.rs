@@ -111,7 +111,7 @@ fn take_over(rollout: &mut Rollout, open: &Rollout, members: &RoaringBitmap) {
     rollout.before = assigned_before(open);
     rollout.sets.disturbed = availability::left_behind(open, rollout, members);
     let touched = rollout.touched();
-    rollout.sets.unserving = &open.sets.unserving & &touched;
+    rollout.sets.not_serving = &open.sets.not_serving & &touched;
     rollout.sets.down_before = &open.sets.down_before & &touched;
 }
 

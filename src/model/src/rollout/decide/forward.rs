@@ -82,7 +82,7 @@ fn converge<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions, wav
     changeable -= &without_ports;
     let left_out = (left_out | without_ports) - &sets.left_out;
     if !batch.is_empty() || !left_out.is_empty() {
-        return Ok(Next::act(RolloutAction::ChangeTargets { rollout: rollout.id, targets: batch, left_out }));
+        return Ok(Next::act(RolloutAction::AssignTargets { rollout: rollout.id, targets: batch, left_out }));
     }
     if !wave.pending.is_empty() {
         let targets = TargetSample::of(tables, &wave.pending)?;

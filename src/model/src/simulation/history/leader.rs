@@ -100,7 +100,7 @@ impl History {
         let wave = rollout.wave_targets(&members);
         let action = match (self.random.below(6), rollout.state.is_forward()) {
             (0 | 4, true) => {
-                RolloutAction::ChangeTargets { rollout: id, targets: &unchanged & &wave, left_out: RoaringBitmap::new() }
+                RolloutAction::AssignTargets { rollout: id, targets: &unchanged & &wave, left_out: RoaringBitmap::new() }
             }
             (1, true) => {
                 let (wave, gate, verdict) = (rollout.wave, rollout.gate, Verdict::Pass);
@@ -108,14 +108,14 @@ impl History {
             }
             (2, true) => {
                 let one = unchanged.iter().take(1).collect();
-                RolloutAction::ChangeTargets { rollout: id, targets: one, left_out: RoaringBitmap::new() }
+                RolloutAction::AssignTargets { rollout: id, targets: one, left_out: RoaringBitmap::new() }
             }
             (3, true) if rollout.settings.in_place && rollout.sets.healthy.len() > 2 => {
                 RolloutAction::Abort { rollout: id, why: Some("it is in the way".into()) }
             }
             (2 | 3, false) => RolloutAction::FinishRollback { rollout: id, unreachable: RoaringBitmap::new() },
             (4, false) => {
-                RolloutAction::ChangeTargets { rollout: id, targets: &unchanged & &wave, left_out: RoaringBitmap::new() }
+                RolloutAction::AssignTargets { rollout: id, targets: &unchanged & &wave, left_out: RoaringBitmap::new() }
             }
             (_, false) => RolloutAction::RevertTargets { rollout: id, targets: rollout.touched() - &rollout.sets.reverted },
             _ => return Ok(()),

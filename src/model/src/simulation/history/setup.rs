@@ -114,11 +114,11 @@ impl History {
         let selectors = [("production", "role", "web"), ("staging", "role", "staging"), ("edge", "tier", "gold")];
         let selectors: Vec<_> = selectors.into_iter().take(if pipelines.len() == 3 { 3 } else { 2 }).collect();
         for (environment, label, value) in &selectors {
-            let first_wave_max = (*environment == "staging").then_some(Amount::Count(1));
+            let max_first_wave = (*environment == "staging").then_some(Amount::Count(1));
             world.ok(EnvironmentAction::Create {
                 name: name(environment),
                 selector: BTreeMap::from([((*label).into(), (*value).into())]),
-                policy: PolicyLimits { first_wave_max, ..PolicyLimits::default() },
+                policy: PolicyLimits { max_first_wave, ..PolicyLimits::default() },
             });
         }
         for runner in ["r1", "r2"] {

@@ -50,11 +50,11 @@ impl Checks {
             if !rollout.touched().contains(target) && !book.disturbed.contains(target) {
                 continue;
             }
-            if !report.serving || report.answers == Some(step) && report.progress == Progress::Healthy {
+            if !report.serving || report.assigned_by == Some(step) && report.progress == Progress::Healthy {
                 book.beside.remove(target);
             }
             match report.progress {
-                Progress::Healthy if report.answers == Some(step) => {
+                Progress::Healthy if report.assigned_by == Some(step) => {
                     book.disturbed.remove(target);
                     book.free.remove(target);
                 }

@@ -111,11 +111,11 @@ impl Checks {
 
     /// Notes the targets whose desired state may change with the events of a command.
     pub(super) fn note_affected(&mut self, history: &History, applied: &Applied) {
-        use EventKind::{EnvironmentCreated, EnvironmentTargetsCaughtUp, RolloutTargetsChanged, RolloutTargetsReverted};
+        use EventKind::{EnvironmentCreated, EnvironmentTargetsCaughtUp, RolloutTargetsAssigned, RolloutTargetsReverted};
         for event in &applied.events {
             let affects_all = matches!(
                 event.kind,
-                EnvironmentCreated | EnvironmentTargetsCaughtUp | RolloutTargetsChanged | RolloutTargetsReverted
+                EnvironmentCreated | EnvironmentTargetsCaughtUp | RolloutTargetsAssigned | RolloutTargetsReverted
             );
             if let Subject::Target(name) = &event.subject {
                 self.affected.extend(state::target_number(&history.world.tables, name));

@@ -33,7 +33,7 @@ impl Checks {
             self.rollout(history, command, &history.rollout(*id))?;
         }
         match &command.action {
-            Action::Rollout(RolloutAction::ChangeTargets { rollout, .. }) => {
+            Action::Rollout(RolloutAction::AssignTargets { rollout, .. }) => {
                 let rollout = history.rollout(*rollout);
                 let before = self.changed.insert(rollout.id, rollout.sets.changed.clone()).unwrap_or_default();
                 let changed = &rollout.sets.changed - before;
