@@ -3,7 +3,6 @@
 /// Files of one crate: the first names what the second defines. Without these arrows there is no circle.
 pub const KNOWN: &[(&str, &str)] = &[
     ("src/artifacts/src/store.rs", "src/artifacts/src/store/embedded.rs"),
-    ("src/artifacts/src/store/layout.rs", "src/artifacts/src/store/embedded.rs"),
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/disk.rs"),
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/inspect.rs"),
     ("src/model/src/change.rs", "src/model/src/actor_failure.rs"),
@@ -13,12 +12,10 @@ pub const KNOWN: &[(&str, &str)] = &[
     ("src/model/src/change.rs", "src/model/src/pipeline/state.rs"),
     ("src/model/src/change.rs", "src/model/src/release/state.rs"),
     ("src/model/src/change.rs", "src/model/src/repository/state.rs"),
-    ("src/model/src/command.rs", "src/model/src/cluster.rs"),
     ("src/model/src/fleet/state.rs", "src/model/src/change.rs"),
     ("src/model/src/pipeline_file/file.rs", "src/model/src/pipeline_file/check.rs"),
     ("src/model/src/pipeline_file/file.rs", "src/model/src/pipeline_file/unsupported.rs"),
     ("src/model/src/pipeline_file/service.rs", "src/model/src/pipeline_file/health.rs"),
-    ("src/model/src/rejection.rs", "src/model/src/cluster.rs"),
     ("src/model/src/rollout/plan.rs", "src/model/src/rollout/plan/order.rs"),
     ("src/model/src/rollout/plan.rs", "src/model/src/rollout/plan/timing.rs"),
     // A record says which change it is, and a change holds the record: one knot for all entities, on purpose.
@@ -27,7 +24,6 @@ pub const KNOWN: &[(&str, &str)] = &[
     ("src/model/src/rollout/state.rs", "src/model/src/fleet/observation.rs"),
     ("src/model/src/tables.rs", "src/model/src/change.rs"),
     ("src/raft/src/feed.rs", "src/raft/src/node.rs"),
-    ("src/raft/src/types.rs", "src/raft/src/machine.rs"),
     ("src/runner/src/lib.rs", "src/runner/src/run.rs"),
     ("src/sandbox/src/shim/child.rs", "src/sandbox/src/shim/mod.rs"),
     ("src/sandbox/src/shim/mod.rs", "src/sandbox/src/shim/supervise.rs"),

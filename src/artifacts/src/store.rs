@@ -3,6 +3,7 @@
 mod count;
 pub mod embedded;
 mod layout;
+mod options;
 mod read_threads;
 pub mod scrubbing;
 mod uploads;
@@ -19,7 +20,8 @@ use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
 use swell_model::{digest::Digest, units::Millis};
 use swell_system::disk_space::{NoSpace, SpaceError};
 
-pub use embedded::{Embedded, EmbeddedOptions};
+pub use embedded::Embedded;
+pub use options::EmbeddedOptions;
 
 /// A stream of content. Chunks should stay below 1 MiB: a store buffers up to 1 MiB and one chunk.
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 use crate::change::Change;
+pub use crate::ids::Epoch;
 use crate::{
     clock::ClusterClock,
     command::Outcome,
@@ -15,11 +16,6 @@ use crate::{
     tables::{Key, ReadTables, Record, Table, TablesError, key},
     units::{Millis, Timestamp},
 };
-
-/// The number of a leadership: the Raft term in which the leader committed `BeginEpoch`. Never runs backwards.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Epoch(pub u64);
 
 /// Time for which the answer to a command with an idempotency key is kept.
 pub const IDEMPOTENCY_KEY_AGE_MAX: Millis = Millis(24 * 3_600_000);

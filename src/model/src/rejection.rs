@@ -9,9 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     archive::ArchiveRejection,
     clock::CLOCK_CONFIRM_AFTER,
-    cluster::Epoch,
     event::Subject,
-    ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
+    ids::{EnvironmentName, Epoch, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
     tables::{SCAN_RECORDS_MAX, TablesError},
 };
 

@@ -65,6 +65,8 @@ pub struct Machine {
     pub health: Arc<Health>,
 }
 
+pub type Raft = openraft::Raft<Types, Machine>;
+
 /// The responder of an entry's proposer (`None` on a follower) and the answers for it.
 type Answered = (Option<ApplyResponder<Types>>, Answers);
 

@@ -21,11 +21,11 @@ use super::{
     format::decode_id,
     health::Health,
     log_store::LogStore,
-    machine::{LogBounds, Machine, reconcile, recover_events},
+    machine::{LogBounds, Machine, Raft, reconcile, recover_events},
     network::NoPeers,
     proposer::Queue,
     threads::ConsensusThreads,
-    types::{LogId, Raft, Types},
+    types::{LogId, Types},
 };
 use swell_model::{
     command::Outcome,

@@ -15,7 +15,8 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use super::{
     Options,
     health::Health,
-    types::{Commands, Raft, Types},
+    machine::Raft,
+    types::{Commands, Types},
 };
 use swell_model::{
     clock::MonotonicTime,

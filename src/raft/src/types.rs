@@ -5,7 +5,6 @@ use std::{fmt, sync::Arc};
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
-use super::machine::Machine;
 use swell_model::{
     command::{Command, Outcome},
     rejection::Rejection,
@@ -43,7 +42,6 @@ openraft::declare_raft_types!(
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
 );
 
-pub type Raft = openraft::Raft<Types, Machine>;
 pub type LogId = alias::LogIdOf<Types>;
 pub type Vote = alias::VoteOf<Types>;
 pub type Entry = alias::EntryOf<Types>;
