@@ -113,7 +113,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         git: Some(repositories),
         commits: Commits::new(node.clone(), Some(mirrors)),
         tokens,
-        options: swell_http::Options { limits, ..swell_http::Options::default() },
+        options: swell_http::Options { limits, agent_threads: tree.agent_threads(), ..swell_http::Options::default() },
     };
     tracing::info!(address = %listener.local_addr()?, data = %options.data.display(), agents_max, "server is ready");
     let ended = tokio::select! {

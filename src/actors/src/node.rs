@@ -53,12 +53,18 @@ pub struct Handle {
     sessions: Sessions,
     _session_tasks: SessionTasks,
     _threads: Threads,
+    agent_threads: Threads,
 }
 
 impl Handle {
     /// Where `http` hands over the sessions of agents and gateways.
     pub fn sessions(&self) -> Sessions {
         self.sessions.clone()
+    }
+
+    /// Where `http` runs the sessions of agents.
+    pub fn agent_threads(&self) -> Option<tokio::runtime::Handle> {
+        self.agent_threads.handle()
     }
 
     /// Ends when the tree does without having been told to: its root failed, and nothing here would be driven any more.
@@ -77,18 +83,19 @@ impl Handle {
     }
 }
 
-/// Starts a node's tree on a thread of its own. An abort passes through several of its tasks, and each would wait behind thousands of sessions
-/// while a wave reports.
+/// Starts a node's tree on a thread of its own. An abort passes through several of its tasks, and none may wait behind requests or sessions.
 ///
 /// # Errors
 /// When an actor cannot be started at all.
 pub async fn start(options: Options) -> Result<Handle, SpawnErr> {
-    let threads = Threads::start("actors", 1).map_err(|error| SpawnErr::StartupFailed(error.into()))?;
+    let start = |name, count| Threads::start(name, count).map_err(|error| SpawnErr::StartupFailed(error.into()));
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let (threads, agent_threads) = (start("actors", 1)?, start("agent-sessions", cores)?);
     let (node, content) = (options.node.clone(), Arc::clone(&options.content));
     let (sessions, tasks) = Sessions::start(node, options.server, content, options.gateways_file.clone(), &threads);
     let started = threads.run(Actor::spawn(None, NodeActor, (options, sessions.clone()))).await;
     let (root, ended) = started.ok_or_else(|| SpawnErr::StartupFailed("the server stops".into()))??;
-    Ok(Handle { root, ended, sessions, _session_tasks: tasks, _threads: threads })
+    Ok(Handle { root, ended, sessions, _session_tasks: tasks, _threads: threads, agent_threads })
 }
 
 struct NodeActor;

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
 /// A runtime that may be dropped anywhere; what still runs on it then is aborted.
@@ -15,8 +15,15 @@ impl Threads {
     /// # Errors
     /// When the system allows no further thread.
     pub fn start(name: &str, count: usize) -> io::Result<Self> {
-        let runtime = Builder::new_multi_thread().worker_threads(count).thread_name(name).enable_all().build()?;
+        // Tasks that other threads wake come before those that sockets wake: a session sends an abort before the next one reads a report.
+        let runtime =
+            Builder::new_multi_thread().global_queue_interval(1).worker_threads(count).thread_name(name).enable_all().build()?;
         Ok(Self(Some(runtime)))
+    }
+
+    /// For spawning tasks on them; `None`: they are stopping.
+    pub fn handle(&self) -> Option<Handle> {
+        self.0.as_ref().map(|runtime| runtime.handle().clone())
     }
 
     /// Calls `spawn` here; the tasks that it spawns run on these threads.

@@ -12,7 +12,7 @@ use hyper::{
     header::{ETAG, HeaderName, HeaderValue, LOCATION},
 };
 use serde::Serialize;
-use tokio::sync::Semaphore;
+use tokio::{runtime::Handle, sync::Semaphore};
 
 use super::{
     access_rules::Rules,
@@ -80,6 +80,8 @@ pub struct Options {
     pub artifact_bytes_max: u64,
     /// How many requests and connections there are at once.
     pub limits: Limits,
+    /// Where the sessions of agents run, so that no request waits behind thousands of them. Unless set, they run where requests do.
+    pub agent_threads: Option<Handle>,
 }
 
 impl Default for Options {
@@ -91,6 +93,7 @@ impl Default for Options {
             heartbeat: Duration::from_secs(10),
             artifact_bytes_max: swell_artifacts::pieces::CONTENT_BYTES_MAX,
             limits: Limits::default(),
+            agent_threads: None,
         }
     }
 }

@@ -3,14 +3,21 @@
 
 use std::{sync::Arc, time::Duration};
 
+use axum::BoxError;
 use hyper::{Request, StatusCode, body::Incoming, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
     service::TowerToHyperService,
 };
-use tokio::net::{TcpListener, TcpStream};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    runtime::Handle,
+};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{AbortOnDropHandle, TaskTracker},
+};
 
 use super::{
     Api,
@@ -33,6 +40,8 @@ const EVICTION_GRACE: Duration = Duration::from_secs(1);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// How many waiting connections are closed then.
 const ACCEPT_FAILED_SHED: usize = 64;
+/// How the connection of an agent's session begins.
+const AGENT_REQUEST: &[u8] = b"GET /v1/agents/session ";
 
 /// Serves the API over HTTP/1.1 and HTTP/2 without TLS until `stop` completes; then gives requests five seconds to finish.
 ///
@@ -80,11 +89,13 @@ struct Front {
     http2: auto::Builder<TokioExecutor>,
     head_timeout: Duration,
     idle_timeout: Duration,
+    agent_threads: Option<Handle>,
 }
 
 impl Front {
     fn new(api: Api) -> Self {
         let (head_timeout, idle_timeout) = (api.options.head_timeout, api.options.idle_timeout);
+        let agent_threads = api.options.agent_threads.clone();
         let slots = Arc::new(RequestSlots::new(&api.options.limits));
         let connections = Arc::new(Connections::new(api.options.limits.waiting, slots.places(RequestClass::Agents)));
         let mut builder = auto::Builder::new(TokioExecutor::new());
@@ -93,15 +104,15 @@ impl Front {
         builder.http2().max_concurrent_streams(STREAMS_MAX);
         let service = TowerToHyperService::new(router(api, slots));
         let (http1, http2) = (builder.clone().http1_only(), builder.http2_only());
-        Self { service, connections, http1, http2, head_timeout, idle_timeout }
+        Self { service, connections, http1, http2, head_timeout, idle_timeout, agent_threads }
     }
 
     async fn serve(
-        &self,
+        self: Arc<Self>,
         stream: TcpStream,
         connection: Arc<Connection>,
         ending: &CancellationToken,
-    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    ) -> Result<(), BoxError> {
         prepare(&stream, self.idle_timeout)?;
         let spoken = tokio::select! {
             spoken = speaks(&stream, self.head_timeout) => spoken?,
@@ -109,6 +120,25 @@ impl Front {
             () = ending.cancelled() => return Ok(()),
             () = connection.evicted() => return Ok(()),
         };
+        let mut start = [0; AGENT_REQUEST.len()];
+        // Does not wait: `speaks` has seen the first bytes.
+        stream.peek(&mut start).await?;
+        let Some(threads) = self.agent_threads.clone().filter(|_| start == AGENT_REQUEST) else {
+            return self.serve_requests(stream, spoken, connection, ending).await;
+        };
+        // A socket is watched by the threads on which it was registered.
+        let (stream, ending) = (stream.into_std()?, ending.clone());
+        let served = async move { self.serve_requests(TcpStream::from_std(stream)?, spoken, connection, &ending).await };
+        AbortOnDropHandle::new(threads.spawn(served)).await?
+    }
+
+    async fn serve_requests(
+        &self,
+        stream: TcpStream,
+        spoken: Speaks,
+        connection: Arc<Connection>,
+        ending: &CancellationToken,
+    ) -> Result<(), BoxError> {
         let builder = match spoken {
             Speaks::Http1 => &self.http1,
             Speaks::Http2 => &self.http2,

@@ -279,6 +279,19 @@ async fn agent_session_passes_frames_both_ways_until_either_end_closes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_sessions_of_agents_run_on_their_threads() {
+    let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let server = Server::with(Options { agent_threads: Some(threads.handle().clone()), ..Options::default() }).await;
+    let mut agent = socket(&server, "/v1/agents/session", Role::Agent).await;
+    agent.send(binary(&AgentToServer::Heartbeat)).await.unwrap();
+    assert!(next(&mut agent).await.is_binary());
+    threads.shutdown_background();
+    let ended = tokio::time::timeout(SOON, agent.next()).await.unwrap();
+    assert!(!ended.is_some_and(|frame| frame.is_ok_and(|frame| frame.is_binary())), "the session ends with them");
+    assert!(server.get("/v1/cluster").await.0.is_success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn heartbeat_of_an_agent_wakes_its_session_once() {
     let server = Server::start().await;
     let mut agent = socket(&server, "/v1/agents/session", Role::Agent).await;
