@@ -156,7 +156,7 @@ fn text(environment: &Environment) -> String {
         ("selects", if environment.selector.is_empty() { "every target".to_owned() } else { labels(&environment.selector) }),
         ("targets", format!("{} {}{more}", environment.members.count, names.join(", ")).trim_end().to_owned()),
         ("frozen", environment.frozen.as_ref().map(Pause::sentence).unwrap_or_default()),
-        ("least bake", environment.min_bake_ms.map(human::setting).unwrap_or_default()),
+        ("min bake", environment.min_bake_ms.map(human::setting).unwrap_or_default()),
         ("first wave", environment.max_first_wave.as_ref().map(|most| format!("at most {most}")).unwrap_or_default()),
     ])
 }

@@ -29,7 +29,7 @@ pub enum Behavior {
 /// State of a port of the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PortState {
-    IdempotencyKeys,
+    Answers,
     /// The instance or its machine died.
     Died,
     /// The agent stopped the instance, because another one replaced it.
