@@ -183,7 +183,12 @@ async fn local_runner(
     };
     let (proposer, artifacts) = (Arc::new(node.clone()), Arc::new(ArtifactsOf(node.clone())));
     let attempts = Attempts::open(attempts, Arc::clone(content), mirrors.clone(), proposer, artifacts).await?;
-    Ok(LocalRunner { name: runner.name.clone(), resources: runner.resources, attempts })
+    Ok(LocalRunner {
+        name: runner.name.clone(),
+        resources: runner.resources,
+        attempts,
+        threads: tokio::runtime::Handle::current(),
+    })
 }
 
 /// The default capacity for builds: all CPUs, and three quarters of the memory.

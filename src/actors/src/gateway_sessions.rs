@@ -241,7 +241,7 @@ impl Session {
                 due = pace.due(), if !gateway.is_unacknowledged() => {
                     due?;
                     if self.shared.published.borrow().index < index_min {
-                        pace.compare_again_after(UPDATE_EVERY);
+                        pace.wait_for_routes(link).await?;
                     } else {
                         gateway = self.send_changes(node, gateway, &mut pace, link).await?;
                     }
@@ -280,11 +280,7 @@ impl Session {
                     send(link, ServerToGateway::Refused(refusal)).await.ok();
                     return Err(DisconnectReason::AheadOfCluster);
                 }
-                if pace.behind_since.get_or_insert_with(Instant::now).elapsed() > SILENCE_MAX.as_duration() {
-                    send(link, ServerToGateway::Busy { retry_after: RETRY_AFTER }).await.ok();
-                    return Err(DisconnectReason::ServerBehind);
-                }
-                pace.compare_again_after(BEHIND_EVERY);
+                pace.wait_for_routes(link).await?;
             }
             Step::Send(update) => {
                 self.note_sent(gateway.obeyed());
@@ -383,6 +379,16 @@ impl UpdatePace {
     async fn due(&mut self) -> Result<(), DisconnectReason> {
         sleep_until(self.next_update).await;
         self.published.changed().await.map_err(|_| DisconnectReason::ServerStopping)
+    }
+
+    /// Compares again soon, since the routes of this server lag. Sends the gateway to another server when they do for long.
+    async fn wait_for_routes(&mut self, link: &mut Link<GatewayToServer, ServerToGateway>) -> Result<(), DisconnectReason> {
+        if self.behind_since.get_or_insert_with(Instant::now).elapsed() > SILENCE_MAX.as_duration() {
+            send(link, ServerToGateway::Busy { retry_after: RETRY_AFTER }).await.ok();
+            return Err(DisconnectReason::ServerBehind);
+        }
+        self.compare_again_after(BEHIND_EVERY);
+        Ok(())
     }
 
     fn compare_again_after(&mut self, delay: Duration) {

@@ -88,9 +88,8 @@ impl Handle {
 /// # Errors
 /// When an actor cannot be started at all.
 pub async fn start(options: Options) -> Result<Handle, SpawnErr> {
-    let start = |name, count| Threads::start(name, count).map_err(|error| SpawnErr::StartupFailed(error.into()));
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let (threads, agent_threads) = (start("actors", 1)?, start("agent-sessions", cores)?);
+    let failed = |error: std::io::Error| SpawnErr::StartupFailed(error.into());
+    let (threads, agent_threads) = (Threads::start("actors", 1).map_err(failed)?, Threads::for_sessions().map_err(failed)?);
     let (node, content) = (options.node.clone(), Arc::clone(&options.content));
     let (sessions, tasks) = Sessions::start(node, options.server, content, options.gateways_file.clone(), &threads);
     let started = threads.run(Actor::spawn(None, NodeActor, (options, sessions.clone()))).await;

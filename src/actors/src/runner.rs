@@ -8,7 +8,7 @@ use std::{
 };
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{runner_liveness::RunnerLiveness, supervise::beside};
@@ -39,6 +39,8 @@ pub struct LocalRunner {
     pub resources: Resources,
     /// Runs the attempts assigned to this runner.
     pub attempts: Attempts,
+    /// Where attempts run. They wait for the disk that builds keep busy, which must not hold up the actors.
+    pub threads: Handle,
 }
 
 pub(super) struct RunnerActor;
@@ -236,7 +238,7 @@ impl RunnerState {
 
     fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.retain(|task| !task.is_finished());
-        self.tasks.push(AbortOnDropHandle::new(tokio::spawn(task)));
+        self.tasks.push(AbortOnDropHandle::new(self.arguments.local.threads.spawn(task)));
     }
 
     async fn start(

@@ -15,9 +15,20 @@ impl Threads {
     /// # Errors
     /// When the system allows no further thread.
     pub fn start(name: &str, count: usize) -> io::Result<Self> {
-        // Tasks that other threads wake come before those that sockets wake: a session sends an abort before the next one reads a report.
-        let runtime =
-            Builder::new_multi_thread().global_queue_interval(1).worker_threads(count).thread_name(name).enable_all().build()?;
+        Self::build(Builder::new_multi_thread().worker_threads(count).thread_name(name))
+    }
+
+    /// Starts a thread for each core, on which tasks that other threads wake come before those that sockets wake: a session sends an abort
+    /// before the next one reads a report.
+    ///
+    /// # Errors
+    /// When the system allows no further thread.
+    pub fn for_sessions() -> io::Result<Self> {
+        Self::build(Builder::new_multi_thread().global_queue_interval(1).thread_name("agent-sessions"))
+    }
+
+    fn build(builder: &mut Builder) -> io::Result<Self> {
+        let runtime = builder.enable_all().build()?;
         Ok(Self(Some(runtime)))
     }
 

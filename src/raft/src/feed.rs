@@ -203,6 +203,8 @@ impl ChangeFeed {
 
     /// Waits for the next item; `None` once the node has stopped. Cancel safe.
     pub async fn next(&mut self) -> Option<FeedItem> {
+        // A subscriber with a backlog never waits below, and would keep its thread from all other tasks.
+        tokio::task::consume_budget().await;
         let Some(seen) = self.seen else { return Some(self.start_over()) };
         loop {
             // Before the queue is read, so that an item that comes meanwhile is not slept through.

@@ -56,7 +56,12 @@ async fn runner_sends_heartbeats_while_an_attempt_takes_long_to_delete() {
     assert!(futures::poll!(&mut holder).is_pending());
 
     let liveness = Arc::new(RunnerLiveness::new());
-    let local = LocalRunner { name: runner.clone(), resources: Resources::default(), attempts: attempts.clone() };
+    let local = LocalRunner {
+        name: runner.clone(),
+        resources: Resources::default(),
+        attempts: attempts.clone(),
+        threads: Handle::current(),
+    };
     let arguments = RunnerArguments { local, node: node.clone(), repositories, liveness: Arc::clone(&liveness) };
     let (actor, ended) = timeout(PATIENCE, Actor::spawn(None, RunnerActor, arguments)).await.unwrap().unwrap();
     until(|| liveness.last_heartbeat(&runner, (build, 1)) == LastHeartbeat::WithoutAttempt).await;

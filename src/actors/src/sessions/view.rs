@@ -62,7 +62,10 @@ impl FleetView {
                 FeedItem::StartOver(view) => {
                     let index = view.applied();
                     let Some(built) = blocking(move || Projections::from_view(&view)).await else { return Ok(()) };
-                    *self.projections.write().unwrap_or_else(PoisonError::into_inner) = built?;
+                    let former =
+                        std::mem::replace(&mut *self.projections.write().unwrap_or_else(PoisonError::into_inner), built?);
+                    // Freeing the records of a large fleet takes long.
+                    tokio::task::spawn_blocking(move || drop(former));
                     sessions.for_each(|outbox| outbox.desired_changed());
                     index
                 }
