@@ -18,8 +18,8 @@ use crate::{
     pipeline::Pipeline,
     principal::Principal,
     rejection::{Rejection, RuleError},
-    release::{Release, release_key},
-    rollout::{Deployment, DeploymentByPipeline, Rollout, RolloutHead, deployment_key},
+    release::{Artifact, Release, release_key},
+    rollout::{Deployment, DeploymentByPipeline, Rollout, RolloutHead, RolloutState, deployment_key},
     tables::{Record, Tables, key},
     units::Timestamp,
 };
@@ -229,8 +229,28 @@ impl<'a, T: Tables> Context<'a, T> {
             let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
             self.tables.put(&DeploymentByPipeline { pipeline, environment })?;
         }
+        self.forget_deleted_candidates(deployment)?;
         deployment.revision = self.index;
         self.tables.put(deployment)?;
+        Ok(())
+    }
+
+    /// Drops the releases from the history that would become rollback candidates again although their artifacts were deleted meanwhile:
+    /// they were quarantined, or too old until a newer one was. They would be the goal of a rollback, in the place of one that can run.
+    fn forget_deleted_candidates(&self, deployment: &mut Deployment) -> Result<(), RuleError> {
+        if deployment.former(deployment.stable.as_ref()).is_none() {
+            return Ok(());
+        }
+        let stored = self.deployment(&deployment.environment, &deployment.pipeline)?;
+        let mut checked: Vec<ReleaseId> = stored.rollback_candidates().into_iter().chain(&deployment.stable).cloned().collect();
+        while let Some(release) = deployment.rollback_candidates().into_iter().find(|release| !checked.contains(release)).cloned()
+        {
+            let artifact: Option<Artifact> = self.tables.get(&key(self.release(&release)?.artifact.hex().as_str()))?;
+            if artifact.is_none_or(|artifact| artifact.deleted_at.is_some()) {
+                deployment.history.retain(|past| past.release != release || past.end != RolloutState::Deployed);
+            }
+            checked.push(release);
+        }
         Ok(())
     }
 }

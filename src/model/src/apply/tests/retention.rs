@@ -77,6 +77,23 @@ fn artifact_that_could_be_gone_back_to_is_never_deleted() {
 }
 
 #[test]
+fn release_whose_artifact_was_deleted_is_no_rollback_candidate_again() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    world.retain(SHORT);
+    let releases: Vec<_> = (1..=5).map(|number| world.deployed(number, &file)).collect();
+    (6..=8).for_each(|number| drop(world.release(number, &file)));
+    world.ok(delete(vec![digest(&world, &releases[0])]));
+    let id = world.start(&releases[3], Purpose::Rollback).unwrap();
+    world.complete(id);
+    let candidates = [&releases[3], &releases[2], &releases[1]];
+    assert_eq!(world.deployment().rollback_candidates(), candidates, "the first was too old to be kept");
+    world.ok(delete(vec![digest(&world, &releases[4])]));
+    world.ok(EnvironmentAction::ClearQuarantine { name: name("production"), release: releases[4].clone() });
+    assert_eq!(world.deployment().rollback_candidates(), candidates, "the last was deleted in quarantine");
+    assert_eq!(world.deployment().former(Some(&releases[3])), Some(&releases[2]));
+}
+
+#[test]
 fn artifact_expires_once_no_release_needs_it_and_no_retention_keeps_it() {
     let (mut world, file) = World::with_fleet(1, FILE);
     world.retain(Retention { releases: 3, age: Millis(100_000), ..Retention::default() });
