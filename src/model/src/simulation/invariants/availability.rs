@@ -33,6 +33,8 @@ pub(super) struct Disturbance {
     pub(super) free: RoaringBitmap,
     /// Of `disturbed`: the old instance serves until the new one does.
     beside: RoaringBitmap,
+    /// Targets that have answered their last step: their later reports take it into account, whatever they answer.
+    answered: RoaringBitmap,
     /// When targets went back last.
     reverted_at: Option<Timestamp>,
 }
@@ -47,6 +49,9 @@ impl Checks {
         let Some(step) = self.steps.get(&(report.pipeline.clone(), target)).copied() else { return };
         for rollout in open.iter().filter(|rollout| rollout.pipeline == report.pipeline) {
             let Some(book) = self.disturbances.get_mut(&place_of(rollout)) else { continue };
+            if report.answers == Some(step) {
+                book.answered.insert(target);
+            }
             if !rollout.touched().contains(target) && !book.disturbed.contains(target) {
                 continue;
             }
@@ -57,6 +62,11 @@ impl Checks {
                 Progress::Healthy if report.answers == Some(step) => {
                     book.disturbed.remove(target);
                     book.free.remove(target);
+                }
+                // The step was of a rollout that was preempted since, so that no report answers it any more.
+                Progress::Healthy if report.answers.is_none() && book.answered.contains(target) => {
+                    book.disturbed.remove(target);
+                    book.beside.remove(target);
                 }
                 Progress::Healthy => {}
                 _ if book.free.contains(target) => {}
@@ -83,6 +93,7 @@ impl Checks {
         let mut costs = false;
         for target in targets {
             self.steps.insert((rollout.pipeline.clone(), target), step);
+            book.answered.remove(target);
             if self.said(&rollout.pipeline, target).is_some_and(|said| said.serving) {
                 book.free.remove(target);
                 let is_stopping = book.disturbed.insert(target) | book.beside.remove(target);
