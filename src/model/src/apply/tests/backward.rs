@@ -3,16 +3,13 @@
 use crate::{
     apply::{
         testing::*,
-        tests::waits::{LATE, decide, set, verdict, waits},
+        tests::waits::{LATE, decide, decide_at, set, verdict, waits},
     },
     command::*,
     fleet::observation::{AssignedBy, Progress, Report},
     ids::{ReleaseId, RolloutId},
     pipeline_file::PipelineFile,
-    rollout::{
-        Gate, Purpose, RolloutState, Verdict, WaitReason,
-        decide::{Conditions, next},
-    },
+    rollout::{Gate, Purpose, RolloutState, Verdict, WaitReason},
     units::Millis,
 };
 
@@ -23,7 +20,7 @@ pub(super) fn in_place(deploy: &str) -> PipelineFile {
 }
 
 /// Six targets of two zones that are changed in place, all on a bad release whose rollout was aborted.
-fn rolling_back() -> (World, RolloutId, ReleaseId) {
+pub(super) fn rolling_back() -> (World, RolloutId, ReleaseId) {
     let file = in_place("strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = 3\nrollback = { max_unavailable = 2 }\n");
     let (mut world, _) = World::with_fleet(6, FILE);
     let good = world.deployed(1, &file);
@@ -42,7 +39,7 @@ fn change(world: &World, id: RolloutId, elapsed_secs: u64) -> Option<RolloutActi
     decide(world, id, &set(0..6), &set([]), elapsed_secs).action
 }
 
-fn revert(id: RolloutId, targets: impl IntoIterator<Item = u32>) -> RolloutAction {
+pub(super) fn revert(id: RolloutId, targets: impl IntoIterator<Item = u32>) -> RolloutAction {
     RolloutAction::RevertTargets { rollout: id, targets: set(targets) }
 }
 
@@ -152,10 +149,7 @@ fn aborted_rollback_waits_for_a_connected_target_that_its_plan_left_out() {
     assert!(!world.rollout(back).plan.targets().contains(canary));
     world.ok(RolloutAction::Abort { rollout: back, why: Some("no".into()) });
     world.ok(revert(back, [canary]));
-    let step = |world: &World, elapsed| {
-        let rollout = world.rollout(back);
-        next(&world.tables, &rollout, &Conditions::from_state(&world.tables, &rollout, elapsed).unwrap()).unwrap()
-    };
+    let step = |world: &World, elapsed| decide_at(world, back, elapsed);
     let waiting = step(&world, Millis(0));
     assert!(matches!(waits(&waiting), WaitReason::Restoration { .. }), "{waiting:?}");
     let late = step(&world, Millis::from_secs(LATE)).action;

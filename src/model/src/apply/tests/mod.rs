@@ -20,3 +20,4 @@ mod rollouts;
 mod stragglers;
 mod time;
 mod waits;
+mod wakeups;

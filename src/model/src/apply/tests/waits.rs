@@ -26,6 +26,12 @@ pub(super) fn decide(world: &World, id: RolloutId, connected: &RoaringBitmap, lo
     next(&world.tables, &world.rollout(id), &Conditions { connected, lost, elapsed, blocked }).unwrap()
 }
 
+/// The decision by the presence that state has, `elapsed` into the present stage.
+pub(super) fn decide_at(world: &World, id: RolloutId, elapsed: Millis) -> Next {
+    let rollout = world.rollout(id);
+    next(&world.tables, &rollout, &Conditions::from_state(&world.tables, &rollout, elapsed).unwrap()).unwrap()
+}
+
 pub(super) fn verdict(next: &Next) -> Option<(Verdict, &Evidence)> {
     match &next.action {
         Some(RolloutAction::RecordVerdict { verdict, evidence, .. }) => Some((*verdict, evidence)),
@@ -48,7 +54,7 @@ pub(super) fn sample(targets: impl IntoIterator<Item = u32>) -> TargetSample {
 pub(super) const LATE: u64 = 3600;
 
 /// Six targets that run a release, and a rollout to the next one whose canary was told.
-fn begun() -> (World, RolloutId, u32, crate::ids::ReleaseId) {
+pub(super) fn begun() -> (World, RolloutId, u32, crate::ids::ReleaseId) {
     let (mut world, file) = World::with_fleet(6, FILE);
     world.deployed(1, &file);
     let release = world.release(2, &file);
@@ -216,4 +222,14 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
     world.report(touched[3], Some(&good), Progress::Healthy, true);
     let end = decide(&world, id, &all, &none, LATE).action.unwrap();
     assert!(matches!(end, RolloutAction::FinishRollback { .. }), "{end:?}");
+}
+
+#[test]
+fn target_that_is_disconnected_at_the_deadline_of_a_rollback_is_unreachable() {
+    let (mut world, id, canary, _) = begun();
+    world.change_wave(id);
+    world.ok(RolloutAction::Abort { rollout: id, why: None });
+    world.ok(RolloutAction::RevertTargets { rollout: id, targets: set([canary]) });
+    let late = decide(&world, id, &(set(0..6) - set([canary])), &set([]), LATE);
+    assert_eq!(late.action, Some(RolloutAction::FinishRollback { rollout: id, unreachable: set([canary]) }));
 }

@@ -114,4 +114,31 @@ mod tests {
         assert_eq!(lengths, [None, Some(Millis(20)), Some(Millis(100)), Some(Millis(1000))]);
         assert_eq!(of(5000, Some(Millis(30))), Some(Millis(30)), "a bake ends in time");
     }
+
+    #[test]
+    fn failure_that_was_decided_on_counts_as_an_answer_and_its_recovery_as_progress() {
+        let (mut world, id, _) = waiting();
+        let release = world.rollout(id).head.release;
+        world.report(0, Some(&release), Progress::Failed, true);
+        let cooldown = Cooldown::new(&world.rollout(id), Millis(100), None);
+        let mut recovered = world.clone();
+        recovered.report(0, Some(&release), Progress::Healthy, true);
+        assert!(cooldown.left(&recovered.rollout(id), Millis(100)).is_some());
+        (1..4).for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+        assert_eq!(cooldown.left(&world.rollout(id), Millis(100)), None);
+    }
+
+    #[test]
+    fn rollback_waits_for_the_next_decision_until_the_last_target_is_restored() {
+        let (mut world, id, _) = waiting();
+        world.ok(RolloutAction::Abort { rollout: id, why: None });
+        world.ok(RolloutAction::RevertTargets { rollout: id, targets: (0..4).collect() });
+        let cooldown = Cooldown::new(&world.rollout(id), Millis(100), None);
+        let stable = world.rollout(id).head.stable;
+        let is_due = [0, 1, 2, 3].map(|target| {
+            world.report(target, stable.as_ref(), Progress::Healthy, true);
+            cooldown.left(&world.rollout(id), Millis(100)).is_none()
+        });
+        assert_eq!(is_due, [false, false, false, true]);
+    }
 }
