@@ -141,3 +141,17 @@ fn progress_of_a_rollback_counts_the_restored_targets() {
     world.report(canary, stable.as_ref(), Progress::Healthy, true);
     assert_eq!(said(&world, EventKind::RolloutProgressed).0[&DataKey::Restored], "1");
 }
+
+#[test]
+fn aborted_rollback_records_a_cleared_quarantine_only_where_it_had_left_the_stable_release() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let (older, stable, newer) = (world.deployed(1, &file), world.deployed(2, &file), world.release(3, &file));
+    world.start(&newer, Purpose::Deploy).unwrap();
+    let cleared = [older, stable].map(|goal| {
+        let mut world = world.clone();
+        let rollout = world.start(&goal, Purpose::Rollback).unwrap();
+        world.ok(RolloutAction::Abort { rollout, why: None });
+        events(&world, EventKind::EnvironmentQuarantineCleared).len()
+    });
+    assert_eq!(cleared, [1, 0]);
+}

@@ -170,3 +170,76 @@ fn rebuilt_old_commit_does_not_replace_a_newer_release() {
     assert_eq!((world.deployment().stable, world.deployment().open_rollouts().count()), (Some(newer), 0));
     assert!(world.story().iter().any(|event| event.contains("release.deploy-skipped")), "and it is said");
 }
+
+#[test]
+fn rollback_fails_by_a_target_that_failed_before_it_was_lost() {
+    let (mut world, forward, _) = rollout(2, "");
+    let stable = world.rollout(forward).head.stable.unwrap();
+    let back = world.start(&stable, Purpose::Rollback).unwrap();
+    world.change_wave(back);
+    world.report(0, Some(&stable), Progress::Healthy, true);
+    world.report(1, Some(&stable), Progress::Failed, false);
+    let next = decide(&world, back, &set([0]), &set([1]), 1);
+    assert!(matches!(verdict(&next), Some((Verdict::Fail, _))), "{next:?}");
+}
+
+#[test]
+fn evidence_of_a_passing_wave_counts_healthy_failed_and_formerly_down_targets_apart() {
+    let (mut world, id, release) = rollout(7, "waves = [6, \"100%\"]\nmax_failures = 2\n");
+    let canaries: Vec<u32> = world.wave_targets(id).iter().collect();
+    world.report(canaries[0], None, Progress::Unhealthy, false);
+    world.change_wave(id);
+    canaries[..3].iter().for_each(|canary| world.report(*canary, Some(&release), Progress::Failed, false));
+    canaries[3..].iter().for_each(|canary| world.report(*canary, Some(&release), Progress::Healthy, true));
+    let converged = Evidence::Converged { healthy: 3, failed: 2, down_before: 1, left_out: 0 };
+    let baked = Evidence::Baked { healthy: 3, changed: 6, duration: Millis::from_secs(10) };
+    for evidence in [converged, baked] {
+        let next = decide(&world, id, &set(0..7), &set([]), 10);
+        assert_eq!(verdict(&next), Some((Verdict::Pass, &evidence)));
+        world.ok(next.action.unwrap());
+    }
+}
+
+#[test]
+fn wave_passes_with_as_many_healthy_targets_lost_as_may_fail() {
+    let (mut world, id, release) = rollout(3, "waves = [\"100%\"]\nmax_failures = 1\n");
+    world.change_wave(id);
+    (0..3).for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+    assert!(matches!(verdict(&decide(&world, id, &set(1..3), &set([0]), 1)), Some((Verdict::Pass, _))));
+    assert_eq!(*waits(&decide(&world, id, &set([2]), &set(0..2), 1)), WaitReason::HealthyTargetsLost { targets: sample(0..2) });
+}
+
+/// A rollout to two targets whose canary has passed. Returns the canary, and the target of the second wave.
+fn past_the_canary() -> (World, RolloutId, u32, u32) {
+    let (mut world, id, release) = rollout(2, "waves = [1, \"100%\"]\n");
+    let canary = world.wave_targets(id).min().unwrap();
+    world.change_wave(id);
+    world.report(canary, Some(&release), Progress::Healthy, true);
+    world.judge(id, Verdict::Pass).unwrap();
+    world.judge(id, Verdict::Pass).unwrap();
+    (world, id, canary, 1 - canary)
+}
+
+#[test]
+fn later_wave_passes_when_all_of_its_targets_left() {
+    let (mut world, id, _, last) = past_the_canary();
+    world.leave(last);
+    assert!(matches!(verdict(&decide(&world, id, &set(0..2), &set([]), 0)), Some((Verdict::Pass, _))));
+}
+
+#[test]
+fn later_wave_of_lost_targets_passes_only_while_a_healthy_target_is_connected() {
+    let (mut world, id, canary, last) = past_the_canary();
+    world.ok(RolloutAction::ChangeTargets { rollout: id, targets: set([]), left_out: set([last]) });
+    assert!(matches!(verdict(&decide(&world, id, &set([canary]), &set([last]), 0)), Some((Verdict::Pass, _))));
+    assert_eq!(*waits(&decide(&world, id, &set([]), &set(0..2), 0)), WaitReason::NoTargetsConnected { wave: 1 });
+}
+
+#[test]
+fn first_wave_does_not_pass_by_a_healthy_target_that_left() {
+    let (mut world, id, release) = rollout(2, "waves = [\"100%\"]\n");
+    world.ok(RolloutAction::ChangeTargets { rollout: id, targets: set([0]), left_out: set([1]) });
+    world.report(0, Some(&release), Progress::Healthy, true);
+    world.leave(0);
+    assert_eq!(*waits(&decide(&world, id, &set([0]), &set([1]), 0)), WaitReason::NoTargetsConnected { wave: 0 });
+}

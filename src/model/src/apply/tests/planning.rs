@@ -24,7 +24,7 @@ use crate::{
     pipeline_file::PipelineFile,
     rejection::Rejection,
     rollout::{
-        BlockReason, EndReason, Purpose, Rollout, RolloutState, Verdict, WaitReason,
+        BlockReason, DeploymentByPipeline, EndReason, Purpose, Rollout, RolloutState, Verdict, WaitReason,
         assignment::desired,
         decide::{Conditions, awaits_members},
         plan::Plan,
@@ -70,6 +70,7 @@ fn deploy_is_not_planned_while_agents_return_to_a_new_leader() {
     for connected in [RoaringBitmap::new(), [0].into()] {
         world.connect(1, &connected);
         assert!(awaits(&world, young));
+        assert!(awaits(&world, TARGET_GRACE));
         assert!(!awaits(&world, Millis(TARGET_GRACE.0 + 1)), "who is missing then is lost");
     }
     let away = &all - &RoaringBitmap::from([0]);
@@ -305,4 +306,13 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
     let desired = desired(&world.tables, &world.get(key(canary)), 1).unwrap();
     let services = desired.deployments.values().flat_map(|release| release.services.values());
     assert!(services.flat_map(|service| service.ports.values()).all(|pair| pair.len() == 2), "it has ports for what it runs");
+}
+
+#[test]
+fn pipeline_lists_an_environment_while_its_first_rollout_there_waits() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let release = world.release(1, &file);
+    start(&mut world, &release, Purpose::Deploy, None);
+    let listed: DeploymentByPipeline = world.get(key("shop").then(PRODUCTION));
+    assert_eq!(listed.environment.as_str(), PRODUCTION);
 }

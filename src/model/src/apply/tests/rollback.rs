@@ -3,7 +3,7 @@
 use roaring::RoaringBitmap;
 
 use crate::{
-    apply::testing::*,
+    apply::{testing::*, tests::waits::begun},
     cluster::Cluster,
     command::*,
     event::DataKey,
@@ -284,6 +284,7 @@ fn failed_rollback_stays_and_aborted_rollback_goes_back() {
     world.change_wave(back);
     world.judge(back, Verdict::Fail).unwrap();
     assert_eq!((world.rollout(back).state, world.assigned(0)), (RolloutState::Failed, Some(first.clone())));
+    assert_eq!(world.start(&second, Purpose::Deploy).unwrap_err().code(), "quarantined", "nobody withdrew the rollback");
     let back = other.start(&first, Purpose::Rollback).unwrap();
     other.change_wave(back);
     other.report(0, Some(&first), Progress::Failed, false);
@@ -425,4 +426,12 @@ fn quarantine_forgets_releases_without_artifacts() {
     assert_eq!(quarantined.len(), 6, "those that are still there, and the newest");
     let newest = quarantined.last().map(|kept| &kept.reason);
     assert!(matches!(newest, Some(RollbackReason::Aborted { why: Some(text), .. }) if text.len() <= 2000), "{newest:?}");
+}
+
+#[test]
+fn rollback_takes_nothing_over_from_a_rollout_that_changed_nothing() {
+    let (mut world, forward, _, _) = begun();
+    let stable = world.rollout(forward).head.stable.unwrap();
+    let back = world.start(&stable, Purpose::Rollback).unwrap();
+    assert_eq!(world.rollout(back).before, []);
 }
