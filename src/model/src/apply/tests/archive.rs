@@ -17,7 +17,7 @@ use crate::{
     ids::BuildId,
     pipeline::Retention,
     release::{Artifact, Release, release_key, retention::expired_artifacts},
-    rollout::{Purpose, RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutTargets},
+    rollout::{Deployment, Purpose, RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutTargets, Verdict},
     tables::{ReadTables, Record, Scan, Tables, key},
     units::{Millis, Timestamp},
 };
@@ -57,13 +57,15 @@ fn remove(world: &World, entries: &[ArchiveEntry]) -> ArchiveAction {
 /// Archives whatever is due, as the leader does, until nothing is.
 fn archive(world: &mut World) {
     let settings = ArchiveSettings { wait: Millis(0), ..ArchiveSettings::default() };
-    while let Some(step) = next_record_step(&world.tables, world.now, &settings).unwrap() {
+    for _ in 0..100 {
+        let Some(step) = next_record_step(&world.tables, world.now, &settings).unwrap() else { return };
         let action = match step {
             RecordStep::Postpone(entries) => ArchiveAction::PostponeRecords { entries },
             RecordStep::Seal(_, entries) => remove(world, &entries),
         };
         world.ok(action);
     }
+    panic!("records are still due after 100 steps");
 }
 
 fn history(millis: u64) -> Retention {
@@ -240,6 +242,44 @@ fn large_segments_are_listed_instead_of_written_again() {
     let mut world = World::new();
     name_segments(&mut world, SEGMENTS_MERGED as u64, REWRITTEN_BYTES_MAX / 4);
     assert!(next_merge(&world.tables).unwrap().unwrap().is_index);
+}
+
+#[test]
+fn segments_of_exactly_the_largest_sum_are_written_again() {
+    let mut world = World::new();
+    name_segments(&mut world, SEGMENTS_MERGED as u64, REWRITTEN_BYTES_MAX / SEGMENTS_MERGED as u64);
+    assert!(!next_merge(&world.tables).unwrap().unwrap().is_index);
+}
+
+#[test]
+fn merge_takes_at_least_two_segments_and_an_index_counts_all_of_their_records() {
+    let mut world = World::new();
+    name_segments(&mut world, 4, 1000);
+    let merge = |numbers: &[u64], is_index, count| {
+        let into = SegmentSummary { is_index, ..segment(ArchiveKind::Builds, count) };
+        ArchiveAction::MergeSegments { level: 0, numbers: numbers.to_vec(), into }
+    };
+    assert_eq!(world.refused(merge(&[0], false, 10)), "invalid");
+    assert_eq!(world.refused(merge(&[0, 1], true, 19)), "invalid");
+    world.ok(merge(&[0, 1], true, 20));
+    // A record that both hold is written once.
+    world.ok(merge(&[2, 3], false, 19));
+    let left = segments_of(&world.tables, ArchiveKind::Builds).unwrap();
+    assert_eq!(left.iter().map(|segment| segment.summary.count).collect::<Vec<_>>(), [19, 20]);
+}
+
+#[test]
+fn rollout_that_the_history_forgot_stays_in_state_while_a_quarantine_names_it() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    world.retain(history(1000));
+    world.deployed(1, &file);
+    let bad = world.release(2, &file);
+    let id = world.start(&bad, Purpose::Deploy).unwrap();
+    world.judge(id, Verdict::Fail).unwrap();
+    world.put(&Deployment { history: Vec::new(), ..world.deployment() });
+    world.now = Timestamp(world.now.0 + 10_000);
+    archive(&mut world);
+    assert_eq!(world.rollouts().iter().map(|rollout| rollout.id).collect::<Vec<_>>(), [id]);
 }
 
 #[test]

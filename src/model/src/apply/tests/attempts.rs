@@ -8,6 +8,7 @@ use crate::{
     build::{AttemptEnd, Build, BuildState, LossReason, Phase, PhaseRecord},
     command::*,
     event::DataKey,
+    pipeline::SkipReason,
     release::Artifact,
     tables::key,
     units::Timestamp,
@@ -86,4 +87,23 @@ fn artifact_that_is_built_again_is_kept_for_longer_and_back_where_it_was_deleted
     world.put(&Artifact { deleted_at: Some(Timestamp(1)), ..stored(&world) });
     world.ok(import());
     assert_eq!(stored(&world).deleted_at, None);
+}
+
+#[test]
+fn build_is_building_once_its_runner_acknowledges_it() {
+    let (mut world, _) = World::with_fleet(1, FILE);
+    let build = world.request(1);
+    take(&mut world, build, 1);
+    assert_eq!(world.get::<Build>(key(build.0)).state, BuildState::Building);
+    assert_eq!(world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None }).events, [], "said twice");
+}
+
+#[test]
+fn build_of_a_push_is_deployed_although_its_branch_has_moved_on() {
+    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+    let build = world.request(1);
+    let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
+    world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
+    let release = world.built(build, 1, &file);
+    assert_eq!(world.deployment().next.map(|id| world.rollout(id).head.release), Some(release));
 }

@@ -6,8 +6,11 @@ use crate::{
     apply::testing::*,
     archive::{ARCHIVED_AT_ONCE_MAX, Archivable, ArchiveEntry},
     command::*,
-    fleet::{LABELS_MAX, PortRange, TargetInfo},
-    ids::BuildId,
+    fleet::{
+        LABELS_MAX, PortRange, TargetInfo,
+        observation::{Progress, Report, ReportOrigin, TargetReports},
+    },
+    ids::{AgentId, BuildId},
     pipeline::{RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX, SkipReason, Source},
     rollout::FORMER_RELEASES_KEPT,
     units::Timestamp,
@@ -85,4 +88,15 @@ fn pipelines_that_skip_a_push_at_once_are_bounded() {
         pipelines: (0..count).map(|number| (name(&format!("p{number}")), SkipReason::NoMatchingPath)).collect(),
     };
     check([skip(SKIPPED_AT_ONCE_MAX)], [skip(SKIPPED_AT_ONCE_MAX + 1)]);
+}
+
+#[test]
+fn batch_holds_at_most_ten_thousand_reports() {
+    let (pipeline, progress, instances) = (name("shop"), Progress::Stopped, Vec::new());
+    let report = Report { pipeline, release: None, answers: None, progress, serving: false, instances, failure: None };
+    let batch = |count| {
+        let origin = ReportOrigin { agent: AgentId("agent-0".into()), incarnation: 1, sequence: 1 };
+        FleetAction::RecordReports { targets: vec![TargetReports { target: 0, origin, reports: vec![report.clone(); count] }] }
+    };
+    check([batch(10_000)], [batch(10_001)]);
 }

@@ -99,6 +99,7 @@ fn events_are_one_chain_in_time_that_never_runs_backwards() {
     world.now = Timestamp(5);
     world.request(2);
     let events: Vec<&Event> = world.applied.iter().flat_map(|applied| &applied.events).collect();
+    assert!(events.is_sorted_by(|earlier, later| earlier.seq < later.seq), "a cursor names one event");
     let mut head = Digest([0; 32]);
     let mut at = Timestamp(0);
     for event in &events {
@@ -213,6 +214,25 @@ fn full_repository_refuses_new_refs_until_others_are_deleted() {
     world.ok(push(&[("refs/heads/a", Some(1), Some(2))]));
     world.ok(push(&[("refs/heads/b", Some(1), None)]));
     world.ok(push(&[("refs/heads/c", None, Some(1))]));
+}
+
+#[test]
+fn repository_with_more_refs_than_allowed_lets_them_be_deleted() {
+    let mut world = World::new();
+    create_repository(&mut world);
+    world.ok(push(&[("refs/heads/a", None, Some(1))]));
+    world.put(&Repository { ref_count: REFS_MAX + 1, ..world.get(key("code")) });
+    world.ok(push(&[("refs/heads/a", Some(1), None)]));
+}
+
+#[test]
+fn push_moves_at_most_a_thousand_refs() {
+    let mut world = World::new();
+    create_repository(&mut world);
+    let names: Vec<_> = (0..1001).map(|number| format!("refs/tags/v{number}")).collect();
+    let updates: Vec<_> = names.iter().map(|name| (name.as_str(), None, Some(1))).collect();
+    assert_eq!(world.refused(push(&updates)), "invalid");
+    world.ok(push(&updates[..1000]));
 }
 
 #[test]

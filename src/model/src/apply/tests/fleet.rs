@@ -389,3 +389,15 @@ fn report_longer_than_any_agent_sends_is_cut() {
     assert!(bytes < 64 << 10, "{bytes}");
     assert_eq!(kept.report.failure.unwrap().output.len(), 4096);
 }
+
+#[test]
+fn label_that_no_environment_selects_by_changes_neither_environment_nor_retained_release() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let first = world.deployed(1, &file);
+    world.ok(FleetAction::Cordon { name: name("web-1"), why: "disk".into() });
+    world.deployed(2, &file);
+    let before: Environment = world.get(key("production"));
+    world.ok(FleetAction::Join { info: labeled(1, "cache") });
+    assert_eq!(world.get::<Environment>(key("production")), before);
+    assert_eq!(world.assigned(1), Some(first));
+}

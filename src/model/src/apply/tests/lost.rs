@@ -181,3 +181,10 @@ fn lost_target_is_refused_at_an_address_that_another_took() {
     world.connect(1, &set([1, 2]));
     assert_eq!(lost(&world.tables).unwrap(), set([0, 3]));
 }
+
+#[test]
+fn target_that_just_disconnected_is_not_removed_unless_it_is_cordoned() {
+    let (mut world, _) = serving();
+    world.connect(1, &set([0, 2]));
+    assert_eq!(world.refused(FleetAction::Remove { name: name("web-1") }), "not_cordoned");
+}

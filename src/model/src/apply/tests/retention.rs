@@ -233,3 +233,16 @@ fn content_is_garbage_once_no_record_names_it() {
     world.ok(delete(vec![artifact.digest]));
     assert!(unnamed_content(&world.tables, stored).unwrap().contains(&artifact.digest));
 }
+
+#[test]
+fn artifact_is_deleted_from_the_moment_at_which_it_expires() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    world.retain(Retention { age: Millis(100_000), ..SHORT });
+    (1..=4).for_each(|commit| drop(world.release(commit, &file)));
+    let oldest: Artifact = world.get(key(artifact(1).digest.hex().as_str()));
+    assert_eq!(expired_artifacts(&world.tables, oldest.expires_at, 10).unwrap(), [oldest.digest]);
+    // Each command comes a second later.
+    world.now = Timestamp(oldest.expires_at.0 - 2000);
+    assert_eq!(world.refused(delete(vec![oldest.digest])), "needed");
+    world.ok(delete(vec![oldest.digest]));
+}
