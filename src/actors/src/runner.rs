@@ -39,7 +39,7 @@ pub struct LocalRunner {
     pub resources: Resources,
     /// Runs the attempts assigned to this runner.
     pub attempts: Attempts,
-    /// Where attempts run. They wait for the disk that builds keep busy, which must not hold up the actors.
+    /// The threads that run attempts. Those wait for the disk that builds keep busy, which must not hold up the actors.
     pub threads: Handle,
 }
 

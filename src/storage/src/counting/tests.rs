@@ -141,6 +141,10 @@ fn whole_fleet(world: &mut World) -> RolloutId {
 }
 
 fn report_of(world: &World, rollout: RolloutId, target: u32, progress: Progress) -> FleetAction {
+    world.reports(vec![(target, report(world, rollout, target, progress))])
+}
+
+fn report(world: &World, rollout: RolloutId, target: u32, progress: Progress) -> Report {
     let release = Some(world.rollout(rollout).head.release);
     let failure = (progress == Progress::Failed).then(|| TargetFailure {
         service: None,
@@ -152,8 +156,7 @@ fn report_of(world: &World, rollout: RolloutId, target: u32, progress: Progress)
         output_blob: None,
     });
     let (pipeline, assigned_by) = (name("shop"), world.assigned_by(target));
-    let report = Report { pipeline, release, assigned_by, progress, serving: true, instances: Vec::new(), failure };
-    world.reports(vec![(target, report)])
+    Report { pipeline, release, assigned_by, progress, serving: true, instances: Vec::new(), failure }
 }
 
 fn freeze() -> EnvironmentAction {
@@ -246,10 +249,9 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("end of a rollout", |world, _| {
         let rollout = whole_fleet(world);
         world.change_wave(rollout);
-        world.wave_targets(rollout).iter().for_each(|target| {
-            let healthy = report_of(world, rollout, target, Progress::Healthy);
-            world.ok(healthy);
-        });
+        let healthy = report(world, rollout, 0, Progress::Healthy);
+        let reports = world.reports(world.wave_targets(rollout).iter().map(|target| (target, healthy.clone())).collect());
+        world.ok(reports);
         let (gate, verdict) = (Gate::Convergence, Verdict::Pass);
         RolloutAction::RecordVerdict { rollout, wave: 0, gate, verdict, evidence: evidence(verdict) }.into()
     }),
