@@ -249,6 +249,35 @@ async fn the_sandbox_is_closed() {
 }
 
 #[tokio::test]
+async fn calls_that_are_not_listed_fail_and_core_dumps_stay_off() {
+    needs_isolation!();
+    let place = Place::new();
+    let program = r#"
+        #include <assert.h>
+        #include <errno.h>
+        #include <sys/resource.h>
+        #include <sys/socket.h>
+        #include <sys/syscall.h>
+        #include <unistd.h>
+        #define REFUSED(...) assert(syscall(__VA_ARGS__) == -1 && errno == ENOSYS)
+        int main(void) {
+            REFUSED(SYS_name_to_handle_at, 0, 0, 0, 0, 0);
+            REFUSED(SYS_io_uring_setup, 0, 0);
+            REFUSED(SYS_clone3, 0, 0);
+            REFUSED(SYS_socket, (long) AF_ALG, SOCK_SEQPACKET, 0);
+            REFUSED(SYS_socket, 1L << 32 | AF_VSOCK, SOCK_STREAM, 0);
+            struct rlimit limit = {0, 0};
+            REFUSED(SYS_prlimit64, 0, 1L << 32 | RLIMIT_CORE, &limit, 0L);
+            assert(setrlimit(RLIMIT_CORE, &limit) == 0 && setrlimit(RLIMIT_MEMLOCK, &limit) == 0);
+            assert(getrlimit(RLIMIT_CORE, &limit) == 0 && limit.rlim_cur == 1);
+        }
+    "#;
+    fs::write(place.workspace().join("calls.c"), program).unwrap();
+    let record = place.run(&place.container("cc -o calls calls.c && ./calls")).await;
+    assert_eq!(record.outcome, Outcome::Exited(0), "{}", place.printed(Stream::Stderr));
+}
+
+#[tokio::test]
 async fn root_inside_is_nobody_outside() {
     needs_isolation!();
     let place = Place::new();

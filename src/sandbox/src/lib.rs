@@ -5,9 +5,11 @@
 //! - `spool`: the file in which output is kept, as frames
 //! - `cgroup`: control groups, version 1, hybrid and 2
 //! - `isolation`: what this machine and user allow
+//! - `syscalls`: the system calls that a confined process may make
 
 pub mod cgroup;
 pub mod isolation;
 pub mod runtime;
 pub mod shim;
 pub mod spool;
+mod syscalls;

@@ -26,7 +26,12 @@ use nix::{
     fcntl::{OFlag, open},
     mount::{MsFlags, mount},
     sched::{CloneFlags, setns, unshare},
-    sys::{prctl, signal::Signal, stat::Mode},
+    sys::{
+        prctl,
+        resource::{Resource, setrlimit},
+        signal::Signal,
+        stat::Mode,
+    },
     unistd::{self, Pid, pipe2},
 };
 
@@ -85,6 +90,10 @@ fn create(
 ) -> Result<Container, Failure> {
     // Else the container would have the groups of whoever started us.
     unistd::setgroups(&[]).map_err(|errno| failure(format!("giving up supplementary groups: {errno}")))?;
+    // Our own hard limit may be 0, which the container's root could not raise.
+    if let Err(errno) = setrlimit(Resource::RLIMIT_CORE, oci::NO_CORE_DUMPS, oci::NO_CORE_DUMPS) {
+        tracing::warn!(%errno, "failed to turn off core dumps to piped handlers");
+    }
     let (bundle, state) = (dir.join("bundle"), dir.join("state"));
     let prepare = || {
         fs::DirBuilder::new().mode(0o700).create(&bundle)?;

@@ -174,11 +174,8 @@ fn reset_signals() -> nix::Result<()> {
 /// Warnings of ours and of libcontainer go to the log, and the log has an end.
 fn log_to(file: File) {
     let writer = std::sync::Mutex::new(BoundedLog { file, left: LOG_BYTES_MAX });
-    // libcgroups warns of each controller that this machine lacks, libcontainer of each call that this kernel lacks.
-    let wanted = Targets::new()
-        .with_default(LevelFilter::WARN)
-        .with_target("libcgroups", LevelFilter::ERROR)
-        .with_target("libcontainer::seccomp", LevelFilter::ERROR);
+    // libcgroups warns of each controller that this machine lacks.
+    let wanted = Targets::new().with_default(LevelFilter::WARN).with_target("libcgroups", LevelFilter::ERROR);
     let layer = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false).with_filter(wanted);
     let subscriber = tracing_subscriber::registry().with(layer);
     // Set already: main was called twice in one process, as only a test would.

@@ -7,12 +7,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use nix::sys::resource::{Resource, getrlimit};
 use serde_json::{Value, json};
 
 use super::{
     child,
     spec::{ContainerSpec, ShimSpec},
 };
+use crate::syscalls;
 
 /// A bind whose source the container's root can reach.
 pub(super) struct ResolvedBind {
@@ -25,7 +27,8 @@ pub(super) struct ResolvedBind {
 pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, binds: &[ResolvedBind]) -> Value {
     let env = child::environment(spec, &[("HOME", "/tmp")]);
     let env = env.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>();
-    let nofile = spec.limits.nofile.unwrap_or(65_536).min(own_hard_nofile());
+    let nofile = within_own_limit(Resource::RLIMIT_NOFILE, spec.limits.nofile.unwrap_or(65_536));
+    let core = within_own_limit(Resource::RLIMIT_CORE, NO_CORE_DUMPS);
     let ids = json!([{ "containerID": 0, "hostID": container.id_base, "size": ContainerSpec::ID_COUNT }]);
     let namespaces = ["user", "mount", "pid", "ipc", "uts", "network", "cgroup"].map(|kind| json!({ "type": kind }));
     json!({
@@ -42,7 +45,7 @@ pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, bi
             "capabilities": { "bounding": [], "effective": [], "inheritable": [], "permitted": [], "ambient": [] },
             "rlimits": [
                 { "type": "RLIMIT_NOFILE", "soft": nofile, "hard": nofile },
-                { "type": "RLIMIT_CORE", "soft": 0, "hard": 0 },
+                { "type": "RLIMIT_CORE", "soft": core, "hard": core },
             ],
         },
         "mounts": mounts(spec, binds),
@@ -93,126 +96,59 @@ fn mounts(spec: &ShimSpec, binds: &[ResolvedBind]) -> Vec<Value> {
 }
 
 /// A hard limit can only be lowered by a container's root.
-fn own_hard_nofile() -> u64 {
-    nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE).map_or(1024, |(_, hard)| hard)
+fn within_own_limit(resource: Resource, wanted: u64) -> u64 {
+    getrlimit(resource).map_or(wanted, |(_, hard)| hard.min(wanted))
 }
 
-/// Never of use to a build, and each with a history of holes.
-const DENIED: &[&str] = &[
-    "_sysctl",
-    "acct",
-    "add_key",
-    "bpf",
-    "clock_adjtime64",
-    "clock_settime",
-    "clock_settime64",
-    "create_module",
-    "delete_module",
-    "fanotify_init",
-    "finit_module",
-    "fsconfig",
-    "fsmount",
-    "fsopen",
-    "fspick",
-    "get_kernel_syms",
-    "get_mempolicy",
-    "init_module",
-    "io_uring_enter",
-    "io_uring_register",
-    "io_uring_setup",
-    "ioperm",
-    "iopl",
-    "kcmp",
-    "kexec_file_load",
-    "kexec_load",
-    "keyctl",
-    "lookup_dcookie",
-    "mbind",
-    "migrate_pages",
-    "mount",
-    "mount_setattr",
-    "move_mount",
-    "move_pages",
-    "nfsservctl",
-    "open_by_handle_at",
-    "open_tree",
-    "open_tree_attr",
-    "perf_event_open",
-    "pidfd_getfd",
-    "pivot_root",
-    "process_vm_readv",
-    "process_vm_writev",
-    "query_module",
-    "quotactl",
-    "quotactl_fd",
-    "reboot",
-    "request_key",
-    "set_mempolicy",
-    "set_mempolicy_home_node",
-    "setdomainname",
-    "sethostname",
-    "setns",
-    "settimeofday",
-    "stime",
-    "swapoff",
-    "swapon",
-    "sysfs",
-    "syslog",
-    "umount",
-    "umount2",
-    "uselib",
-    "userfaultfd",
-    "ustat",
-    "vhangup",
-    "vm86",
-    "vm86old",
-    "chroot",
-];
+/// The only size of core dumps at which the kernel does not start a piped handler, which would run as the machine's root.
+pub(super) const NO_CORE_DUMPS: u64 = 1;
+/// Flags of clone(2) and unshare(2) that make a namespace: NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET, and
+/// NEWTIME, which in clone(2) is a bit that no exit signal has.
+const NAMESPACE_FLAGS: [u64; 8] =
+    [0x0002_0000, 0x0200_0000, 0x0400_0000, 0x0800_0000, 0x1000_0000, 0x2000_0000, 0x4000_0000, 0x80];
+/// Arguments of personality(2) that weaken nothing: Linux, 32-bit Linux, and the question for the current one.
+const PERSONALITIES: [u64; 3] = [0, 8, 0xffff_ffff];
+/// Each other address family is a protocol of the kernel that few have read, loaded on demand.
+const SOCKET_FAMILIES: [i32; 4] = [libc::AF_UNIX, libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
+/// The number of resources that setrlimit(2) knows.
+const RESOURCES: u64 = 16;
 
-/// Flags of clone(2) and unshare(2) that make a namespace: NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET.
-const NAMESPACE_FLAGS: [u64; 7] = [0x0002_0000, 0x0200_0000, 0x0400_0000, 0x0800_0000, 0x1000_0000, 0x2000_0000, 0x4000_0000];
-/// unshare(2) only: in clone(2) this bit is part of the exit signal.
-const CLONE_NEWTIME: u64 = 0x80;
-const EPERM: u32 = 1;
-/// clone3(2) passes its flags in memory, where a filter cannot see them; at "no such call" the C library falls back to clone(2).
-const ENOSYS: u32 = 38;
-/// personality(2): no randomization, page zero, old layout, readable means executable.
-const WEAKENING_PERSONALITIES: [u64; 4] = [0x0004_0000, 0x0010_0000, 0x0020_0000, 0x0040_0000];
-/// Set in the argument 0xffffffff, which only asks for the current personality.
-const PERSONALITY_QUERY_BIT: u64 = 0x8000_0000;
-const AF_VSOCK: u64 = 40;
-/// Pushes input into the terminal of whoever started us.
-const TIOCSTI: u64 = 0x5412;
-
+/// The filter of system calls. It names no architectures, so a call by the 32-bit conventions kills its thread: each
+/// architecture more would be compiled at every start, and is a second way into the kernel.
 fn seccomp() -> Value {
-    let denied = |names: &[&str], errno: u32, args: Value| json!({ "names": names, "action": "SCMP_ACT_ERRNO", "errnoRet": errno, "args": args });
-    let equal = |index: u32, value: u64| json!([{ "index": index, "value": value, "op": "SCMP_CMP_EQ" }]);
-    // The specification has the mask in `value` and what it must equal in `valueTwo`; libcontainer 0.7 reads them the other
-    // way round. Where the two differ, both orders are given: the wrong one of them can never match.
-    let masked = |index: u32, mask: u64, value: u64| json!([{ "index": index, "value": mask, "valueTwo": value, "op": "SCMP_CMP_MASKED_EQ" }]);
-    let mut rules = vec![
-        denied(DENIED, EPERM, json!([])),
-        denied(&["clone3"], ENOSYS, json!([])),
-        denied(&["unshare"], EPERM, masked(0, CLONE_NEWTIME, CLONE_NEWTIME)),
-        denied(&["socket"], EPERM, equal(0, AF_VSOCK)),
-        denied(&["ioctl"], EPERM, equal(1, TIOCSTI)),
-    ];
-    rules.extend(NAMESPACE_FLAGS.map(|flag| denied(&["clone", "unshare"], EPERM, masked(0, flag, flag))));
-    for flag in WEAKENING_PERSONALITIES {
-        let mask = flag | PERSONALITY_QUERY_BIT;
-        rules.push(denied(&["personality"], EPERM, masked(0, mask, flag)));
-        rules.push(denied(&["personality"], EPERM, masked(0, flag, mask)));
-    }
-    json!({ "defaultAction": "SCMP_ACT_ALLOW", "architectures": architectures(), "syscalls": rules })
+    let mut rules = narrowed_calls();
+    let is_narrowed = |name: &str| rules.iter().any(|rule| rule["names"][0] == name);
+    let plain = syscalls::ALLOWED.iter().filter(|name| !is_narrowed(name)).collect::<Vec<_>>();
+    rules.push(json!({ "names": plain, "action": "SCMP_ACT_ALLOW" }));
+    json!({ "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": libc::ENOSYS, "syscalls": rules })
 }
 
-/// Every way in which this machine's kernel can be called: an address family left out would be killed, one forgotten not filtered.
-fn architectures() -> &'static [&'static str] {
-    match std::env::consts::ARCH {
-        "x86_64" => &["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"],
-        "aarch64" => &["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"],
-        _ => &[],
+/// Rules for the calls that are allowed with some arguments only. They list what is allowed: the kernel ignores the upper half
+/// of many arguments, so a rule that allowed all but one value could be passed.
+fn narrowed_calls() -> Vec<Value> {
+    let allow = |name: &str, args: &[Value]| json!({ "names": [name], "action": "SCMP_ACT_ALLOW", "args": args });
+    let answer = |name: &str, errno: i32, args: &[Value]| json!({ "names": [name], "action": "SCMP_ACT_ERRNO", "errnoRet": errno, "args": args });
+    let equal = |index: u32, value: u64| json!({ "index": index, "value": value, "op": "SCMP_CMP_EQ" });
+    // The specification has the mask in `value`; libcontainer 0.7 reads it from `valueTwo`. `the_sandbox_is_closed` fails
+    // when that changes.
+    let flags = |mask: u64, value: u64| json!({ "index": 0, "value": value, "valueTwo": mask, "op": "SCMP_CMP_MASKED_EQ" });
+    let mut rules = Vec::from(PERSONALITIES.map(|personality| allow("personality", &[equal(0, personality)])));
+    for name in ["clone", "unshare"] {
+        rules.push(allow(name, &[flags(NAMESPACE_FLAGS.iter().sum(), 0)]));
+        rules.extend(NAMESPACE_FLAGS.map(|flag| answer(name, libc::EPERM, &[flags(flag, flag)])));
     }
+    rules.extend(SOCKET_FAMILIES.map(|family| allow("socket", &[equal(0, family as u64)])));
+    rules.push(allow("socketpair", &[equal(0, libc::AF_UNIX as u64)]));
+    let core = Resource::RLIMIT_CORE as u64;
+    for resource in (0..RESOURCES).filter(|resource| *resource != core) {
+        rules.extend([allow("setrlimit", &[equal(0, resource)]), allow("prlimit64", &[equal(1, resource)])]);
+    }
+    // Lowering the size of core dumps to 0 would turn piped handlers on again. gpg and ssh-agent do that and stop if it
+    // fails, so it succeeds without effect.
+    rules.push(allow("prlimit64", &[equal(1, core), equal(2, 0)]));
+    rules.push(answer("prlimit64", 0, &[equal(1, core), json!({ "index": 2, "value": 0, "op": "SCMP_CMP_NE" })]));
+    rules.push(answer("setrlimit", 0, &[equal(0, core)]));
+    rules
 }
 
 /// Files of the machine's `/etc` that programs need and that tell nothing of the machine's users or network.
