@@ -11,7 +11,11 @@ const OPEN_FILES_MAX: i32 = 512;
 /// Most bytes of the memory tables of one database together.
 const WRITE_BUFFERS_BYTES: usize = 64 << 20;
 
-const BLOCK_CACHE_BYTES: usize = 64 << 20;
+/// Blocks beyond these are in the kernel's page cache, which gives memory back when others need it.
+const BLOCK_CACHE_BYTES: usize = 32 << 20;
+
+/// Most bytes of write-ahead logs, which a start replays: about a third of a second.
+const WAL_BYTES_MAX: u64 = 32 << 20;
 
 pub(super) fn options() -> Options {
     let mut options = Options::default();
@@ -23,7 +27,7 @@ pub(super) fn options() -> Options {
     // Each family takes one block, and most hold a few records.
     options.set_arena_block_size(64 << 10);
     // A family that is seldom written would keep old write-ahead logs alive.
-    options.set_max_total_wal_size(4 * WRITE_BUFFERS_BYTES as u64);
+    options.set_max_total_wal_size(WAL_BYTES_MAX);
     // There is one writer. Without others beside it, a key that follows the last one is inserted without a search.
     options.set_allow_concurrent_memtable_write(false);
     options.set_compression_type(DBCompressionType::Lz4);
