@@ -56,6 +56,8 @@ pub struct SimulatedTarget {
     desired_hash: Option<Digest>,
     assigned_by: BTreeMap<PipelineName, AssignedBy>,
     pipelines: BTreeMap<PipelineName, Pipeline>,
+    /// Pipelines with instances that start or drain. A frame costs the same however many others there are.
+    changing: Vec<PipelineName>,
     outbox: Vec<PipelineName>,
     unacknowledged: VecDeque<Message>,
     last_sequence: u64,
@@ -107,6 +109,7 @@ impl SimulatedTarget {
             desired_hash: None,
             assigned_by: BTreeMap::new(),
             pipelines: BTreeMap::new(),
+            changing: Vec::new(),
             outbox: Vec::new(),
             unacknowledged: VecDeque::new(),
             last_sequence: 0,
@@ -186,8 +189,8 @@ impl SimulatedTarget {
 
     /// Lets time pass until `now`: instances become healthy, fail, or end.
     pub fn advance(&mut self, now: u64) {
-        let due: Vec<_> = self.pipelines.iter().filter(|(_, pipeline)| pipeline.due().is_some_and(|at| at <= now)).collect();
-        let due: Vec<_> = due.into_iter().map(|(name, _)| name.clone()).collect();
+        let is_due = |name: &&PipelineName| self.pipelines[*name].due().is_some_and(|at| at <= now);
+        let due: Vec<_> = self.changing.iter().filter(is_due).cloned().collect();
         for name in due {
             let next = self.last_sequence + 1;
             if let Some(pipeline) = self.pipelines.get_mut(&name) {
@@ -199,7 +202,7 @@ impl SimulatedTarget {
 
     /// When [`SimulatedTarget::advance`] has something to do next.
     pub fn due(&self) -> Option<u64> {
-        self.pipelines.values().filter_map(Pipeline::due).min()
+        self.changing.iter().filter_map(|name| self.pipelines[name].due()).min()
     }
 
     /// The next message to send, if something is to be reported. It is kept until it is acknowledged.
@@ -222,14 +225,12 @@ impl SimulatedTarget {
 
     /// Gateways obey routes that take reports up to `sequence` into account: what drains since then may end.
     pub fn routed(&mut self, sequence: u64) {
-        let mut ended = Vec::new();
-        for (name, pipeline) in &mut self.pipelines {
-            if pipeline.draining.as_ref().is_some_and(|draining| draining.sequence <= sequence) {
-                pipeline.draining = None;
-                ended.push(name.clone());
+        for name in self.changing.clone() {
+            let Some(pipeline) = self.pipelines.get_mut(&name) else { continue };
+            if pipeline.draining.take_if(|draining| draining.sequence <= sequence).is_some() {
+                self.report(&name);
             }
         }
-        ended.iter().for_each(|name| self.report(name));
     }
 
     /// What happened since the last call.
@@ -256,6 +257,11 @@ impl SimulatedTarget {
     /// Notes that the pipeline's report is to be sent, if it changed.
     fn report(&mut self, name: &PipelineName) {
         let Some(pipeline) = self.pipelines.get_mut(name) else { return };
+        match (self.changing.binary_search(name), pipeline.due()) {
+            (Err(place), Some(_)) => self.changing.insert(place, name.clone()),
+            (Ok(place), None) => drop(self.changing.remove(place)),
+            _ => {}
+        }
         let report = Report { assigned_by: self.assigned_by.get(name).copied(), ..pipeline.report(name) };
         if pipeline.latest.as_ref() == Some(&report) {
             return;

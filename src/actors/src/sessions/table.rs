@@ -30,7 +30,7 @@ pub(super) const TICK: Duration = Duration::from_secs(1);
 const SLOTS: usize = (HEARTBEAT_EVERY.0 / 1000) as usize;
 
 /// How long reports wait for changes of the desired state to be sent. An abort must not compete with what its first targets answer.
-const SEEN_WITHIN: Duration = Duration::from_millis(500);
+const SEEN_WITHIN: Duration = Duration::from_secs(2);
 
 /// Ticks of silence after which a session ends.
 const SILENT_TICKS_MAX: u32 = (SILENCE_MAX.0 / 1000) as u32;
