@@ -5,7 +5,7 @@ use clap::{Parser, Subcommand};
 use super::{
     commands::{
         act, artifact, audit, build, cluster, completion, config, deploy, diff, env, events, fleet, history, init, login, logs,
-        pipeline, plan, repo, rollback, status, validate, why,
+        pipeline, plan, reconfigure, repo, rollback, status, validate, why,
     },
     globals::Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, ServerArgs},
@@ -64,9 +64,11 @@ pub enum Command {
     Build(build::BuildArgs),
     /// Deploys a release to an environment and follows the rollout
     Deploy(deploy::DeployArgs),
+    /// Changes run-time settings without a build and follows the rollout
+    Reconfigure(reconfigure::ReconfigureArgs),
     /// Returns an environment to its last good release and follows the rollout
     Rollback(rollback::RollbackArgs),
-    /// Passes a rollout's current gate, even if its targets are unhealthy
+    /// Skips the waiting time of a rollout's current gate
     Promote(act::PromoteArgs),
     /// Pauses a rollout before its next change
     Pause(act::PauseArgs),

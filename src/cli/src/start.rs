@@ -8,7 +8,7 @@ use super::{
     args::{Cli, Command},
     commands::{
         act, artifact, audit, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, history, init, login,
-        logs, pipeline, plan, repo, rollback, schema, status, validate, version, whoami, why,
+        logs, pipeline, plan, reconfigure, repo, rollback, schema, status, validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -141,6 +141,7 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Plan(args) => plan::run(context, args).await,
         Command::Build(args) => build::run(context, args).await,
         Command::Deploy(args) => deploy::run(context, args).await,
+        Command::Reconfigure(args) => reconfigure::run(context, args).await,
         Command::Rollback(args) => rollback::run(context, args).await,
         Command::Promote(args) => act::promote(context, args).await,
         Command::Pause(args) => act::pause(context, args).await,

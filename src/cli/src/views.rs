@@ -128,6 +128,7 @@ views! {
 
     /// A dry run.
     Plan {
+        git_ref: String, commit: String,
         pipeline: String, environment: String, release: String, stable: Option<String>, purpose: Named<Purpose>, digest: String,
         blocked: Option<String>, total: u64, connected: u64, waves: Vec<PlannedWave>, settings: PlanSettings, timing: Timing,
     }

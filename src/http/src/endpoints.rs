@@ -13,8 +13,8 @@ use super::{
     app::App,
     request_classes::RequestClass,
     resources::{
-        artifact_imports, artifacts, blobs, builds, cluster, environments, events, git, health, logs, pipelines, plans, releases,
-        repositories, rollbacks, rollouts, runners, sessions, targets, why,
+        artifact_imports, artifacts, blobs, builds, cluster, environments, events, git, health, logs, pipelines, plans,
+        reconfigurations, releases, repositories, rollbacks, rollouts, runners, sessions, targets, why,
     },
 };
 use swell_model::principal::Role;
@@ -105,6 +105,7 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(runners::list)),
         of(READ, routes!(rollouts::list)),
         of(WORK, routes!(rollouts::create)),
+        of(WORK, routes!(reconfigurations::create)),
         of(READ, routes!(rollouts::get)),
         of(WORK, routes!(rollouts::pause)),
         of(WORK, routes!(rollouts::resume)),

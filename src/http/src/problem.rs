@@ -150,6 +150,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::SharedTarget { .. }
         | Rejection::AlreadyDeployed { .. }
         | Rejection::NeverRan { .. }
+        | Rejection::NeedsBuild(_)
         | Rejection::Archive(_)
         | Rejection::IdempotencyKeyReused => StatusCode::UNPROCESSABLE_ENTITY,
         Rejection::RevisionChanged { .. } => StatusCode::PRECONDITION_FAILED,
@@ -172,6 +173,8 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::TooManyOpenBuilds { .. }
         | Rejection::TooManyRecords { .. }
         | Rejection::Frozen(_)
+        | Rejection::NeedsForce { .. }
+        | Rejection::NotStable { .. }
         | Rejection::AddressInUse { .. }
         | Rejection::AgentConnected(_)
         | Rejection::NotCordoned(_)

@@ -350,6 +350,9 @@ pub enum RolloutAction {
         /// Digest of the plan that the person approved. With another plan the rollout ends as canceled.
         if_plan: Option<Digest>,
     },
+    /// Makes a release of the artifact of `release` with the run-time settings of `file`, and creates its rollout: `release.created`,
+    /// `rollout.created`. Proposed by people. Rejected unless `release` is stable there, no rollout is open, and the phases are the same.
+    Reconfigure { environment: EnvironmentName, release: ReleaseId, file: Box<PipelineFile>, why: Option<String> },
     /// Starts to carry out a rollout that nothing blocks any more, by this plan: `rollout.started`.
     Start {
         rollout: RolloutId,
@@ -400,8 +403,8 @@ pub enum RolloutAction {
     Resume { rollout: RolloutId },
     /// Stops a rollout and reverts its changed targets: `rollout.abort-requested`. Proposed by people.
     Abort { rollout: RolloutId, why: Option<String> },
-    /// Passes the present gate, whatever its verdict would be. Proposed by people.
-    Promote { rollout: RolloutId, why: Option<String> },
+    /// Passes the present gate without waiting. Proposed by people. Rejected while targets are not healthy, unless it is forced with a reason.
+    Promote { rollout: RolloutId, force: bool, why: Option<String> },
 }
 
 macro_rules! into_action {

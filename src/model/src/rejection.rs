@@ -125,6 +125,15 @@ pub enum Rejection {
     /// The environment is frozen.
     #[error("{0} is frozen")]
     Frozen(Subject),
+    /// A promotion would pass targets that are not healthy.
+    #[error("{rollout} is not promoted: {healthy} of its {changed} changed targets are healthy")]
+    NeedsForce { rollout: RolloutId, healthy: u64, changed: u64 },
+    /// New settings would change how the artifact is made.
+    #[error("[build], [test], [package] or [[cache]] differs from that of {0}")]
+    NeedsBuild(ReleaseId),
+    /// The release whose settings are to change was replaced meanwhile.
+    #[error("{environment} no longer runs {release}")]
+    NotStable { environment: Subject, release: ReleaseId },
     /// There is no earlier release to go back to.
     #[error("{0} has no former release to go back to")]
     NoFormerRelease(Subject),
@@ -221,6 +230,9 @@ impl Rejection {
             Rejection::NewerRelease { .. } => "newer_release",
             Rejection::Quarantined { .. } => "quarantined",
             Rejection::Frozen(_) => "frozen",
+            Rejection::NeedsForce { .. } => "needs_force",
+            Rejection::NeedsBuild(_) => "needs_build",
+            Rejection::NotStable { .. } => "not_stable",
             Rejection::NoFormerRelease(_) => "no_former_release",
             Rejection::NoTargets(_) => "no_targets",
             Rejection::PlanChanged { .. } => "plan_changed",
@@ -269,6 +281,11 @@ impl Rejection {
                 format!("deploy another release, or allow it again: `swell env unquarantine {} {release}`", id_of(environment))
             }
             Rejection::Frozen(environment) => format!("wait, or unfreeze it: `swell env unfreeze {}`", id_of(environment)),
+            Rejection::NeedsForce { rollout, .. } => {
+                format!("see `swell why {rollout}`; to go on all the same: `swell promote {rollout} --force --why TEXT`")
+            }
+            Rejection::NeedsBuild(_) => "commit the file and push it: such a change takes a build".into(),
+            Rejection::NotStable { .. } => "see what runs with `swell status`, then repeat the command if it still applies".into(),
             Rejection::NoFormerRelease(_) => "name a release with --to (`swell history` lists them); a first deploy that is at work is stopped by `swell abort`".into(),
             Rejection::NoTargets(_) => {
                 "start an agent whose labels match, or uncordon a target: `swell env show` prints the selector, `swell fleet ls` the targets".into()

@@ -143,7 +143,7 @@ impl History {
                 Some(rollout) => {
                     let plan = self.world.plan(rollout.id);
                     self.attempt(plan);
-                    self.attempt(RolloutAction::Promote { rollout: rollout.id, why: Some("yes".into()) });
+                    self.attempt(RolloutAction::Promote { rollout: rollout.id, force: true, why: Some("yes".into()) });
                 }
                 None => {}
             },

@@ -14,6 +14,9 @@ use crate::{
 pub struct PromoteArgs {
     /// Id of the rollout, such as r7
     pub id: String,
+    /// Go on although targets are not healthy
+    #[arg(long, requires = "why")]
+    pub force: bool,
     /// Reason, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
@@ -55,9 +58,9 @@ pub struct RetryArgs {
     pub follow: FollowArgs,
 }
 
-/// `swell promote`: passes the current gate, whatever its verdict would be.
+/// `swell promote`: skips the waiting time of the current gate.
 pub async fn promote(context: &Context, args: PromoteArgs) -> Result<Exit> {
-    rollout(context, &args.id, "promote", json!({ "why": args.why })).await
+    rollout(context, &args.id, "promote", json!({ "force": args.force, "why": args.why })).await
 }
 
 /// `swell pause`: pauses a rollout.

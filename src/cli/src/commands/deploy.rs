@@ -17,12 +17,15 @@ pub struct DeployArgs {
     /// Environment to deploy to [default: the only one]
     #[arg(long, short = 'e', value_name = "NAME")]
     pub env: Option<String>,
-    /// Release to deploy, as shop@12 or 12 [default: the newest]
+    /// Release to deploy, as shop@12 or 12 [default: the newest of the default branch]
     #[arg(long, value_name = "RELEASE")]
     pub release: Option<String>,
     /// Deploy only if the plan still has this hash, printed by `swell plan`
     #[arg(long, value_name = "HASH")]
     pub if_plan: Option<String>,
+    /// Wait for the end of a freeze instead of failing
+    #[arg(long)]
+    pub queue: bool,
     /// Reason, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
@@ -40,6 +43,7 @@ pub async fn run(context: &Context, args: DeployArgs) -> Result<Exit> {
         ("environment", Some(json!(environment))),
         ("release", release.map(Into::into)),
         ("if_plan", args.if_plan.map(Into::into)),
+        ("queue", args.queue.then(|| true.into())),
         ("why", args.why.map(Into::into)),
     ]);
     let rollout = client.post(&["v1", "rollouts"], &request).await?;

@@ -6,6 +6,7 @@ pub mod build;
 pub mod deploy;
 pub mod init;
 pub mod plan;
+pub mod reconfigure;
 pub mod rollback;
 pub mod schema;
 pub mod validate;

@@ -8,6 +8,7 @@ use super::{body, choose};
 use crate::{
     context::Context,
     failure::{Exit, Result},
+    follow::short_ref,
     human,
     views::{self, Plan},
 };
@@ -24,7 +25,7 @@ pub struct PlanArgs {
     /// Environment to plan for [default: the only one]
     #[arg(long, short = 'e', value_name = "NAME")]
     pub env: Option<String>,
-    /// Release to plan for, as shop@12 or 12 [default: the newest]
+    /// Release to plan for, as shop@12 or 12 [default: the newest of the default branch]
     #[arg(long, value_name = "RELEASE")]
     pub release: Option<String>,
     /// Plan a rollback
@@ -63,6 +64,7 @@ fn text(plan: &Plan) -> String {
     } else {
         put(format_args!("{}: {stable} -> {} ({}, {})", plan.environment, plan.release, plan.purpose, plan.settings.strategy));
     }
+    put(format_args!("built from {} at {}", short_ref(&plan.git_ref), human::short(&plan.commit)));
     if let Some(blocked) = &plan.blocked {
         put(format_args!("blocked: {blocked}"));
     }
@@ -109,6 +111,7 @@ mod tests {
         let plan = json!({
             "pipeline": "shop", "environment": "production", "release": "shop@12", "stable": "shop@11", "purpose": "deploy",
             "digest": "sha256:ab", "blocked": "the environment is frozen by ada: audit", "total": 6, "connected": 5,
+            "git_ref": "refs/heads/main", "commit": "0123abc",
             "waves": [
                 { "number": 1, "targets": { "count": 1, "names": ["web-3"] }, "gates": ["convergence: healthy within 1m40s", "bake: healthy for 5m"] },
                 { "number": 2, "targets": { "count": 5, "names": ["web-1", "web-2"] }, "gates": ["convergence: healthy within 5m"] },
@@ -118,6 +121,7 @@ mod tests {
         });
         insta::assert_snapshot!(text(&views::read(&plan).unwrap()), @r"
         production: shop@11 -> shop@12 (deploy, canary)
+        built from main at 0123abc
         blocked: the environment is frozen by ada: audit
         6 targets, 5 of them connected
           wave 1: 1 target: web-3

@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{self, Read as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use serde_json::json;
@@ -27,7 +27,7 @@ pub struct ValidateArgs {
 /// Runs `swell validate`. Exit code 2 if the file is invalid.
 pub fn run(context: &Context, args: ValidateArgs) -> Result<Exit> {
     let name = args.file.display().to_string();
-    let text = read(&args)?;
+    let text = read(&args.file)?;
     let (file, problems) = match PipelineFile::parse_supported(&text) {
         Ok(file) => (Some(file), Vec::new()),
         Err(problems) => (None, problems),
@@ -46,19 +46,20 @@ pub fn run(context: &Context, args: ValidateArgs) -> Result<Exit> {
     Ok(if file.is_some() { Exit::Done } else { Exit::Usage })
 }
 
-fn read(args: &ValidateArgs) -> Result<String> {
+/// Reads the text of a pipeline file; `-` is standard input.
+pub(super) fn read(path: &Path) -> Result<String> {
     let mut bytes = Vec::new();
-    if args.file.as_os_str() == "-" {
+    if path.as_os_str() == "-" {
         io::stdin().lock().take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     } else {
-        let file = fs::File::open(&args.file);
+        let file = fs::File::open(path);
         let read = file.and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-        read.map_err(|error| file_error("read", &args.file, &error).hint("name another file, or create one with `swell init`"))?;
+        read.map_err(|error| file_error("read", path, &error).hint("name another file, or create one with `swell init`"))?;
     }
     if bytes.len() > FILE_BYTES_MAX {
-        return Err(Failure::usage(format!("`{}` exceeds {FILE_BYTES_MAX} bytes", args.file.display())));
+        return Err(Failure::usage(format!("`{}` exceeds {FILE_BYTES_MAX} bytes", path.display())));
     }
-    String::from_utf8(bytes).map_err(|_| Failure::usage(format!("`{}` is not UTF-8", args.file.display())))
+    String::from_utf8(bytes).map_err(|_| Failure::usage(format!("`{}` is not UTF-8", path.display())))
 }
 
 fn shown(context: &Context, found: &Diagnostic, name: &str, text: &str) -> String {

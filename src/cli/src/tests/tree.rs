@@ -68,41 +68,42 @@ fn top_level_help_matches_snapshot() {
     Usage: swell [OPTIONS] <COMMAND>
 
     Commands:
-      dev         Runs everything on this machine: a server with a runner, a gateway and a few agents
-      server      Runs a server of the cluster
-      agent       Makes this machine a target that releases are deployed to
-      gateway     Forwards users' requests to healthy instances
-      init        Writes a commented swell.toml for the current repository
-      validate    Checks a pipeline file without a server
-      schema      Prints the JSON Schema of swell.toml
-      plan        Shows what a deploy would do, without changing anything
-      build       Builds a commit and follows the build
-      deploy      Deploys a release to an environment and follows the rollout
-      rollback    Returns an environment to its last good release and follows the rollout
-      promote     Passes a rollout's current gate, even if its targets are unhealthy
-      pause       Pauses a rollout before its next change
-      resume      Resumes a paused rollout
-      abort       Cancels a build, or stops a rollout and reverts what it changed
-      retry       Queues a failed build again and follows it
-      status      Shows what runs where, or one build, rollout, release or pipeline
-      logs        Prints the log of a build, or the last output of a rollout's failed targets
-      history     Lists builds and rollouts, newest first
-      why         Explains the state of a build or rollout
-      diff        Compares two releases
-      events      Lists events, and follows them
-      audit       Lists who changed what
-      pipeline    Manages pipelines: repositories that are built and deployed
-      repo        Manages git repositories hosted by Groundswell
-      artifact    Manages artifacts: the output of builds
-      fleet       Manages targets: the machines that releases run on
-      env         Manages environments: sets of targets, and the policy for changing them
-      cluster     Shows the state of the cluster, and lets agents follow it after a restore
-      login       Stores a token for a server
-      whoami      Shows the role and name that the server knows you by
-      doctor      Checks this machine and the server for common problems
-      config      Shows the settings of this program
-      completion  Prints a completion script for a shell
-      version     Prints the version
+      dev          Runs everything on this machine: a server with a runner, a gateway and a few agents
+      server       Runs a server of the cluster
+      agent        Makes this machine a target that releases are deployed to
+      gateway      Forwards users' requests to healthy instances
+      init         Writes a commented swell.toml for the current repository
+      validate     Checks a pipeline file without a server
+      schema       Prints the JSON Schema of swell.toml
+      plan         Shows what a deploy would do, without changing anything
+      build        Builds a commit and follows the build
+      deploy       Deploys a release to an environment and follows the rollout
+      reconfigure  Changes run-time settings without a build and follows the rollout
+      rollback     Returns an environment to its last good release and follows the rollout
+      promote      Skips the waiting time of a rollout's current gate
+      pause        Pauses a rollout before its next change
+      resume       Resumes a paused rollout
+      abort        Cancels a build, or stops a rollout and reverts what it changed
+      retry        Queues a failed build again and follows it
+      status       Shows what runs where, or one build, rollout, release or pipeline
+      logs         Prints the log of a build, or the last output of a rollout's failed targets
+      history      Lists builds and rollouts, newest first
+      why          Explains the state of a build or rollout
+      diff         Compares two releases
+      events       Lists events, and follows them
+      audit        Lists who changed what
+      pipeline     Manages pipelines: repositories that are built and deployed
+      repo         Manages git repositories hosted by Groundswell
+      artifact     Manages artifacts: the output of builds
+      fleet        Manages targets: the machines that releases run on
+      env          Manages environments: sets of targets, and the policy for changing them
+      cluster      Shows the state of the cluster, and lets agents follow it after a restore
+      login        Stores a token for a server
+      whoami       Shows the role and name that the server knows you by
+      doctor       Checks this machine and the server for common problems
+      config       Shows the settings of this program
+      completion   Prints a completion script for a shell
+      version      Prints the version
 
     Options:
       -h, --help     Print help (see more with '--help')

@@ -37,7 +37,7 @@ use swell_model::{
     event::Subject,
     ids::PipelineName,
     pipeline::Pipeline,
-    pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
+    pipeline_file::{FILE_BYTES_MAX, PipelineFile},
     release::Artifact,
     repository::CommitId,
     tables::{ReadTables as _, key},
@@ -152,11 +152,7 @@ async fn pipeline_file(chunks: &mut Chunks, bytes: usize) -> Result<(Box<Pipelin
     let rest = Bytes::from(head.split_off(bytes));
     let digest = Digest::of(&head);
     let text = String::from_utf8(head).map_err(|_| Problem::invalid("the pipeline file is not UTF-8", "send UTF-8 text"))?;
-    let file = PipelineFile::parse_supported(&text).map_err(|found| {
-        let shown = render_all(&found, "swell.toml", &text);
-        let detail = format!("the pipeline file is invalid:\n{shown}");
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_file", detail, "`swell validate` checks it offline")
-    })?;
+    let file = super::releases::parse_file(&text)?;
     Ok((Box::new(file), digest, rest))
 }
 

@@ -13,6 +13,7 @@ pub mod logs;
 pub mod pipelines;
 pub mod plans;
 
+pub mod reconfigurations;
 pub mod releases;
 pub mod repositories;
 pub mod rollbacks;

@@ -22,7 +22,7 @@ pub struct CreatePlan {
     /// Environment to plan for. May be omitted with `rollback` if the pipeline runs in only one.
     #[schema(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// Release to plan for. Default: the newest of the pipeline, or with `rollback` the last good one.
+    /// Release to plan for. Default: the newest of the default branch, or with `rollback` the last good one.
     #[schema(value_type = Option<String>)]
     release: Option<ReleaseId>,
     /// Plans a rollback.

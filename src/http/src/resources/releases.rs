@@ -1,6 +1,7 @@
 //! `/v1/releases`: releases of pipelines.
 
 use axum::{Json, extract::State};
+use hyper::StatusCode;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -18,8 +19,9 @@ use swell_model::{
     event::Subject,
     ids::{PipelineName, ReleaseId},
     pipeline::Pipeline,
+    pipeline_file::{PipelineFile, render_all},
     rejection::Rejection,
-    release::{Release, release_key},
+    release::{Release, default::default_release, release_key},
     tables::{Key, ReadTables, Scan, key},
 };
 use swell_raft::View;
@@ -102,27 +104,38 @@ pub fn of(view: &View, id: &ReleaseId) -> Result<Release, Problem> {
     existing(view, &release_key(id), || Subject::Release(id.clone()))
 }
 
-/// The release `wanted`, which must belong to the pipeline, else the pipeline's newest.
+/// The release `wanted`, which must belong to the pipeline, else the newest of its default branch.
 pub fn chosen(view: &View, pipeline: &PipelineName, wanted: Option<ReleaseId>) -> Result<ReleaseId, Problem> {
     // A mistyped pipeline is reported as such, not as one without releases.
-    let _: Pipeline = existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
+    let record: Pipeline = existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
     match wanted {
         Some(wanted) if wanted.pipeline != *pipeline => Err(Problem::invalid(
             format!("{wanted} is not a release of {pipeline}"),
             format!("`swell history {pipeline}` lists its releases"),
         )),
         Some(wanted) => Ok(wanted),
-        None => {
-            let newest: Vec<Release> = view.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?;
-            newest.into_iter().next().map(|release| release.id).ok_or_else(|| {
-                let detail = format!("pipeline {pipeline} has no release");
-                Problem::new(
-                    hyper::StatusCode::CONFLICT,
-                    "no_release",
-                    detail,
-                    format!("build one with `swell build {pipeline}`"),
-                )
-            })
-        }
+        None => match default_release(view, &record)? {
+            Some(release) => Ok(release.id),
+            None => Err(no_default(pipeline, view.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?.pop())),
+        },
     }
+}
+
+fn no_default(pipeline: &PipelineName, newest: Option<Release>) -> Problem {
+    let (detail, hint) = match newest {
+        None => (format!("pipeline {pipeline} has no release"), format!("build one with `swell build {pipeline}`")),
+        Some(Release { id, git_ref, .. }) => (
+            format!("pipeline {pipeline} has no release of its default branch; the newest, {id}, is of {git_ref}"),
+            format!("merge it, or name it with --release {id}"),
+        ),
+    };
+    Problem::new(StatusCode::CONFLICT, "no_release", detail, hint)
+}
+
+/// Parses the pipeline file of a release that is not built here.
+pub fn parse_file(text: &str) -> Result<PipelineFile, Problem> {
+    PipelineFile::parse_supported(text).map_err(|found| {
+        let detail = format!("the pipeline file is invalid:\n{}", render_all(&found, "swell.toml", text));
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_file", detail, "`swell validate` checks it offline")
+    })
 }

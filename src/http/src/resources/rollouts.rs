@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use axum::{Json, extract::State};
+use hyper::StatusCode;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::releases;
 use crate::{
-    app::{Answer, App},
+    app::{Answer, App, existing},
     archive::{self, Part},
     caller::Caller,
     input::{At, Body, Guards, Params, Why},
@@ -24,6 +25,7 @@ use swell_model::{
     command::{Outcome, RolloutAction},
     digest::Digest,
     event::Subject,
+    fleet::Environment,
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     rejection::Rejection,
     rollout::{
@@ -175,6 +177,15 @@ pub fn plannable(
     Ok((environment, release))
 }
 
+/// Refuses a rollout that would wait for the end of a freeze, and then start when nobody expects it.
+pub fn check_unfrozen(view: &View, name: &EnvironmentName, way_out: &str) -> Result<(), Problem> {
+    let environment: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
+    let Some(freeze) = environment.frozen else { return Ok(()) };
+    let detail = format!("{name} is frozen by {} ({})", freeze.by.name, freeze.why);
+    let hint = format!("{way_out}; `swell env unfreeze {name}` ends the freeze");
+    Err(Problem::new(StatusCode::CONFLICT, "frozen", detail, hint))
+}
+
 /// The view of a rollout with all there is to it.
 pub fn full(view: &View, waits: &Waits, rollout: &Rollout) -> Result<RolloutView, Problem> {
     Ok(RolloutView::full(view, rollout, waits.of_rollout(view, rollout)?)?)
@@ -195,12 +206,15 @@ pub struct CreateRollout {
     /// Environment to deploy to.
     #[schema(value_type = String)]
     environment: EnvironmentName,
-    /// Release to deploy. Default: the newest of the pipeline.
+    /// Release to deploy. Default: the newest of the default branch.
     #[schema(value_type = Option<String>)]
     release: Option<ReleaseId>,
     /// `digest` of a plan: fails if the plan has changed since.
     #[schema(value_type = Option<String>)]
     if_plan: Option<Digest>,
+    /// Waits until the environment is unfrozen, instead of failing.
+    #[serde(default)]
+    queue: bool,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
@@ -220,9 +234,12 @@ pub async fn create(
     if let Some(outcome) = app.remembered(&guards).await? {
         return started(&app, &outcome).await;
     }
-    let CreateRollout { pipeline, environment, release, if_plan, why } = wanted;
+    let CreateRollout { pipeline, environment, release, if_plan, queue, why } = wanted;
     let chosen = move |view: &View| {
         let release = releases::chosen(view, &pipeline, release)?;
+        if !queue {
+            check_unfrozen(view, &environment, "add --queue to deploy when the freeze ends")?;
+        }
         plannable(view, environment, release, Purpose::Deploy, if_plan)
     };
     let (environment, release) = app.read_latest(chosen).await?;
@@ -309,11 +326,22 @@ pub async fn abort(
     act(&app, caller, guards, id, RolloutAction::Abort { rollout: id, why }).await
 }
 
-/// Passes the current gate, whatever its verdict would be.
+/// Options of a promotion.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Promote {
+    /// Goes on although targets are not healthy. Takes effect only with `why`.
+    #[serde(default)]
+    force: bool,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Skips the waiting time of the current gate. Fails while targets are not healthy, unless it is forced.
 #[utoipa::path(
     post, path = "/v1/rollouts/{id}/promote", operation_id = "promoteRollout", tag = "rollouts",
     params(("id" = String, Path)),
-    request_body = Why,
+    request_body = Promote,
     responses((status = OK, body = RolloutView)),
 )]
 pub async fn promote(
@@ -321,7 +349,7 @@ pub async fn promote(
     caller: Caller,
     guards: Guards,
     At(id): At<RolloutId>,
-    Body(Why { why }): Body<Why>,
+    Body(Promote { force, why }): Body<Promote>,
 ) -> Result<Answer<RolloutView>, Problem> {
-    act(&app, caller, guards, id, RolloutAction::Promote { rollout: id, why }).await
+    act(&app, caller, guards, id, RolloutAction::Promote { rollout: id, force, why }).await
 }

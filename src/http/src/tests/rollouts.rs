@@ -351,3 +351,52 @@ async fn log_is_readable_during_and_after_attempt() {
     let (_, runners) = server.get("/v1/runners").await;
     assert_eq!(runners["items"][0]["builds"], json!([]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deploy_to_a_frozen_environment_fails_unless_it_is_queued() {
+    let server = fleet(1).await;
+    release(&server, 1).await;
+    server.done("/v1/environments/production/freeze", json!({ "why": "black friday" })).await;
+    let mut wanted = json!({ "pipeline": "shop", "environment": "production" });
+    let (status, problem) = server.post("/v1/rollouts", wanted.clone()).await;
+    assert_problem(status, &problem, "frozen");
+    assert!(status == StatusCode::CONFLICT && problem["detail"].as_str().unwrap().ends_with("(black friday)"), "{problem}");
+    wanted["queue"] = json!(true);
+    let queued = server.done("/v1/rollouts", wanted).await;
+    assert_eq!((&queued["id"], &queued["state"]), (&json!("r1"), &json!("blocked")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deploy_without_a_release_refuses_an_unmerged_branch_by_name() {
+    let server = fleet(1).await;
+    let path = format!("/v1/pipelines/shop/artifacts?commit={:040x}&ref=refs/heads/danger&file_bytes={}", 1, FILE.len());
+    let body = [FILE.as_bytes(), &packed(server.dir.path(), "danger")].concat();
+    answer(server.request(Method::POST, &path, Role::Developer).body(body)).await;
+    let (status, problem) = server.post("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" })).await;
+    assert_problem(status, &problem, "no_release");
+    assert!(problem["detail"].as_str().unwrap().ends_with("shop@1, is of refs/heads/danger"), "{problem}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reconfiguration_changes_variables_of_what_runs() {
+    let server = fleet(1).await;
+    release(&server, 1).await;
+    let wanted = json!({ "pipeline": "shop", "environment": "production", "variables": { "LOG": "debug" } });
+    assert_eq!(server.post("/v1/reconfigurations", wanted.clone()).await.1["code"], "not_deployed");
+    server.done("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" })).await;
+    carry_out(&server, "r1").await;
+    release(&server, 2).await;
+    assert_eq!(server.done("/v1/reconfigurations", wanted).await["release"], "shop@3");
+    let (before, after) = (server.get("/v1/releases/shop@1").await.1, server.get("/v1/releases/shop@3").await.1);
+    assert_eq!(after["artifact"], before["artifact"]);
+    assert_eq!(after["file"]["environment"]["production"]["env"]["LOG"], "debug");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reason_of_a_canceled_build_is_shown_by_why() {
+    let server = fleet(0).await;
+    server.apply(swell_model::apply::testing::request(1)).await;
+    server.done("/v1/builds/b1/cancel", json!({ "why": "wrong commit" })).await;
+    let (_, why) = server.get("/v1/why/b1").await;
+    assert_eq!(why["events"].as_array().unwrap().last().unwrap()["why"], "wrong commit", "{why}");
+}

@@ -33,6 +33,10 @@ pub struct PlanView {
     pub environment: String,
     /// Release to deploy.
     pub release: String,
+    /// Commit that the release was built from.
+    pub commit: String,
+    /// Ref that the commit was requested by.
+    pub git_ref: String,
     /// Release that the environment runs now.
     pub stable: Option<String>,
     /// `deploy` or `rollback`.
@@ -118,6 +122,8 @@ impl PlanView {
             pipeline: release.id.pipeline.to_string(),
             environment: environment.to_string(),
             release: release.id.to_string(),
+            commit: release.commit.to_string(),
+            git_ref: release.git_ref.clone(),
             stable: planned.stable.as_ref().map(ToString::to_string),
             purpose: purpose.name().to_owned(),
             digest: planned.digest(&release.id).to_string(),

@@ -18,11 +18,11 @@ use crate::{
     command::{BuildAction, StoredArtifact},
     digest::Digest,
     event::{DataKey, EventKind, Subject},
-    ids::{BuildId, PipelineName, ReleaseId},
+    ids::{BuildId, PipelineName},
     pipeline::{ConsideredRef, ConsideredRefByCommit, Retention, considered_key},
     pipeline_file::PipelineFile,
     rejection::{RefusedStep, Rejection, RuleError},
-    release::{Artifact, ArtifactExpiry, REF_MOVED, Release, put_artifact, uses},
+    release::{Artifact, ArtifactExpiry, REF_MOVED, Release, default, put_artifact, uses},
     repository::CommitId,
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, key},
     units::ByteSize,
@@ -172,8 +172,13 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
 fn deploy_known<T: Tables>(context: &mut Context<'_, T>, build: &Build, git_ref: &str) -> Result<(), RuleError> {
     let (Some(id), Some(branch)) = (&build.release, git_ref.strip_prefix("refs/heads/")) else { return Ok(()) };
     let release = context.release(id)?;
+    let (mut pipeline, branches) = (context.pipeline(&build.pipeline)?, [branch.to_owned()]);
+    if default::has_default_branch(context.tables, &pipeline, &branches)? {
+        pipeline.default_release = Some(id.number);
+        context.tables.put(&pipeline)?;
+    }
     let by = context.principal.clone();
-    rollout_apply::create_automatic_rollouts(context, &release, &[branch.to_owned()], &by)
+    rollout_apply::create_automatic_rollouts(context, &release, &branches, &by)
 }
 
 /// Ends the queued builds of a ref, whose place the newer build `by` takes.
@@ -233,7 +238,7 @@ fn create_release<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let mut pipeline = context.pipeline(&build.pipeline)?;
     let manifest = store_artifact(context, build, stored, pipeline.retention)?;
-    let id = ReleaseId { pipeline: build.pipeline.clone(), number: pipeline.next_release };
+    let id = pipeline.release(pipeline.next_release);
     pipeline.next_release += 1;
     context.tables.put(&pipeline)?;
     let release = Release {
@@ -268,8 +273,14 @@ fn create_release<T: Tables>(
         let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
         event.data(DataKey::Reason, REF_MOVED).data(DataKey::Ref, &build.git_ref).data(DataKey::Commit, head);
     }
+    let branches = Vec::from_iter(branches);
+    // Whoever imports artifacts without naming branches has only one line of releases.
+    let is_plain_import = build.cause == Cause::Import && build.git_ref == "HEAD";
+    if is_plain_import || default::has_default_branch(context.tables, &pipeline, &branches)? {
+        default::offer(context.tables, pipeline, &release)?;
+    }
     let subject = save(context, build.clone())?;
-    rollout_apply::create_automatic_rollouts(context, &release, &Vec::from_iter(branches), &release.by)?;
+    rollout_apply::create_automatic_rollouts(context, &release, &branches, &release.by)?;
     Ok(subject)
 }
 

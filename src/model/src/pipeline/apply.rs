@@ -32,6 +32,7 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &PipelineAc
                 supersede: *supersede,
                 retention: *retention,
                 next_release: 1,
+                default_release: None,
                 created_at: Timestamp(0),
                 revision: 0,
             };

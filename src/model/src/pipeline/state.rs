@@ -64,9 +64,19 @@ pub struct Pipeline {
     pub retention: Retention,
     /// The number of the next release.
     pub next_release: u64,
+    /// Number of the release that is deployed when none is named: the newest of the default branch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_release: Option<u64>,
     pub created_at: Timestamp,
     /// The log index of its last change: its ETag.
     pub revision: u64,
+}
+
+impl Pipeline {
+    /// The id of its release with this number.
+    pub(crate) fn release(&self, number: u64) -> ReleaseId {
+        ReleaseId { pipeline: self.name.clone(), number }
+    }
 }
 
 impl Record for Pipeline {
@@ -85,8 +95,7 @@ impl Record for Pipeline {
     /// The newest releases, as many as its retention keeps.
     fn uses(&self) -> Uses {
         let oldest = self.next_release.saturating_sub(self.retention.releases.into()).max(1);
-        let of_number = |number| ReleaseId { pipeline: self.name.clone(), number };
-        Uses { needed: (oldest..self.next_release).map(of_number).collect(), ..Uses::default() }
+        Uses { needed: (oldest..self.next_release).map(|number| self.release(number)).collect(), ..Uses::default() }
     }
 }
 

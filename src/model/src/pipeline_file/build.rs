@@ -15,7 +15,7 @@ use crate::units::{ByteSize, Millis};
 /// The most secrets that one phase or service may name.
 pub(super) const SECRETS_MAX: usize = 64;
 /// The most variables of one environment.
-const ENV_MAX: usize = 256;
+pub(super) const ENV_MAX: usize = 256;
 /// The most hosts of a network allow list.
 const HOSTS_MAX: usize = 64;
 /// The most paths of one list of paths.

@@ -26,7 +26,7 @@ const SERVICES_MAX: usize = 64;
 /// The most tasks.
 const TASKS_MAX: usize = 64;
 /// The most environments.
-const ENVIRONMENTS_MAX: usize = 64;
+pub(super) const ENVIRONMENTS_MAX: usize = 64;
 /// The most caches.
 const CACHES_MAX: usize = 16;
 

@@ -17,6 +17,7 @@ mod quantities;
 mod read;
 mod schema;
 mod service;
+mod settings;
 mod task;
 mod unsupported;
 

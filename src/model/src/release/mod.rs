@@ -1,6 +1,7 @@
 //! Artifacts and releases, and how long they are retained.
 
 pub(crate) mod apply;
+pub mod default;
 pub mod retention;
 mod state;
 pub(crate) mod uses;

@@ -128,7 +128,7 @@ pub fn begins(action: &RolloutAction) -> bool {
 pub fn rollout_of(action: &Action) -> Option<RolloutId> {
     let Action::Rollout(action) = action else { return None };
     Some(match action {
-        RolloutAction::Create { .. } => return None,
+        RolloutAction::Create { .. } | RolloutAction::Reconfigure { .. } => return None,
         RolloutAction::Start { rollout, .. }
         | RolloutAction::Reject { rollout, .. }
         | RolloutAction::AssignTargets { rollout, .. }

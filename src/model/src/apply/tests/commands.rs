@@ -116,7 +116,7 @@ fn if_match_refuses_what_changed_so_a_promotion_counts_once() {
     let release = world.release(1, &file);
     let id = world.start(&release, crate::rollout::Purpose::Deploy).unwrap();
     world.change_wave(id);
-    let mut command = world.command(RolloutAction::Promote { rollout: id, why: Some("I looked".into()) });
+    let mut command = world.command(RolloutAction::Promote { rollout: id, force: true, why: Some("I looked".into()) });
     command.if_revision = Some(1);
     assert_eq!(world.propose(command.clone()).unwrap_err().code(), "revision_changed");
     command.if_revision = Some(world.rollout(id).revision);

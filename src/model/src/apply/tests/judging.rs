@@ -110,7 +110,7 @@ fn target_missed_by_its_wave_is_changed_and_judged_with_a_later_one() {
 #[test]
 fn irreversible_release_is_promoted_past_a_target_that_failed() {
     let (mut world, id, release) = rollout(6, "waves = [1, \"100%\"]\nirreversible = true\n");
-    let (promote, all) = (RolloutAction::Promote { rollout: id, why: Some("we know".into()) }, set(0..6));
+    let (promote, all) = (RolloutAction::Promote { rollout: id, force: true, why: Some("we know".into()) }, set(0..6));
     let next = |world: &World| decide(world, id, &all, &set([]), 0);
     world.change_wave(id);
     let canary = world.wave_targets(id).min().unwrap();

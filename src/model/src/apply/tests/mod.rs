@@ -8,6 +8,7 @@ mod backward;
 mod bounds;
 mod builds;
 mod commands;
+mod deploys;
 mod events;
 mod fleet;
 mod judging;

@@ -296,7 +296,7 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
     world.ok(left_out);
     assert!(decide(&world, id, &all, &none, 0).waits_for.is_some_and(|waits| waits.needs_person()));
     for _ in 0..2 {
-        world.ok(RolloutAction::Promote { rollout: id, why: Some("it has no ports".into()) });
+        world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("it has no ports".into()) });
     }
     world.ok(change(other));
     world.report(other, Some(&second), Progress::Healthy, true);

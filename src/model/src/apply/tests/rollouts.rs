@@ -61,7 +61,7 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
     let both = RolloutAction::AssignTargets { rollout: id, targets: others.clone(), left_out: others };
     assert_eq!(world.refused(both), "illegal_transition");
     assert_eq!(world.judge(id, Verdict::Pass).unwrap_err().code(), "illegal_transition", "nothing was changed");
-    assert_eq!(world.refused(RolloutAction::Promote { rollout: id, why: Some("now".into()) }), "illegal_transition");
+    assert_eq!(world.refused(RolloutAction::Promote { rollout: id, force: true, why: Some("now".into()) }), "illegal_transition");
     world.ok(tell(&first));
     assert_eq!(world.refused(tell(&first)), "illegal_transition");
     assert_eq!(world.judge(id, Verdict::Pass).unwrap_err().code(), "illegal_transition", "nothing is healthy");
@@ -183,7 +183,7 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
     world.wave_targets(id).iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     world.ok(RolloutAction::Pause { rollout: id, why: Some("tea".into()) });
     assert_eq!(world.judge(id, Verdict::Pass).unwrap_err().code(), "illegal_transition");
-    world.ok(RolloutAction::Promote { rollout: id, why: Some("it is fine".into()) });
+    world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("it is fine".into()) });
     let rollout = world.rollout(id);
     assert!(rollout.paused.is_none() && rollout.state == RolloutState::CanaryCheck);
     assert_eq!(

@@ -134,12 +134,7 @@ fn judge<T: Tables>(
     let (by, at) = (context.principal.clone(), context.at);
     rollout.verdicts.push(VerdictRecord { wave, gate, verdict, evidence: evidence.clone(), by, at });
     match verdict {
-        Verdict::Pass => pass(context, rollout),
-        Verdict::Overridden => {
-            // Every later gate would fail by the same failures otherwise.
-            rollout.sets.accepted |= &rollout.sets.failed;
-            pass(context, rollout)
-        }
+        Verdict::Pass | Verdict::Overridden => pass(context, rollout),
         // There is no earlier release to go back to: its targets stay assigned the release until a person decides.
         Verdict::Fail if rollout.purpose == Purpose::Rollback => {
             end(context, rollout, RolloutState::Failed, Some(EndReason::Verdict { wave, gate, evidence }))
@@ -182,11 +177,27 @@ fn check_passable(rollout: &Rollout, members: &RoaringBitmap, lost: &RoaringBitm
     Ok(())
 }
 
-/// Passes the present gate at a person's request, whatever its verdict would be.
-pub(crate) fn promote<T: Tables>(context: &mut Context<'_, T>, id: RolloutId, why: Option<String>) -> Result<Subject, RuleError> {
+/// Passes the present gate at a person's request. Without `force` that only saves waiting: the targets must be healthy.
+pub(crate) fn promote<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: RolloutId,
+    force: bool,
+    why: Option<String>,
+) -> Result<Subject, RuleError> {
     let mut rollout = open(context, id, RefusedStep::Promote)?;
     if !rollout.state.is_forward() {
         return Err(illegal(&rollout, RefusedStep::Promote));
+    }
+    let members = members(context.tables, &rollout.environment)?;
+    if force && why.is_some() {
+        // Every later gate would fail by the same failures otherwise.
+        rollout.sets.accepted |= &rollout.sets.failed;
+    } else if check_passable(&rollout, &members, &lost(context.tables)?, Verdict::Pass).is_err() {
+        // No advice to force what not even force passes.
+        check_passable(&rollout, &members, &RoaringBitmap::new(), Verdict::Overridden)?;
+        let tally = WaveTally::new(&rollout, &members);
+        let (healthy, changed) = (tally.changed.intersection_len(&tally.healthy), tally.changed.len());
+        return Err(Rejection::NeedsForce { rollout: id, healthy, changed }.into());
     }
     rollout.paused = None;
     let (wave, gate) = (rollout.wave, rollout.gate);

@@ -6,6 +6,7 @@ mod create;
 mod event_reason;
 mod forward;
 mod progress;
+mod reconfigure;
 mod start;
 mod steps;
 
@@ -32,6 +33,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RolloutAct
             let (purpose, if_plan, by) = (*purpose, *if_plan, context.principal.clone());
             let reason = StartReason::Requested(given(why.as_ref()));
             create::create(context, create::Request { environment, release, purpose, reason, if_plan, by })
+        }
+        RolloutAction::Reconfigure { environment, release, file, why } => {
+            reconfigure::reconfigure(context, environment, release, file, given(why.as_ref()))
         }
         RolloutAction::Start { rollout, plan, basis } => start::start(context, *rollout, plan, basis),
         RolloutAction::Reject { rollout, rejection } => start::reject(context, *rollout, rejection),
@@ -63,6 +67,6 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RolloutAct
             save_head(context, rollout)
         }
         RolloutAction::Abort { rollout, why } => backward::abort(context, *rollout, given(why.as_ref())),
-        RolloutAction::Promote { rollout, why } => forward::promote(context, *rollout, given(why.as_ref())),
+        RolloutAction::Promote { rollout, force, why } => forward::promote(context, *rollout, *force, given(why.as_ref())),
     }
 }

@@ -64,7 +64,8 @@ impl History {
             (19..=22, Some(rollout), _) => self.person(RolloutAction::Resume { rollout }).map(drop),
             (23..=25, Some(rollout), _) => {
                 self.note("rollout promoted");
-                self.person(RolloutAction::Promote { rollout, why: Some(why) }).map(drop)
+                let force = self.random.chance(75);
+                self.person(RolloutAction::Promote { rollout, force, why: Some(why) }).map(drop)
             }
             (26, ..) => {
                 self.note("environment frozen");

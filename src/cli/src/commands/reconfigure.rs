@@ -1,0 +1,64 @@
+//! `swell reconfigure`: changes run-time settings without a build, as a new release of the same artifact.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use serde_json::json;
+
+use super::{body, choose, finish, validate};
+use crate::{
+    context::Context,
+    failure::{Exit, Result},
+    follow::{FollowArgs, ResourceKind},
+    views::{self, Rollout},
+};
+
+/// `swell reconfigure PIPELINE`
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
+pub struct ReconfigureArgs {
+    /// Name of the pipeline
+    pub pipeline: String,
+    /// Environment to change [default: the only one]
+    #[arg(long, short = 'e', value_name = "NAME")]
+    pub env: Option<String>,
+    /// Set a variable for all services in this environment
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable, group = "changes")]
+    pub set: Vec<(String, String)>,
+    /// Remove a variable that was set for this environment
+    #[arg(long, value_name = "NAME", group = "changes")]
+    pub unset: Vec<String>,
+    /// Take all settings from this pipeline file; its phases must be unchanged
+    #[arg(long, value_name = "FILE", group = "changes")]
+    pub file: Option<PathBuf>,
+    /// Reason, recorded in the event log
+    #[arg(long, value_name = "TEXT")]
+    pub why: Option<String>,
+    #[command(flatten)]
+    pub follow: FollowArgs,
+}
+
+fn variable(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as LOG_LEVEL=debug")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Makes the release and follows its rollout.
+pub async fn run(context: &Context, args: ReconfigureArgs) -> Result<Exit> {
+    let client = context.client()?;
+    let environment = choose::environment(context, &client, args.env).await?;
+    let mut variables: BTreeMap<_, _> = args.unset.into_iter().map(|name| (name, None)).collect();
+    variables.extend(args.set.into_iter().map(|(name, value)| (name, Some(value))));
+    let request = body([
+        ("pipeline", Some(json!(args.pipeline))),
+        ("environment", Some(json!(environment))),
+        ("variables", Some(json!(variables))),
+        ("file", args.file.as_deref().map(validate::read).transpose()?.map(Into::into)),
+        ("why", args.why.map(Into::into)),
+    ]);
+    let value = client.post(&["v1", "reconfigurations"], &request).await?;
+    let Rollout { release, .. } = views::read(&value)?;
+    context
+        .output
+        .progress(format!("{release} has the new settings; commit them to swell.toml, or the next build is without them"));
+    finish::started(context, &client, ResourceKind::Rollout, value, &args.follow).await
+}

@@ -1,0 +1,86 @@
+//! `/v1/reconfigurations`: changes of run-time settings without a build.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use hyper::StatusCode;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::{releases, rollouts};
+use crate::{
+    app::{Answer, App, existing},
+    caller::Caller,
+    input::{Body, Guards},
+    problem::Problem,
+    views::rollout::RolloutView,
+};
+use swell_model::{
+    command::RolloutAction,
+    event::Subject,
+    ids::{EnvironmentName, PipelineName},
+    pipeline::Pipeline,
+    rollout::{Deployment, deployment_key},
+    tables::{ReadTables as _, key},
+};
+use swell_raft::View;
+
+/// Settings to change.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateReconfiguration {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pipeline: PipelineName,
+    /// Environment to change.
+    #[schema(value_type = String)]
+    environment: EnvironmentName,
+    /// Text of a pipeline file that replaces the present one. Its phases must be the same.
+    file: Option<String>,
+    /// Variables to set for all services in this environment; `null` removes one.
+    #[serde(default)]
+    variables: BTreeMap<String, Option<String>>,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Makes a release of the artifact that an environment runs, with other run-time settings, and starts its rollout.
+#[utoipa::path(
+    post, path = "/v1/reconfigurations", operation_id = "createReconfiguration", tag = "rollouts",
+    request_body = CreateReconfiguration,
+    responses((status = CREATED, body = RolloutView)),
+)]
+pub async fn create(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Body(wanted): Body<CreateReconfiguration>,
+) -> Result<Answer<RolloutView>, Problem> {
+    if let Some(outcome) = app.remembered(&guards).await? {
+        return rollouts::started(&app, &outcome).await;
+    }
+    let action = app.read_latest(move |view| action(view, wanted)).await?;
+    rollouts::start(&app, caller, guards, action).await
+}
+
+fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, Problem> {
+    let CreateReconfiguration { pipeline, environment, file, variables, why } = wanted;
+    let _: Pipeline = existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
+    rollouts::check_unfrozen(view, &environment, "try again later")?;
+    let deployment: Option<Deployment> = view.get(&deployment_key(&environment, &pipeline))?;
+    let Some(release) = deployment.and_then(|deployment| deployment.stable) else {
+        let hint = format!("deploy it first: `swell deploy {pipeline} --env {environment}`");
+        return Err(Problem::new(StatusCode::CONFLICT, "not_deployed", format!("{environment} does not run {pipeline}"), hint));
+    };
+    let mut file = match file {
+        Some(text) => releases::parse_file(&text)?,
+        None => releases::of(view, &release)?.file,
+    };
+    if !variables.is_empty() {
+        file = file.with_variables(&environment, variables).map_err(|found| {
+            let hint = found.help.unwrap_or_else(|| format!("`swell status {release} --json` shows the present settings"));
+            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_file", found.message, hint)
+        })?;
+    }
+    Ok(RolloutAction::Reconfigure { environment, release, file: Box::new(file), why })
+}

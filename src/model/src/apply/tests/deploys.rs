@@ -1,0 +1,100 @@
+//! Decisions of people about deploys: the release when they name none, promotions, and settings without a build.
+
+use crate::{
+    apply::testing::*,
+    build::Cause,
+    command::*,
+    event::Subject,
+    fleet::observation::Progress,
+    ids::{BuildId, ReleaseId},
+    pipeline::Pipeline,
+    pipeline_file::PipelineFile,
+    release::{Release, release_key},
+    rollout::{Gate, Purpose, Verdict},
+    tables::key,
+};
+
+fn push(world: &mut World, branch: &str, number: u8) -> BuildId {
+    let mut action = request(number);
+    let BuildAction::Request { git_ref, cause, .. } = &mut action else { unreachable!() };
+    (*git_ref, *cause) = (format!("refs/heads/{branch}"), Cause::Push);
+    let Subject::Build(id) = world.ok(action).outcome.subject else { unreachable!() };
+    id
+}
+
+#[test]
+fn default_release_is_of_another_branch_only_once_that_is_merged() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let default = |world: &World| world.get::<Pipeline>(key("shop")).default_release;
+    for (branch, number, expected) in [("feature/early", 1, None), ("main", 2, Some(2)), ("feature/danger", 3, Some(2))] {
+        let build = push(&mut world, branch, number);
+        world.built(build, number, &file);
+        assert_eq!(default(&world), expected, "{branch}");
+    }
+    push(&mut world, "main", 3);
+    assert_eq!(default(&world), Some(3), "merged without another build");
+    push(&mut world, "main", 2);
+    assert_eq!(default(&world), Some(2), "the branch was reset");
+}
+
+#[test]
+fn promotion_skips_a_bake_and_needs_force_with_a_reason_for_unhealthy_targets() {
+    let (mut world, file) = World::with_fleet(6, FILE);
+    world.deployed(1, &file);
+    let release = world.release(2, &file);
+    let id = world.start(&release, Purpose::Deploy).unwrap();
+    let promote = |force, why: Option<&str>| RolloutAction::Promote { rollout: id, force, why: why.map(Into::into) };
+    world.change_wave(id);
+    let canary = world.wave_targets(id).min().unwrap();
+    assert_eq!(world.refused(promote(false, Some("hurry"))), "needs_force");
+    world.report(canary, Some(&release), Progress::Healthy, true);
+    world.judge(id, Verdict::Pass).unwrap();
+    world.report(canary, Some(&release), Progress::Unhealthy, false);
+    assert_eq!(world.refused(promote(false, None)), "needs_force", "it broke during the bake");
+    world.report(canary, Some(&release), Progress::Healthy, true);
+    world.ok(promote(false, None));
+    world.change_wave(id);
+    assert_eq!(world.refused(promote(true, None)), "needs_force");
+    world.ok(promote(true, Some("the probe is wrong")));
+    assert_eq!((world.rollout(id).wave, world.rollout(id).gate), (1, Gate::Bake));
+}
+
+fn with_variable(file: &PipelineFile, variable: &str, value: Option<&str>) -> Result<PipelineFile, &'static str> {
+    let variables = [(variable.to_owned(), value.map(str::to_owned))].into();
+    file.clone().with_variables(&name("production"), variables).map_err(|found| found.code)
+}
+
+fn reconfigure(release: &ReleaseId, file: &PipelineFile) -> RolloutAction {
+    let (release, file) = (release.clone(), Box::new(file.clone()));
+    RolloutAction::Reconfigure { environment: name("production"), release, file, why: None }
+}
+
+#[test]
+fn reconfiguration_rolls_out_the_same_artifact_and_never_brings_older_code_back() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let first = world.deployed(1, &file);
+    let other_phases = PipelineFile::parse("[build]\nrun = \"make other\"\n").unwrap();
+    assert_eq!(world.refused(reconfigure(&first, &other_phases)), "needs_build");
+    let verbose = with_variable(&file, "LOG", Some("debug")).unwrap();
+    let Subject::Rollout(id) = world.ok(reconfigure(&first, &verbose)).outcome.subject else { unreachable!() };
+    assert_eq!(world.refused(reconfigure(&first, &verbose)), "held");
+    world.begin(id);
+    world.complete(id);
+    assert_eq!(world.refused(reconfigure(&first, &verbose)), "not_stable");
+    let [before, after] = [&first, &world.assigned(0).unwrap()].map(|id| world.get::<Release>(release_key(id)));
+    assert_eq!((after.id.number, after.artifact, after.file), (2, before.artifact, verbose));
+    assert_eq!(before.file, file);
+    assert_eq!(world.release(2, &file).number, 3);
+}
+
+#[test]
+fn variables_are_checked_like_those_of_a_file() {
+    let file = PipelineFile::parse(FILE).unwrap();
+    let set = with_variable(&file, "LOG", Some("debug")).unwrap();
+    assert!(with_variable(&set, "LOG", None).unwrap().environment.values().all(|settings| settings.env.is_empty()));
+    assert_eq!(with_variable(&file, "LOG", None), Err("undefined"));
+    assert_eq!(with_variable(&file, "A B", Some("")), Err("bad_name"));
+    assert_eq!(with_variable(&file, "A", Some("\0")), Err("bad_value"));
+    assert_eq!(with_variable(&file, "A", Some("${port.none}")), Err("undefined"));
+    assert_eq!(with_variable(&file, "A", Some(&"x".repeat(1 << 20))), Err("too_large"));
+}

@@ -1,0 +1,44 @@
+//! The default release of a pipeline: the one that is deployed when none is named. Never one of an unmerged branch.
+
+use crate::{
+    pipeline::{Pipeline, Source},
+    release::{Release, release_key},
+    repository::Repository,
+    tables::{ReadTables, Tables, TablesError, key},
+};
+
+/// State does not know the default branch of a repository elsewhere. Where it has another name, people name the release.
+const REMOTE_DEFAULT_BRANCHES: [&str; 2] = ["main", "master"];
+
+/// Whether one of `branches` is the default branch of the pipeline's repository.
+pub(crate) fn has_default_branch<T: ReadTables>(
+    tables: &T,
+    pipeline: &Pipeline,
+    branches: &[String],
+) -> Result<bool, TablesError> {
+    Ok(match &pipeline.source {
+        Source::Hosted(name) => {
+            let repository: Option<Repository> = tables.get(&key(name.as_str()))?;
+            repository.is_some_and(|repository| branches.contains(&repository.default_branch))
+        }
+        Source::Remote(_) => branches.iter().any(|branch| REMOTE_DEFAULT_BRANCHES.contains(&branch.as_str())),
+    })
+}
+
+/// Reads the default release. None if the default branch has none, or if it has left state.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn default_release<T: ReadTables>(tables: &T, pipeline: &Pipeline) -> Result<Option<Release>, TablesError> {
+    let Some(number) = pipeline.default_release else { return Ok(None) };
+    tables.get(&release_key(&pipeline.release(number)))
+}
+
+/// Makes `release` the default, unless that is of a later build: builds may end in any order.
+pub(crate) fn offer<T: Tables>(tables: &mut T, mut pipeline: Pipeline, release: &Release) -> Result<(), TablesError> {
+    if default_release(tables, &pipeline)?.is_some_and(|default| default.build > release.build) {
+        return Ok(());
+    }
+    pipeline.default_release = Some(release.id.number);
+    tables.put(&pipeline)
+}

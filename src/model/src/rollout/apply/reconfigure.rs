@@ -1,0 +1,50 @@
+//! Changes run-time settings without a build: a new release of the same artifact, rolled out like any other.
+
+use crate::{
+    apply::context::Context,
+    event::{DataKey, EventKind, Subject},
+    ids::{EnvironmentName, ReleaseId},
+    pipeline_file::PipelineFile,
+    rejection::{Rejection, RuleError},
+    release::{Release, uses},
+    rollout::{
+        Purpose, StartReason,
+        apply::create::{Request, create},
+    },
+    tables::Tables,
+};
+
+/// Makes a release like `stable`, but with `file`, and creates its rollout.
+pub(crate) fn reconfigure<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &EnvironmentName,
+    stable: &ReleaseId,
+    file: &PipelineFile,
+    why: Option<String>,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Environment(environment.clone());
+    let deployment = context.deployment(environment, &stable.pipeline)?;
+    // After either, the new release would bring older code back.
+    if let Some(open) = deployment.open_rollouts().next() {
+        return Err(Rejection::Held { subject, holder: Subject::Rollout(open) }.into());
+    }
+    if deployment.stable.as_ref() != Some(stable) {
+        return Err(Rejection::NotStable { environment: subject, release: stable.clone() }.into());
+    }
+    let base = context.release(stable)?;
+    if !file.builds_like(&base.file) {
+        return Err(Rejection::NeedsBuild(base.id).into());
+    }
+    let mut pipeline = context.pipeline(&stable.pipeline)?;
+    let (id, by) = (pipeline.release(pipeline.next_release), context.principal.clone());
+    pipeline.next_release += 1;
+    context.tables.put(&pipeline)?;
+    let release = Release { id: id.clone(), file: file.clone(), by: by.clone(), created_at: context.at, ..base };
+    context.tables.put(&release)?;
+    uses::add_release(context.tables, release.artifact)?;
+    let event = context.event(Subject::Release(id.clone()), EventKind::ReleaseCreated);
+    event.data(DataKey::Release, stable).data(DataKey::Artifact, release.artifact).why_given(why.as_ref());
+    context.created.push(Subject::Release(id.clone()));
+    let reason = StartReason::Requested(why);
+    create(context, Request { environment, release: &id, purpose: Purpose::Deploy, reason, if_plan: None, by })
+}
