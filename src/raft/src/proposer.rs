@@ -94,8 +94,10 @@ impl Queue {
     }
 
     async fn answer(&self, command: Command) -> Answer {
-        let nobody_waits = self.queue.capacity() == self.queue.max_capacity();
-        if nobody_waits && let Ok(_permit) = self.entries.in_flight.try_acquire() {
+        // Behind an entry under way it would wait anyway, and then take a sync for itself alone.
+        let is_alone = self.queue.capacity() == self.queue.max_capacity()
+            && self.entries.in_flight.available_permits() == ENTRIES_IN_FLIGHT_MAX;
+        if is_alone && let Ok(_permit) = self.entries.in_flight.try_acquire() {
             let mut answers = self.entries.write(vec![command]).await;
             return answers.pop().unwrap_or_else(|| Err(self.stopped()));
         }
