@@ -165,9 +165,9 @@ struct Ours {
 impl Ours {
     async fn start(setup: &Setup, folder: &Path, upstream_port: u16) -> Result<Self> {
         let server = Server::start(setup).await?;
-        let mut options = FleetOptions::new(server.listen, &server.token(Role::Agent)?, 1);
+        let mut options = FleetOptions::new(server.listen, 1);
         options.first_address = Ipv4Addr::LOCALHOST;
-        let fleet = Fleet::start(options)?;
+        let fleet = Fleet::start(options.enrolled(&server.api()?).await?)?;
         fleet.connected(SERVES_WITHIN).await?;
         server.api()?.post("/v1/environments", &json!({ "name": "production" })).await?;
         server.create_pipeline("shop").await?;
@@ -182,7 +182,7 @@ impl Ours {
 
         let (address, admin) = (free_address()?, free_address()?);
         let mut command = Command::new(&setup.swell);
-        command.env_clear().env("SWELL_TOKEN", server.token(Role::Gateway)?);
+        command.env_clear().env("SWELL_TOKEN", server.create_token(Role::Gateway, "bench").await?);
         command.args(["gateway", "--name", "bench", "--config", "/dev/null", "--service", "shop/production/web"]);
         command.args(["--listen", &address.to_string(), "--admin", &admin.to_string(), "--server", &server.listen.to_string()]);
         command.arg("--data").arg(folder.join("gateway"));

@@ -91,14 +91,20 @@ impl Server {
         format!("the server {}; the end of its log:\n{}", if runs { "runs" } else { "has ended" }, process.tail())
     }
 
-    /// The token of `role`.
-    pub fn token(&self, role: Role) -> Result<String> {
-        token(&self.folder.path().join("data"), role)
+    /// Creates a token and returns its secret. A gateway's is for all environments.
+    pub async fn create_token(&self, role: Role, name: &str) -> Result<String> {
+        let request = json!({ "name": name, "role": role, "all_environments": role == Role::Gateway });
+        Ok(self.api()?.connect().await?.create_token(&request).await?)
+    }
+
+    fn admin_token(&self) -> Result<String> {
+        let path = self.data().join("tokens/admin");
+        Ok(fs::read_to_string(&path).with_context(|| format!("failed to read {}", path.display()))?.trim().to_owned())
     }
 
     /// The API, as an admin.
     pub fn api(&self) -> Result<Api> {
-        Ok(Api { server: self.listen, token: self.token(Role::Admin)? })
+        Ok(Api { server: self.listen, token: self.admin_token()? })
     }
 
     /// Memory and processor time of the server.
@@ -138,7 +144,7 @@ impl Server {
         let commit = format!("{:040x}", self.pushes.fetch_add(1, Ordering::Relaxed) + 1);
         let mut command = swell(&self.program);
         command.args(["artifact", "push", pipeline]).arg(&dir).args(["--commit", &commit, "--file"]).arg(&toml);
-        command.env("SWELL_ADDR", format!("http://{}", self.listen)).env("SWELL_TOKEN", self.token(Role::Admin)?);
+        command.env("SWELL_ADDR", format!("http://{}", self.listen)).env("SWELL_TOKEN", self.admin_token()?);
         command.env("HOME", source.path()).kill_on_drop(true);
         let output = command.output().await.context("failed to run swell artifact push")?;
         ensure!(output.status.success(), "swell artifact push failed: {}", String::from_utf8_lossy(&output.stderr).trim());
@@ -182,9 +188,4 @@ fn swell(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("LC_ALL", "C.UTF-8");
     command
-}
-
-fn token(data: &Path, role: Role) -> Result<String> {
-    let path = data.join("tokens").join(role.name());
-    Ok(fs::read_to_string(&path).with_context(|| format!("failed to read {}", path.display()))?.trim().to_owned())
 }

@@ -62,7 +62,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let server = Server::start(setup).await?;
     let fleet = scale.set_up(&server).await?;
     let pipeline = pipeline_name(0);
-    let mut clients = clients(&server)?;
+    let mut clients = clients(&server).await?;
     clients.add_developer(server.api()?, pipeline.clone(), BUILD_EVERY);
     // Two releases in turns: what differs between rounds is their number alone.
     let releases = [format!("{pipeline}@1"), server.push(&pipeline, &rolling(0, 0), "second").await?];

@@ -54,7 +54,8 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     server.create_pipeline(PIPELINE).await?;
     let repository = folder.path().join("repository");
     create_repository(&git, &repository).await?;
-    let url = format!("http://bench:{}@{}/git/{PIPELINE}", server.token(Role::Developer)?, server.listen);
+    let token = server.create_token(Role::Developer, "bench").await?;
+    let url = format!("http://bench:{token}@{}/git/{PIPELINE}", server.listen);
     let (mut rounds, mut overheads) = (Vec::new(), Vec::new());
     for round in 0..setup.rounds(ROUNDS) + WARM_UP {
         fs::write(repository.join("round"), round.to_string())?;

@@ -11,7 +11,10 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
 
 use crate::{Error, connect::open_tcp};
 
@@ -109,6 +112,23 @@ impl Connection {
         };
         let timed_out = |_| Error::TimedOut { doing: format!("answering {path}"), limit: ANSWER_WITHIN };
         timeout(ANSWER_WITHIN, answered).await.map_err(timed_out)?
+    }
+
+    /// Creates the token that `request` describes and returns its secret. Waits while the server limits the rate.
+    ///
+    /// # Errors
+    /// When the connection breaks or the server refuses.
+    pub async fn create_token(&mut self, request: &Value) -> Result<String, Error> {
+        for _ in 0..ANSWER_WITHIN.as_secs() {
+            match self.json(Method::POST, "/v1/tokens", Some(request)).await {
+                Err(Error::Refused { status: 429, .. }) => sleep(Duration::from_secs(1)).await,
+                created => {
+                    let missing = || Error::Message { server: self.server, what: "a token without a secret".to_owned() };
+                    return created?["token"].as_str().map(str::to_owned).ok_or_else(missing);
+                }
+            }
+        }
+        Err(Error::TimedOut { doing: "creating a token".to_owned(), limit: ANSWER_WITHIN })
     }
 
     /// Sends and reads JSON; an answer without success is an error.

@@ -26,9 +26,9 @@ pub struct ClientTotals {
 }
 
 impl Clients {
-    /// Adds a gateway that serves every service; `api` has a gateway's token.
-    pub fn add_gateway(&mut self, api: Api) {
-        let (name, routes) = (format!("gateway-{}", self.tasks.len()), self.routes.clone());
+    /// Adds a gateway that serves every service; `api` has the token of that `name`.
+    pub fn add_gateway(&mut self, name: String, api: Api) {
+        let routes = self.routes.clone();
         self.tasks.spawn(async move {
             loop {
                 pause(gateway::run(api.server, &api.token, &name, &routes).await).await;

@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use futures::future::try_join_all;
+use serde_json::json;
 use swell_model::{
     fleet::{PortRange, TargetInfo},
     ids::{IdError, TargetName},
@@ -19,7 +21,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Error, connect,
+    Error,
+    api::Api,
+    connect,
     counters::Counters,
     session::{self, End, Shared},
     target::SimulatedTarget,
@@ -29,12 +33,15 @@ use crate::{
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(15);
 
+/// Connections over which tokens are created at once, so that many share a sync of the log.
+const ENROLLING_AT_ONCE: usize = 32;
+
 /// Which agents are simulated.
 #[derive(Clone)]
 pub struct FleetOptions {
     pub server: SocketAddr,
-    /// Token of the role `agent`.
-    pub token: String,
+    /// The token of each agent: see [`FleetOptions::enrolled`].
+    pub tokens: Arc<BTreeMap<TargetName, String>>,
     /// Number of agents.
     pub agents: u32,
     /// Number of the first one: several generators share a fleet by beginning at different numbers.
@@ -55,10 +62,10 @@ pub struct FleetOptions {
 
 impl FleetOptions {
     /// `agents` of them, spread over three zones, at addresses that nothing is reached at, opened within a second for each 1,000.
-    pub fn new(server: SocketAddr, token: &str, agents: u32) -> Self {
+    pub fn new(server: SocketAddr, agents: u32) -> Self {
         Self {
             server,
-            token: token.to_owned(),
+            tokens: Arc::default(),
             agents,
             first: 0,
             name_prefix: "sim-".to_owned(),
@@ -68,6 +75,28 @@ impl FleetOptions {
             ramp: Duration::from_millis(u64::from(agents)),
             seed: 1,
         }
+    }
+
+    /// Creates a token for each agent, bound to its name, place, labels and address. `admin` has an administrator's token.
+    ///
+    /// # Errors
+    /// When the server cannot be reached or refuses.
+    pub async fn enrolled(self, admin: &Api) -> Result<Self, Error> {
+        let created = try_join_all((0..ENROLLING_AT_ONCE).map(|share| self.enroll(admin, share))).await?;
+        Ok(Self { tokens: Arc::new(created.into_iter().flatten().collect()), ..self })
+    }
+
+    async fn enroll(&self, admin: &Api, share: usize) -> Result<Vec<(TargetName, String)>, Error> {
+        let (mut connection, mut tokens) = (admin.connect().await?, Vec::new());
+        for number in (self.first..self.first.saturating_add(self.agents)).skip(share).step_by(ENROLLING_AT_ONCE) {
+            let info = self.target(number).map_err(|error| Error::Request(error.to_string()))?.hello().info;
+            let request = json!({
+                "name": info.name, "role": "agent", "region": info.region, "zone": info.zone, "labels": info.labels,
+                "addresses": [info.address],
+            });
+            tokens.push((info.name, connection.create_token(&request).await?));
+        }
+        Ok(tokens)
     }
 
     fn target(&self, number: u32) -> Result<SimulatedTarget, IdError> {
@@ -151,8 +180,12 @@ impl StoppedFleet {
     pub fn start(self) -> Result<Fleet, Error> {
         let Self { targets, options, started } = self;
         connect::allow(options.agents)?;
-        let shared =
-            Arc::new(Shared { server: options.server, token: options.token.clone(), counters: Counters::default(), started });
+        let shared = Arc::new(Shared {
+            server: options.server,
+            tokens: Arc::clone(&options.tokens),
+            counters: Counters::default(),
+            started,
+        });
         let stop = CancellationToken::new();
         let mut agents = JoinSet::new();
         for (number, target) in (0..).zip(targets) {

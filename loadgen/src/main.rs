@@ -7,7 +7,10 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
-use swell_loadgen::fleet::{Fleet, FleetOptions};
+use swell_loadgen::{
+    api::Api,
+    fleet::{Fleet, FleetOptions},
+};
 use tokio::time::interval;
 
 /// Simulates a fleet of agents over real sessions
@@ -16,7 +19,7 @@ struct Args {
     /// Server to connect to
     #[arg(long, default_value = "127.0.0.1:7400", value_name = "ADDR")]
     server: SocketAddr,
-    /// Token of the role `agent`
+    /// Token of an administrator, with which one is created for each agent
     #[arg(long, env = "SWELL_TOKEN", value_name = "TOKEN", hide_env_values = true)]
     token: String,
     /// Number of agents
@@ -54,7 +57,7 @@ async fn main() -> Result<()> {
         .with_writer(std::io::stderr)
         .init();
     let args = Args::parse();
-    let mut options = FleetOptions::new(args.server, &args.token, args.agents);
+    let mut options = FleetOptions::new(args.server, args.agents);
     options.first = args.first;
     options.labels = args.labels.into_iter().collect();
     options.first_address = args.address;
@@ -62,7 +65,8 @@ async fn main() -> Result<()> {
     if let Some(seconds) = args.ramp {
         options.ramp = Duration::from_secs(seconds);
     }
-    let fleet = Fleet::start(options)?;
+    let admin = Api { server: args.server, token: args.token };
+    let fleet = Fleet::start(options.enrolled(&admin).await?)?;
     let mut every = interval(Duration::from_secs(args.every));
     let stop = tokio::signal::ctrl_c();
     tokio::pin!(stop);

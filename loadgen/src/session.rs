@@ -1,9 +1,10 @@
 //! The session of one simulated agent, from its hello to its end. Must not know what instances do: it carries a [`SimulatedTarget`]'s
 //! messages and tells it what the server says.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use swell_model::{
+    ids::TargetName,
     units::Millis,
     wire::{AgentToServer, Refusal, ServerToAgent},
 };
@@ -29,7 +30,7 @@ pub enum End {
 /// What all sessions of one generator have in common.
 pub struct Shared {
     pub server: SocketAddr,
-    pub token: String,
+    pub tokens: Arc<BTreeMap<TargetName, String>>,
     pub counters: Counters,
     /// When the generator's clock was zero.
     pub started: Instant,
@@ -51,7 +52,8 @@ impl Shared {
 /// # Errors
 /// When it cannot be opened, breaks, or the server is silent for too long.
 pub async fn run(shared: &Shared, number: u32, target: &mut SimulatedTarget) -> Result<End, Error> {
-    let mut session = AgentSession::open(shared, number).await?;
+    let token = shared.tokens.get(&target.hello().info.name).map_or("", String::as_str);
+    let mut session = AgentSession::open(shared, number, token).await?;
     session.send(&AgentToServer::Hello(target.hello())).await?;
     match session.receive().await? {
         ServerToAgent::Welcome { reports_known } => {
@@ -112,8 +114,8 @@ struct AgentSession<'s> {
 }
 
 impl<'s> AgentSession<'s> {
-    async fn open(shared: &'s Shared, number: u32) -> Result<Self, Error> {
-        Ok(Self { shared, session: open_session(&Client::AGENT, shared.server, number, &shared.token).await? })
+    async fn open(shared: &'s Shared, number: u32, token: &str) -> Result<Self, Error> {
+        Ok(Self { shared, session: open_session(&Client::AGENT, shared.server, number, token).await? })
     }
 
     async fn report(&mut self, message: Message) -> Result<(), Error> {

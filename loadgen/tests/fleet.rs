@@ -153,7 +153,7 @@ async fn send(socket: &mut WebSocketStream<TcpStream>, message: &ServerToAgent) 
 }
 
 fn options(server: SocketAddr) -> FleetOptions {
-    FleetOptions { ramp: Duration::ZERO, ..FleetOptions::new(server, "token", AGENTS) }
+    FleetOptions { ramp: Duration::ZERO, ..FleetOptions::new(server, AGENTS) }
 }
 
 async fn settled(counters: &Counters, release: &ReleaseId) {

@@ -14,12 +14,13 @@ use nix::{
     errno::Errno,
     fcntl::{Flock, FlockArg},
 };
+use serde_json::json;
 use swell_model::principal::Role;
 use swell_sandbox::runtime;
 use tokio::process::{Child, Command};
 use tokio_util::sync::CancellationToken;
 
-use super::{bind, misconfigured, passable_folder};
+use super::{bind, dev_tokens, misconfigured, passable_folder};
 
 /// The delay before a child that ended is started again.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
@@ -32,6 +33,9 @@ const STOP_WITHIN: Duration = Duration::from_secs(20);
 
 /// How many ports the services of each target have.
 const PORTS_EACH: u16 = 200;
+
+/// The region of all targets.
+const REGION: &str = "local";
 
 /// Options of `swell dev`.
 #[derive(Debug, Clone)]
@@ -69,14 +73,21 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     let tokens = options.data.join("server/tokens");
     let mut children = vec![tokio::spawn(keep(server, stop.clone()))];
     ready(&options, &stop).await?;
-    let token = |role: Role| std::fs::read_to_string(tokens.join(role.name())).context("failed to read the server's tokens");
-    let gateway = ChildProcess::gateway(&program, &options, token(Role::Gateway)?.trim());
-    children.push(tokio::spawn(keep(gateway, stop.clone())));
-    for number in 1..=options.agents {
-        let agent = ChildProcess::agent(&program, &options, number, token(Role::Agent)?.trim());
-        children.push(tokio::spawn(keep(agent, stop.clone())));
-    }
-    welcome(&options, &tokens);
+    let start_others = async {
+        let token = |request| dev_tokens::obtain(&options.data, options.listen, request);
+        let request = json!({ "name": "gateway", "role": Role::Gateway, "all_environments": true });
+        let gateway = ChildProcess::gateway(&program, &options, &token(request).await?);
+        children.push(tokio::spawn(keep(gateway, stop.clone())));
+        for number in 1..=options.agents {
+            let (name, zone) = name_and_zone(number);
+            let request = json!({ "name": name, "role": Role::Agent, "region": REGION, "zone": zone });
+            let agent = ChildProcess::agent(&program, &options, number, &token(request).await?);
+            children.push(tokio::spawn(keep(agent, stop.clone())));
+        }
+        welcome(&options, &tokens);
+        anyhow::Ok(())
+    };
+    stop.run_until_cancelled(start_others).await.transpose()?;
     stop.cancelled().await;
     for child in children {
         if child.await.is_err() {
@@ -129,17 +140,16 @@ impl ChildProcess {
     }
 
     fn agent(program: &Path, options: &Options, number: u16, token: &str) -> Self {
-        let name = format!("web-{number}");
+        let (name, zone) = name_and_zone(number);
         let data = options.data.join("agents").join(&name);
         let first = options.first_port + (number - 1) * PORTS_EACH;
-        let zone = if number % 2 == 1 { "a" } else { "b" };
         let arguments = [
             "agent",
             "--allow-unisolated",
             "--name",
             &name,
             "--region",
-            "local",
+            REGION,
             "--zone",
             zone,
             "--ports",
@@ -233,6 +243,10 @@ async fn ready(options: &Options, stop: &CancellationToken) -> Result<()> {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+fn name_and_zone(agent: u16) -> (String, &'static str) {
+    (format!("web-{agent}"), if agent % 2 == 1 { "a" } else { "b" })
 }
 
 fn welcome(options: &Options, tokens: &Path) {

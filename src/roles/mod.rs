@@ -2,7 +2,9 @@
 
 pub mod agent;
 pub mod dev;
+mod dev_tokens;
 pub mod gateway;
+mod local_tokens;
 pub mod options;
 pub mod server;
 

@@ -107,7 +107,7 @@ fn token(globals: &Globals, role: Role) -> Result<String> {
     }
     bail!(
         "no token; name the file of the {role}'s token with --token-file (`token_file` in the configuration file), or set \
-         SWELL_TOKEN; the server stores the token in `tokens/{role}` in its data folder"
+         SWELL_TOKEN; an administrator makes one with `swell token create NAME --role {role}`"
     )
 }
 

@@ -13,6 +13,7 @@ use swell_model::{
     digest::Digest,
     ids::RunnerName,
     interfaces::{ArtifactRecords, LogSource, Proposer, SessionSink},
+    principal::Role,
     release::Artifact,
     tables::{ReadTables as _, TablesError, key},
     units::ByteSize,
@@ -21,11 +22,11 @@ use swell_raft::Node;
 use swell_repositories::{Commits, HostedRepositories, RaftPushSink};
 use swell_runner::{Attempts, AttemptsOptions};
 use swell_sandbox::{isolation, runtime::ShimRuntime};
-use swell_security::{running_server, tokens::Tokens};
+use swell_security::running_server;
 use swell_system::memory::memory_bytes;
 use tokio_util::sync::CancellationToken;
 
-use super::{bind, misconfigured, open_files_max, private_folder};
+use super::{bind, local_tokens, misconfigured, open_files_max, private_folder};
 
 /// How often the content store is swept of leftovers of deletions.
 const SWEEP_EVERY: Duration = Duration::from_secs(600);
@@ -74,8 +75,9 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     let _announced = running_server::announce(&options.data, listener.local_addr()?)
         .with_context(|| format!("failed to write the server's address to {}", options.data.display()))?;
     let folder = |name: &str| options.data.join(name);
-    let tokens = Arc::new(Tokens::load_or_create(folder("tokens"))?);
     let node = Node::start(swell_raft::Options::new(&options.data, options.id)).await?;
+    local_tokens::keep(&node, &options.data, Role::Admin, "admin", &stop).await?;
+    tokio::spawn(local_tokens::warn_of_expiry(node.clone(), stop.clone()));
     let store = Embedded::open(folder("content"), EmbeddedOptions::default()).await?;
     tokio::spawn(maintain_content_store(store.clone(), stop.clone()));
     let content: Arc<dyn ContentStore> = Arc::new(store);
@@ -112,7 +114,6 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         logs,
         git: Some(repositories),
         commits: Commits::new(node.clone(), Some(mirrors)),
-        tokens,
         options: swell_http::Options { limits, agent_threads: tree.agent_threads(), ..swell_http::Options::default() },
     };
     tracing::info!(address = %listener.local_addr()?, data = %options.data.display(), agents_max, "server is ready");
@@ -232,8 +233,7 @@ mod tests {
     use std::{fs, io::Write as _, path::Path};
 
     use nix::mount::{MntFlags, MsFlags, mount, umount2};
-    use swell_model::principal::Role;
-    use swell_security::running_server;
+    use swell_security::{running_server, tokens};
 
     use super::*;
 
@@ -274,7 +274,7 @@ mod tests {
         let ended = tokio::time::timeout(PATIENCE, async {
             let mut filled = false;
             while !server.is_finished() {
-                let (Some(url), Ok(token)) = (running_server::url(&data), Tokens::read(&data.join("tokens"), Role::Admin)) else {
+                let (Some(url), Ok(Some(token))) = (running_server::url(&data), tokens::read(&data.join("tokens/admin"))) else {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
                 };

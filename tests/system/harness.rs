@@ -49,6 +49,7 @@ pub struct Dev {
     agents: u16,
     conditions: Conditions,
     program: PathBuf,
+    tokens: std::sync::Mutex<std::collections::BTreeMap<String, String>>,
     child: Option<Child>,
     runtime: tokio::runtime::Runtime,
 }
@@ -115,6 +116,7 @@ impl Dev {
             agents,
             conditions,
             program,
+            tokens: Default::default(),
             child: None,
             runtime,
         };
@@ -169,8 +171,28 @@ impl Dev {
         self.folder.path().join("data")
     }
 
+    /// The first administrator's token, or that of `ada` in another role of people.
     pub fn token(&self, role: &str) -> String {
-        std::fs::read_to_string(self.data().join("server/tokens").join(role)).unwrap().trim().to_owned()
+        if role != "admin" {
+            return self.create_token(&["ada", "--role", role]);
+        }
+        std::fs::read_to_string(self.data().join("server/tokens/admin")).unwrap().trim().to_owned()
+    }
+
+    /// The secret that `swell token create` prints for `arguments`; for the same ones always the same, also while no server runs.
+    pub fn create_token(&self, arguments: &[&str]) -> String {
+        let create = || {
+            let mut secret = String::new();
+            self.wait_until("a token is created", |dev| {
+                let output = dev.swell(&[&["token", "create"], arguments].concat());
+                // Tests kill the server at any time: then it does not answer, or its first answer is lost.
+                assert!(matches!(output.status.code(), Some(0 | 7 | 9)), "{}", text(&output.stderr));
+                secret = text(&output.stdout).trim().to_owned();
+                output.status.success()
+            });
+            secret
+        };
+        self.tokens.lock().unwrap().entry(arguments.join(" ")).or_insert_with(create).clone()
     }
 
     /// The output of `swell`, as an admin.

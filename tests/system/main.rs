@@ -15,5 +15,6 @@ mod refusals;
 mod scene;
 mod spare_gateway;
 mod switch_outage;
+mod tokens;
 mod traffic;
 mod upstream;

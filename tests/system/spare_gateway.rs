@@ -53,7 +53,7 @@ fn spawn(dev: &Dev, address: SocketAddr, admin: SocketAddr) -> Child {
         .args(["gateway", "--name", "spare", "--config", "/dev/null"])
         .args(["--listen", &address.to_string(), "--admin", &admin.to_string(), "--server", &dev.api.to_string()])
         .args(["--data".as_ref(), dev.data().join("spare-gateway").as_os_str()])
-        .env("SWELL_TOKEN", dev.token("gateway"))
+        .env("SWELL_TOKEN", dev.create_token(&["spare", "--role", "gateway", "--all-envs"]))
         .stdin(Stdio::null())
         .stdout(log.try_clone().unwrap())
         .stderr(log)

@@ -53,7 +53,7 @@ pub async fn figures(setup: &Setup, scale: Scale) -> Result<Vec<Figure>> {
 
 async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Vec<Figure>> {
     let mut fleet = scale.set_up(server).await.context("setting up")?;
-    let clients = clients(server)?;
+    let clients = clients(server).await?;
     let stable: ReleaseId = format!("{}@1", pipeline_name(0)).parse()?;
     let mut figures = Vec::new();
     let mut figure = |case, value, unit, goal| {

@@ -63,16 +63,16 @@ impl Scale {
         for group in 0..self.groups {
             let (name, size) = (group_name(group), self.others / self.groups);
             api.post("/v1/environments", &json!({ "name": name, "selector": { GROUP: name } })).await?;
-            let mut options = FleetOptions::new(server.listen, &server.token(Role::Agent)?, size);
+            let mut options = FleetOptions::new(server.listen, size);
             options.first = self.agents + group * size;
             options.labels = [(GROUP.to_owned(), name)].into();
-            let fleet = Fleet::start(options)?;
+            let fleet = Fleet::start(options.enrolled(&api).await?)?;
             fleet.connected(PATIENCE).await?;
             fleet.stop().await;
         }
-        let mut options = FleetOptions::new(server.listen, &server.token(Role::Agent)?, self.agents);
+        let mut options = FleetOptions::new(server.listen, self.agents);
         options.labels = [(ROLE.to_owned(), ENVIRONMENT.to_owned())].into();
-        let fleet = Fleet::start(options)?;
+        let fleet = Fleet::start(options.enrolled(&api).await?)?;
         fleet.connected(PATIENCE).await?;
         for number in 0..self.pipelines {
             let pipeline = pipeline_name(number);
@@ -91,10 +91,12 @@ impl Scale {
 }
 
 /// Connects gateways and watchers, to which the server sends routes and events while it is measured.
-pub fn clients(server: &Server) -> Result<Clients> {
+pub async fn clients(server: &Server) -> Result<Clients> {
     let mut clients = Clients::default();
-    for _ in 0..GATEWAYS {
-        clients.add_gateway(Api { server: server.listen, token: server.token(Role::Gateway)? });
+    for number in 0..GATEWAYS {
+        let name = format!("gateway-{number}");
+        let token = server.create_token(Role::Gateway, &name).await?;
+        clients.add_gateway(name, Api { server: server.listen, token });
     }
     for _ in 0..WATCHERS {
         clients.add_watcher(server.api()?);

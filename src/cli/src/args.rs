@@ -5,7 +5,7 @@ use clap::{Parser, Subcommand};
 use super::{
     commands::{
         act, artifact, audit, build, cluster, completion, config, deploy, diff, env, events, fleet, history, init, login, logs,
-        pipeline, plan, reconfigure, repo, rollback, status, validate, why,
+        pipeline, plan, reconfigure, repo, rollback, status, token, validate, why,
     },
     globals::Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, ServerArgs},
@@ -91,7 +91,7 @@ pub enum Command {
     Diff(diff::DiffArgs),
     /// Lists events, and follows them
     Events(events::EventsArgs),
-    /// Lists who changed what
+    /// Lists who changed what, from where and why, and who was refused
     Audit(audit::AuditArgs),
 
     /// Manages pipelines: repositories that are built and deployed
@@ -113,6 +113,9 @@ pub enum Command {
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
 
+    /// Manages tokens: one for each person, agent, runner and gateway
+    #[command(subcommand)]
+    Token(token::TokenCommand),
     /// Stores a token for a server
     Login(login::LoginArgs),
     /// Shows the role and name that the server knows you by

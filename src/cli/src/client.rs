@@ -1,4 +1,4 @@
-//! The HTTP client of the API: sends requests with the token, the user's name and an idempotency key, and retries where that is
+//! The HTTP client of the API: sends requests with the token and an idempotency key, and retries where that is
 //! safe. Knows nothing of single resources.
 
 use std::time::Duration;
@@ -25,7 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest answer that is read, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The page size that lists request.
-const PAGE_ITEMS: usize = 500;
+pub const PAGE_ITEMS: usize = 500;
 
 /// A client for one server, with one token.
 #[derive(Debug, Clone)]
@@ -33,7 +33,6 @@ pub struct Client {
     http: reqwest::Client,
     base: Url,
     token: Option<String>,
-    user: Option<String>,
     timeout: Duration,
 }
 
@@ -47,7 +46,7 @@ struct RequestError {
 
 impl Client {
     /// A client for the server at `addr`. `timeout` bounds each try of a request.
-    pub fn new(addr: &str, token: Option<String>, user: Option<String>, timeout: Duration) -> Result<Self> {
+    pub fn new(addr: &str, token: Option<String>, timeout: Duration) -> Result<Self> {
         let base = Url::parse(addr).map_err(|error| Failure::usage(format!("`{addr}` is not a URL: {error}")))?;
         // A redirect or a proxy would receive the token.
         let http = reqwest::Client::builder()
@@ -57,7 +56,7 @@ impl Client {
             .user_agent(concat!("swell/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(|error| Failure::new(Exit::Failed, "client", format!("failed to set up the HTTP client: {error}")))?;
-        Ok(Self { http, base, token, user, timeout })
+        Ok(Self { http, base, token, timeout })
     }
 
     /// The address of the server, without a slash at the end.
@@ -163,9 +162,6 @@ impl Client {
         let mut request = self.http.request(method, url);
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
-        }
-        if let Some(user) = &self.user {
-            request = request.header("x-swell-user", user);
         }
         request
     }

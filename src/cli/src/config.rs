@@ -25,10 +25,9 @@ const SYSTEM_FILE: &str = "/etc/swell/config.toml";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Every setting of the client.
-pub const KEYS: [Key; 6] = [
+pub const KEYS: [Key; 5] = [
     Key { name: "addr", variable: "SWELL_ADDR", default: Some("http://127.0.0.1:7400"), about: "address of the server" },
     Key { name: "token_file", variable: "SWELL_TOKEN_FILE", default: None, about: "file that holds the token" },
-    Key { name: "user", variable: "SWELL_USER", default: None, about: "your name in the event log" },
     Key { name: "environment", variable: "SWELL_ENVIRONMENT", default: None, about: "environment used without --env" },
     Key { name: "color", variable: "SWELL_COLOR", default: Some("auto"), about: "auto, always or never; NO_COLOR means never" },
     Key {

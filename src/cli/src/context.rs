@@ -14,7 +14,6 @@ use super::{
     interrupt::Interrupt,
     output::{ColorChoice, Output},
 };
-use swell_model::principal::is_user;
 use swell_system::clock::unix_ms;
 
 /// Functions that `main` supplies from crates that the client does not depend on.
@@ -97,10 +96,7 @@ impl Context {
     /// A client for the configured server with another token.
     pub fn client_with(&self, token: Option<String>) -> Result<Client> {
         let addr = self.settings.value("addr").unwrap_or_default();
-        // Servers refuse a request whose user name is malformed, so a login name that is one is not sent.
-        let login = || (self.var)("USER").filter(|name| is_user(name));
-        let user = self.settings.value("user").map(str::to_owned).or_else(login);
-        Client::new(addr, token, user, self.settings.request_timeout().as_duration())
+        Client::new(addr, token, self.settings.request_timeout().as_duration())
     }
 
     /// The current time, in milliseconds since 1970.

@@ -8,7 +8,7 @@ use super::{
     args::{Cli, Command},
     commands::{
         act, artifact, audit, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, history, init, login,
-        logs, pipeline, plan, reconfigure, repo, rollback, schema, status, validate, version, whoami, why,
+        logs, pipeline, plan, reconfigure, repo, rollback, schema, status, token, validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -154,6 +154,7 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Why(args) => why::run(context, args).await,
         Command::Diff(args) => diff::run(context, args).await,
         Command::Events(args) => events::run(context, args).await,
+        Command::Token(command) => token::run(context, command).await,
         Command::Audit(args) => audit::run(context, args).await,
         Command::Pipeline(command) => pipeline::run(context, command).await,
         Command::Repo(command) => repo::run(context, command).await,

@@ -142,7 +142,14 @@ views! {
     /// An entry of the event log.
     Event {
         seq: String, at: u64, by: String, subject: String, kind: String, from: Option<String>, to: Option<String>,
-        why: Option<String>, data: BTreeMap<String, String>,
+        why: Option<String>, data: BTreeMap<String, String>, token_id: Option<String>, address: Option<String>,
+    }
+    /// A part of the chain of events, as the server hashed it anew.
+    Chain { events: u64, up_to: String, previous: String, head: Option<String>, broken_at: Option<String>, }
+    /// A token; with its secret only when it is created.
+    Token {
+        id: String, token: String, name: String, role: String, state: String, region: Option<String>, zone: Option<String>,
+        labels: BTreeMap<String, String>, addresses: Vec<String>, environments: Vec<String>, created_by: String, expires_at: u64,
     }
     /// The evidence about a build or rollout.
     Why {
@@ -200,7 +207,7 @@ views! {
         server: u64, leader: Option<u64>, term: u64, applied: Option<u64>, last_log: Option<u64>, snapshot: Option<u64>,
         log_bytes: u64, state_bytes: u64, snapshot_bytes: u64, stopped: Option<String>, generation: u64, epoch: u64,
         last_event: String, event_head: String, events: u64, targets: u64, targets_connected: u64,
-        runners: u64, version: String,
+        runners: u64, version: String, machine_token_expires_at: Option<u64>,
     }
     /// Whether a server is ready.
     Ready { ready: bool, checks: Vec<ReadyCheck>, }

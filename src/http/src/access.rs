@@ -8,25 +8,25 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use base64::Engine as _;
 use hyper::{
-    HeaderMap, Method, StatusCode,
-    header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE},
+    Method, StatusCode,
+    header::{HeaderValue, WWW_AUTHENTICATE},
 };
 
 use super::{
     App,
     access_rules::{Needs, Rule},
-    caller::{Caller, unauthorized},
+    authentication::{Authenticated, authenticate, line},
+    caller::Caller,
     input,
     problem::Problem,
     request_classes::hold,
 };
-use swell_model::principal::{Principal, Role, is_user};
+use swell_model::{
+    principal::{Principal, Role},
+    token::Denial,
+};
 use swell_repositories::HostedRepositories;
-
-/// Names the user within the token's role. For attribution only: the holder of the token may write any name.
-pub const USER_HEADER: &str = "x-swell-user";
 
 /// Passes a request to its endpoint if the endpoint's rule allows it, and ends it when the answer takes too long to begin.
 pub async fn guard(State(app): State<App>, matched: MatchedPath, mut request: Request, next: Next) -> Response {
@@ -46,7 +46,12 @@ pub async fn guard(State(app): State<App>, matched: MatchedPath, mut request: Re
     let Some(slot) = app.request_slots.enter(rule.class) else { return rule.class.busy(request.version()) };
     // Sessions and streams over WebSockets keep it for as long as they last.
     request.extensions_mut().insert(slot.clone());
-    hold(answer(&app, rule, request, next).await, slot)
+    let authenticated = Authenticated::begin(&app, rule.class, &request);
+    let mut response = answer(&app, rule, request, next).await;
+    if let Some(authenticated) = authenticated {
+        response = authenticated.answered(&app, response);
+    }
+    hold(response, slot)
 }
 
 async fn answer(app: &App, rule: &Rule, request: Request, next: Next) -> Response {
@@ -85,10 +90,10 @@ fn allow(app: &App, rule: &Rule, method: Method, request: &Request) -> Result<Op
             if HostedRepositories::is_push(sub_path, request.uri().query()) { &[Role::Developer] } else { &[Role::Viewer] }
         }
     };
-    let (token, login) = credentials(request.headers(), rule.needs == Needs::Git)
-        .ok_or_else(|| unauthorized("the request has no `Authorization: Bearer TOKEN` header"))?;
-    let role = app.tokens.verify(&token).ok_or_else(|| unauthorized("the token does not belong to this cluster"))?;
+    let sender = authenticate(app, request, rule.needs == Needs::Git)?;
+    let role = sender.role;
     if !needed.iter().any(|needed| role.allows(*needed)) {
+        app.denials.record(sender, Denial::Forbidden, &line(&method, request.uri()));
         let names: Vec<_> = needed.iter().map(|role| role.name()).collect();
         let path = request.uri().path();
         let detail = format!("the token's role is {role}; {method} {path} needs the role {}", names.join(" or "));
@@ -99,37 +104,7 @@ fn allow(app: &App, rule: &Rule, method: Method, request: &Request) -> Result<Op
             "use a token of that role, or ask an administrator",
         ));
     }
-    Ok(Some(Principal::new(role, user(request.headers(), login, role)?)))
-}
-
-/// The token, and the user name that git sent with it.
-fn credentials(headers: &HeaderMap, basic_too: bool) -> Option<(String, Option<String>)> {
-    let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, rest) = value.split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        return Some((rest.trim().to_owned(), None));
-    }
-    if !(basic_too && scheme.eq_ignore_ascii_case("basic")) {
-        return None;
-    }
-    let decoded = base64::engine::general_purpose::STANDARD.decode(rest.trim()).ok()?;
-    let (login, password) = String::from_utf8(decoded).ok()?.split_once(':').map(|(a, b)| (a.to_owned(), b.to_owned()))?;
-    // Git asks for a user name and a password; people paste the token into either.
-    if password.is_empty() { Some((login, None)) } else { Some((password, Some(login))) }
-}
-
-/// The user's name: from the header, else from git if it is well-formed, else the name of the role.
-fn user(headers: &HeaderMap, login: Option<String>, role: Role) -> Result<String, Problem> {
-    if let Some(value) = headers.get(USER_HEADER) {
-        let name = value.to_str().unwrap_or_default();
-        let hint = "write up to 64 characters of `A-Z a-z 0-9 . _ @ + -`";
-        return if is_user(name) {
-            Ok(name.to_owned())
-        } else {
-            Err(Problem::invalid("`X-Swell-User` is not a user name", hint))
-        };
-    }
-    Ok(login.filter(|login| is_user(login)).unwrap_or_else(|| role.name().to_owned()))
+    Ok(Some(sender))
 }
 
 fn challenge(rule: &Rule, problem: Problem) -> Response {

@@ -17,11 +17,13 @@ use tokio::{runtime::Handle, sync::Semaphore};
 use super::{
     access_rules::Rules,
     caller::Caller,
+    denials::Denials,
     input::Guards,
     meters::Meters,
     problem::Problem,
     request_classes::{Limits, RequestSlots},
     shared_event_tail::SharedEventTail,
+    token_uses::TokenUses,
     waits::Waits,
 };
 use swell_artifacts::store::ContentStore;
@@ -35,7 +37,6 @@ use swell_model::{
 };
 use swell_raft::{Node, View};
 use swell_repositories::{Commits, HostedRepositories};
-use swell_security::tokens::Tokens;
 
 /// How long the answer to a change waits until this server has applied the change. Followers apply a little later than the leader.
 const APPLIED_WITHIN: Duration = Duration::from_secs(5);
@@ -61,7 +62,6 @@ pub struct Api {
     pub git: Option<HostedRepositories>,
     /// Resolves refs to commits.
     pub commits: Commits,
-    pub tokens: Arc<Tokens>,
     pub options: Options,
 }
 
@@ -104,6 +104,8 @@ pub struct App {
     api: Arc<Api>,
     pub(super) meters: Arc<Meters>,
     pub(super) rules: Arc<Rules>,
+    pub(super) token_uses: Arc<TokenUses>,
+    pub(super) denials: Arc<Denials>,
     pub(super) events: SharedEventTail,
     pub(super) request_slots: Arc<RequestSlots>,
     pub(super) waits: Arc<Waits>,
@@ -122,9 +124,21 @@ impl Deref for App {
 impl App {
     pub(super) fn new(api: Api, rules: Rules, request_slots: Arc<RequestSlots>) -> Self {
         let events = SharedEventTail::start(api.node.clone());
+        let token_uses = Arc::new(TokenUses::start(api.node.clone()));
+        let denials = Arc::new(Denials::start(Arc::clone(&api.proposer)));
         let rules = Arc::new(rules);
         let (waits, archive_reads) = (Arc::new(Waits::new()), Arc::new(Semaphore::new(ARCHIVE_READS_MAX)));
-        Self { api: Arc::new(api), meters: Arc::default(), rules, events, request_slots, waits, archive_reads }
+        Self {
+            api: Arc::new(api),
+            meters: Arc::default(),
+            rules,
+            token_uses,
+            denials,
+            events,
+            request_slots,
+            waits,
+            archive_reads,
+        }
     }
 
     /// Reads this server's state on a blocking thread. It may lag behind the leader's.

@@ -13,8 +13,8 @@ use super::{
     app::App,
     request_classes::RequestClass,
     resources::{
-        artifact_imports, artifacts, blobs, builds, cluster, environments, events, git, health, logs, pipelines, plans,
-        reconfigurations, releases, repositories, rollbacks, rollouts, runners, sessions, targets, why,
+        artifact_imports, artifacts, audit, blobs, builds, cluster, environments, events, git, health, logs, pipelines, plans,
+        reconfigurations, releases, repositories, rollbacks, rollouts, runners, sessions, targets, tokens, why,
     },
 };
 use swell_model::principal::Role;
@@ -62,6 +62,12 @@ pub fn documented() -> Vec<Documented> {
         on(RequestClass::Change, Needs::Nothing, routes!(health::ready)),
         of(READ, routes!(health::figures)),
         of(Needs::OneOf(&Role::WITH_TOKEN), routes!(cluster::whoami)),
+        of(ADMIN, routes!(tokens::list)),
+        of(ADMIN, routes!(tokens::create)),
+        of(ADMIN, routes!(tokens::get)),
+        of(ADMIN, routes!(tokens::renew)),
+        of(ADMIN, routes!(tokens::revoke)),
+        of(READ, routes!(audit::verify)),
         of(READ, routes!(cluster::get)),
         of(ADMIN, routes!(cluster::begin_generation)),
         on(RequestClass::Watch, READ, routes!(events::events)),

@@ -18,10 +18,10 @@ pub fn read_subject(events: &EventStore, subject: &Subject, after: EventSeq, lim
     events.by_subject(subject, Some(after), false, limit).map_err(Problem::internal)
 }
 
-/// The same of what people did, from the index of people.
-pub fn read_people(events: &EventStore, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
+/// The same of what the audit lists, from its index.
+pub fn read_audited(events: &EventStore, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
     read_events(events, after, 1)?;
-    events.by_people(after, limit).map_err(Problem::internal)
+    events.audited(after, limit).map_err(Problem::internal)
 }
 
 fn problem(events: &EventStore, error: EventsError) -> Problem {

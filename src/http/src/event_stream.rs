@@ -73,6 +73,7 @@ impl SubjectFilter {
 /// The subject of builds and rollouts, which most streams follow.
 fn subject(text: &str) -> Option<Subject> {
     match text.split_once('/')? {
+        ("token", id) => Some(Subject::Token(id.parse().ok()?)),
         ("build", id) => Some(Subject::Build(id.parse().ok()?)),
         ("rollout", id) => Some(Subject::Rollout(id.parse().ok()?)),
         ("pipeline", name) => Some(Subject::Pipeline(name.parse().ok()?)),

@@ -7,7 +7,9 @@
 //! - `views`: the API's resources, with sentences made of typed reasons
 //! - `app`: the state that handlers share
 //! - `input`, `page`, `problem`: what requests are parsed into, lists with cursors, errors
-//! - `access`, `access_rules`, `caller`: who sends a request, and whether they may
+//! - `access`, `access_rules`, `authentication`, `caller`: who sends a request, and whether they may
+//! - `admission`: holds the hello of an agent or gateway to its token
+//! - `peer`, `token_uses`, `denials`: connections that end with their token, and the record of refused requests
 //! - `connections`, `request_classes`: limits of connections, and of requests by what they are for
 //! - `event_reads`, `event_stream`, `shared_event_tail`: pages and live streams of events
 //! - `archive`: reads what left state
@@ -17,10 +19,13 @@
 
 mod access;
 mod access_rules;
+mod admission;
 mod app;
 mod archive;
+mod authentication;
 mod caller;
 mod connections;
+mod denials;
 mod endpoints;
 mod event_reads;
 mod event_stream;
@@ -30,16 +35,17 @@ mod meters;
 mod metrics;
 mod metrics_text;
 mod page;
+mod peer;
 mod problem;
 mod request_classes;
 mod resources;
 mod routes;
 mod serve;
 mod shared_event_tail;
+mod token_uses;
 mod views;
 mod waits;
 
-pub use access::USER_HEADER;
 pub use access_rules::{Needs, Rule};
 pub use app::{Api, Options};
 pub use request_classes::{Limits, Machine, RequestClass};

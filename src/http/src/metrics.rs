@@ -9,8 +9,11 @@ use swell_model::{
     fleet::connected,
     rollout::{OpenRollout, RolloutHead, RolloutState},
     tables::{ReadTables, key},
+    token::next_machine_expiry,
+    units::Timestamp,
 };
 use swell_raft::View;
+use swell_system::clock::unix_ms;
 
 /// All metrics, in the text format of Prometheus.
 pub async fn text(app: &App) -> Result<String, Problem> {
@@ -47,6 +50,10 @@ pub async fn text(app: &App) -> Result<String, Problem> {
 fn of_state(view: &View, out: &mut MetricsText) -> Result<(), Problem> {
     let cluster = Cluster::load(view)?;
     out.one("swell_events_total", "counter", "Events since the cluster was created.", cluster.event_count as f64);
+    if let Some(at) = next_machine_expiry(view, Timestamp(unix_ms()))? {
+        let help = "Next time at which the token of an agent, runner or gateway expires.";
+        out.one("swell_machine_token_expiry_timestamp_seconds", "gauge", help, (at.0 / 1000) as f64);
+    }
     out.one("swell_targets", "gauge", "Targets in the fleet.", f64::from(cluster.target_count));
     out.one("swell_targets_connected", "gauge", "Targets whose agents are connected.", connected(view)?.len() as f64);
 

@@ -156,6 +156,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         Rejection::RevisionChanged { .. } => StatusCode::PRECONDITION_FAILED,
         Rejection::ArtifactDeleted(_) => StatusCode::GONE,
         Rejection::Exists(_)
+        | Rejection::TokenRevoked(_)
         | Rejection::Illegal { .. }
         | Rejection::StaleEpoch { .. }
         | Rejection::StaleAttempt(..)

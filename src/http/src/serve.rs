@@ -22,6 +22,7 @@ use tokio_util::{
 use super::{
     Api,
     connections::{Connection, Connections},
+    peer::PeerStream,
     request_classes::{RequestClass, RequestSlots, hold},
     router,
 };
@@ -143,8 +144,10 @@ impl Front {
             Speaks::Http1 => &self.http1,
             Speaks::Http2 => &self.http2,
         };
+        let (stream, peer) = PeerStream::new(stream)?;
         let counted = Arc::clone(&connection);
-        let service = service_fn(move |request: Request<Incoming>| {
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(Arc::clone(&peer));
             let under_way = counted.begin();
             let answer = hyper::service::Service::call(&self.service, request);
             async move {

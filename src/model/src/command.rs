@@ -20,6 +20,7 @@ use crate::{
     rejection::Rejection,
     repository::{BundleRange, CommitId, RefUpdate},
     rollout::{Evidence, Gate, Purpose, Verdict, plan::Plan, plan_input::PlanBasis},
+    token::TokenAction,
     units::{ByteSize, Millis, Timestamp},
 };
 
@@ -68,6 +69,7 @@ pub struct Outcome {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Action {
     Cluster(ClusterAction),
+    Token(TokenAction),
     Repository(RepositoryAction),
     Pipeline(PipelineAction),
     Build(BuildAction),
@@ -419,6 +421,7 @@ macro_rules! into_action {
 
 into_action!(
     ClusterAction => Cluster,
+    TokenAction => Token,
     RepositoryAction => Repository,
     PipelineAction => Pipeline,
     BuildAction => Build,

@@ -44,11 +44,24 @@ pub struct Event {
 }
 
 impl Event {
+    /// Whether the audit lists it: what people did, changes of tokens, and denials. Stores keep an index of these.
+    pub fn is_audited(&self) -> bool {
+        self.principal.role.is_person() || matches!(self.subject, Subject::Token(_)) || self.kind == EventKind::AccessDenied
+    }
+
     /// The chain's hash over everything up to and including this event: SHA-256 of its MessagePack, which holds the hash before.
     pub fn chain_hash(&self) -> Digest {
         // A struct of plain fields always serializes; the digest of nothing would show as a broken chain.
         Digest::of(&rmp_serde::to_vec_named(self).unwrap_or_default())
     }
+}
+
+/// Follows the chain from the hash `previous` through `events`, and returns the hash after the last.
+///
+/// # Errors
+/// The first event that does not follow: the one before it was changed or removed.
+pub fn follow_chain(previous: Digest, events: &[Event]) -> Result<Digest, EventSeq> {
+    events.iter().try_fold(previous, |head, event| if event.previous == head { Ok(event.chain_hash()) } else { Err(event.seq) })
 }
 
 /// Cuts `text` to at most `bytes_max` bytes at a character's edge, with an ellipsis where something is missing.

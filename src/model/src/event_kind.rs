@@ -68,6 +68,12 @@ names! {
     ClusterTimeConfirmed => "cluster.time-confirmed",
     /// Sealed events left the event log; `segment` names where they are.
     ClusterEventsArchived => "cluster.events-archived",
+    TokenCreated => "token.created",
+    /// The token got another expiry; its secret stays.
+    TokenRenewed => "token.renewed",
+    TokenRevoked => "token.revoked",
+    /// A server refused a request for its token, or as many as `count` says.
+    AccessDenied => "access.denied",
     /// The actor that drives the subject keeps failing.
     ActorFailed => "actor.failed",
     ActorRecovered => "actor.recovered",
@@ -160,6 +166,7 @@ names! {
 names! {
     /// The name of a value in [`Event::data`]. Stable.
     DataKey, "a key of an event's data, such as `pipeline`";
+    Addresses => "addresses",
     Attempt => "attempt",
     Artifact => "artifact",
     Build => "build",
@@ -167,16 +174,20 @@ names! {
     Changed => "changed",
     Commit => "commit",
     Connected => "connected",
+    Count => "count",
     DeadlineMs => "deadline_ms",
     Disconnected => "disconnected",
     DownBefore => "down_before",
     DurationMs => "duration_ms",
     Environment => "environment",
     ExitCode => "exit_code",
+    ExpiresAt => "expires_at",
     Failed => "failed",
     Returned => "returned",
     Gate => "gate",
     Healthy => "healthy",
+    Holder => "holder",
+    Labels => "labels",
     LeftOut => "left_out",
     Lost => "lost",
     MaxFailures => "max_failures",
@@ -187,6 +198,7 @@ names! {
     Region => "region",
     Release => "release",
     Reports => "reports",
+    Request => "request",
     Restored => "restored",
     Rollout => "rollout",
     Runner => "runner",

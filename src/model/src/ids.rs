@@ -4,6 +4,8 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use crate::digest::Digest;
+
 /// The number of a leadership: the Raft term in which the leader committed `BeginEpoch`. Never runs backwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -141,6 +143,35 @@ numbers! {
     RolloutId, "r", "a rollout's id, such as `r7`";
 }
 
+/// Id of a token: the first 48 bits of its secret's hash, which need not be kept secret. Written `t3f9a0c51d27e`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TokenId(pub u64);
+
+impl TokenId {
+    /// The id of the token whose secret has this hash.
+    pub fn of(hash: &Digest) -> Self {
+        Self(hash.0[..6].iter().fold(0, |id, byte| (id << 8) | u64::from(*byte)))
+    }
+}
+
+impl FromStr for TokenId {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        let digits = text.strip_prefix('t').filter(|digits| digits.len() == 12 && digits.bytes().all(|b| b.is_ascii_hexdigit()));
+        let number = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        number.map(Self).ok_or_else(|| IdError { text: text.to_owned(), expected: "a token's id, such as `t3f9a0c51d27e`" })
+    }
+}
+
+impl fmt::Display for TokenId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "t{:012x}", self.0)
+    }
+}
+
+serde_as_text_or_parts!(TokenId, u64, |id: &TokenId| id.0, TokenId);
+
 /// Id of a release: its pipeline and its number, from 1. Written `shop@12`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReleaseId {
@@ -194,6 +225,8 @@ mod tests {
         assert_eq!(rmp_serde::from_slice::<ReleaseId>(&rmp_serde::to_vec(&release).unwrap()).unwrap(), release);
         assert_eq!("b42".parse(), Ok(BuildId(42)));
         assert_eq!(rmp_serde::to_vec(&BuildId(42)).unwrap(), vec![42]);
+        assert_eq!(TokenId(42).to_string().parse(), Ok(TokenId(42)));
+        assert!("ted".parse::<TokenId>().is_err(), "that is a name");
         assert!("r42".parse::<BuildId>().is_err());
     }
 }

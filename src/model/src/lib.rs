@@ -1,7 +1,7 @@
 //! Entities, commands, events and the rules of Groundswell. Pure: no I/O, no clock, no randomness; time and ids arrive inside commands.
 //!
 //! One folder an entity, each with its state, its part of `apply` and the decisions about it:
-//! - `build`, `rollout`, `fleet`, `pipeline`, `release`, `repository`, `routing`
+//! - `build`, `rollout`, `fleet`, `pipeline`, `release`, `repository`, `routing`, `token`
 //! - `pipeline_file`: the sections and keys of `swell.toml`
 //!
 //! What all of them share:
@@ -38,6 +38,7 @@ pub mod rollout;
 pub mod routing;
 mod subject;
 pub mod tables;
+pub mod token;
 pub mod units;
 pub mod wire;
 

@@ -1,14 +1,16 @@
 //! Principals: the people, programs and actors that propose commands, with their roles.
 
-use std::{fmt, str::FromStr};
+use std::{fmt, net::IpAddr, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// Role of a principal, which decides what it may do. Each role but `system` has one token.
+use crate::ids::TokenId;
+
+/// Role of a principal, which decides what it may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// May do everything.
+    /// May do everything that people do.
     Admin,
     /// May push, build, deploy and roll back.
     Developer,
@@ -25,7 +27,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The roles that have a token.
+    /// The roles that a token may have.
     pub const WITH_TOKEN: [Role; 6] = [Role::Admin, Role::Developer, Role::Viewer, Role::Agent, Role::Gateway, Role::Runner];
 
     /// The stable name.
@@ -49,7 +51,8 @@ impl Role {
     /// Whether this role may do what `needed` may. The roles of people include lower ones; those of machines do not.
     pub fn allows(self, needed: Role) -> bool {
         match self {
-            Role::Admin | Role::System => true,
+            Role::System => true,
+            Role::Admin => needed.is_person(),
             Role::Developer => matches!(needed, Role::Developer | Role::Viewer),
             _ => self == needed,
         }
@@ -75,7 +78,7 @@ impl FromStr for Role {
 const USER_BYTES_MAX: usize = 64;
 
 /// Whether `name` can be a person's: up to 64 of `A-Z a-z 0-9 . _ @ + -`.
-pub fn is_user(name: &str) -> bool {
+pub(crate) fn is_user(name: &str) -> bool {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'@' | b'+' | b'-');
     (1..=USER_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed)
 }
@@ -86,12 +89,29 @@ pub struct Principal {
     pub role: Role,
     /// Name of the person, target or actor.
     pub name: String,
+    /// Set by the server that received its request. Commands and events have it; records of state do not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Box<Origin>>,
+}
+
+/// The token and the address that a request came with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Origin {
+    /// None if the cluster does not know the token.
+    pub token: Option<TokenId>,
+    /// The other end of the connection, never the value of a header.
+    pub address: IpAddr,
 }
 
 impl Principal {
     /// A principal of `role` called `name`.
     pub fn new(role: Role, name: impl Into<String>) -> Self {
-        Self { role, name: name.into() }
+        Self { role, name: name.into(), origin: None }
+    }
+
+    /// This principal as the sender of a request.
+    pub fn with_origin(self, origin: Origin) -> Self {
+        Self { origin: Some(Box::new(origin)), ..self }
     }
 
     /// One of Groundswell's own actors.
@@ -121,7 +141,7 @@ mod tests {
     #[test]
     fn roles_of_people_include_lower_ones_and_those_of_machines_only_themselves() {
         let allowed = |role: Role| Role::WITH_TOKEN.into_iter().filter(|needed| role.allows(*needed)).collect::<Vec<_>>();
-        assert_eq!(allowed(Role::Admin), Role::WITH_TOKEN);
+        assert_eq!(allowed(Role::Admin), [Role::Admin, Role::Developer, Role::Viewer]);
         assert_eq!(allowed(Role::System), Role::WITH_TOKEN);
         assert_eq!(allowed(Role::Developer), [Role::Developer, Role::Viewer]);
         for role in [Role::Viewer, Role::Agent, Role::Gateway, Role::Runner] {

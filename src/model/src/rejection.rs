@@ -93,6 +93,9 @@ pub enum Rejection {
     /// The subject is in a state in which this is not possible.
     #[error("{subject} is {state}: it cannot {step}")]
     Illegal { subject: Subject, state: String, step: RefusedStep },
+    /// A revoked token never becomes valid again, and changes no other token.
+    #[error("{0} was revoked")]
+    TokenRevoked(Subject),
     /// The command is of a leader that was deposed.
     #[error("sent in epoch {sent:?}, but epoch {now:?} has begun")]
     StaleEpoch { sent: Epoch, now: Epoch },
@@ -221,6 +224,7 @@ impl Rejection {
             Rejection::Exists(_) => "exists",
             Rejection::Invalid { .. } => "invalid",
             Rejection::Illegal { .. } => "illegal_transition",
+            Rejection::TokenRevoked(_) => "token_revoked",
             Rejection::StaleEpoch { .. } => "stale_epoch",
             Rejection::StaleAttempt(..) => "stale_attempt",
             Rejection::RevisionChanged { .. } => "revision_changed",
@@ -262,6 +266,8 @@ impl Rejection {
             Rejection::NotFound(Subject::Pipeline(_)) => {
                 "`swell pipeline ls` lists them; `swell pipeline create` registers one".into()
             }
+            Rejection::NotFound(Subject::Token(_)) => "`swell token ls` lists them".into(),
+            Rejection::TokenRevoked(_) => "an administrator makes a new one with `swell token create`".into(),
             Rejection::NotFound(Subject::Environment(_)) => "`swell env ls` lists them; `swell env create` makes one".into(),
             Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
             Rejection::NotFound(_) => "`swell status` and `swell history` list what there is".into(),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     digest::Digest,
-    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName},
+    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName, TokenId},
 };
 
 /// Subject of an event, an answer or a rejection. Written `build/b42`.
@@ -17,6 +17,7 @@ pub enum Subject {
     Cluster,
     /// What ended, kept outside state.
     Archive,
+    Token(TokenId),
     Repository(RepositoryName),
     Pipeline(PipelineName),
     Build(BuildId),
@@ -33,6 +34,7 @@ impl fmt::Display for Subject {
         match self {
             Subject::Cluster => f.write_str("cluster"),
             Subject::Archive => f.write_str("archive"),
+            Subject::Token(id) => write!(f, "token/{id}"),
             Subject::Repository(name) => write!(f, "repository/{name}"),
             Subject::Pipeline(name) => write!(f, "pipeline/{name}"),
             Subject::Build(id) => write!(f, "build/{id}"),

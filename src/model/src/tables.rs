@@ -18,6 +18,12 @@ pub use memory::MemoryTables;
 pub enum Table {
     /// The record of the cluster as a whole.
     Cluster,
+    /// Tokens, by id.
+    Tokens,
+    /// Ids of tokens, by the name of their holder.
+    TokensByName,
+    /// Ids of the tokens of machines and of people, by expiry.
+    TokensByExpiry,
     Repositories,
     /// Refs of hosted repositories.
     Refs,
@@ -112,8 +118,11 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 49] = [
+    pub const ALL: [Table; 52] = [
         Table::Cluster,
+        Table::Tokens,
+        Table::TokensByName,
+        Table::TokensByExpiry,
         Table::Repositories,
         Table::Refs,
         Table::Bundles,
@@ -168,6 +177,9 @@ impl Table {
     pub const fn name(self) -> &'static str {
         match self {
             Table::Cluster => "cluster",
+            Table::Tokens => "tokens",
+            Table::TokensByName => "tokens_by_name",
+            Table::TokensByExpiry => "tokens_by_expiry",
             Table::Repositories => "repositories",
             Table::Refs => "refs",
             Table::Bundles => "bundles",

@@ -18,7 +18,9 @@ pub enum SessionError {
     #[error("failed to ask server {server} for a session: {reason}; correct --server or the token")]
     Configured { server: String, reason: String },
     /// The server does not accept the token.
-    #[error("server {server} refused the token ({status}); give this {role} the token of its role, not that of another")]
+    #[error(
+        "server {server} refused the token ({status}); it may have expired or be revoked (`swell audit` says which); renew it, or give this {role} its own: `swell token create NAME --role {role}`"
+    )]
     Token { server: String, status: StatusCode, role: Role },
     /// Something else answers there.
     #[error("server {server} answered {status} in place of a session; check that it is a server of the cluster")]

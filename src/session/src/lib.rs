@@ -49,7 +49,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Agents show the token of their role; frames with what a target should run are small.
+    /// Frames with what a target should run are small.
     pub const AGENT: Self = Self {
         role: Role::Agent,
         path: "/v1/agents/session",

@@ -38,7 +38,7 @@ async fn refused(answer: &'static str) -> SessionError {
 async fn wrong_token_is_reported_as_such_to_agents_and_gateways() {
     let error = refused("HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n").await;
     assert!(error.needs_change());
-    assert!(error.to_string().ends_with("give this gateway the token of its role, not that of another"), "{error}");
+    assert!(error.to_string().ends_with("give this gateway its own: `swell token create NAME --role gateway`"), "{error}");
     let error = refused("HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n").await;
     assert!(error.needs_change() && error.to_string().contains("check that it is a server of the cluster"), "{error}");
 }

@@ -21,6 +21,8 @@ pub struct Cluster {
     pub folder: PathBuf,
     pub api: SocketAddr,
     pub gateway: SocketAddr,
+    /// Token of the developer who pushes.
+    pub developer_token: String,
     child: Option<Child>,
 }
 
@@ -52,18 +54,27 @@ impl Cluster {
             .stderr(log)
             .spawn()
             .context("`swell dev` cannot be started")?;
-        let mut cluster = Self { program: program.to_owned(), folder: folder.to_owned(), api, gateway, child: Some(child) };
+        let mut cluster = Self {
+            program: program.to_owned(),
+            folder: folder.to_owned(),
+            api,
+            gateway,
+            developer_token: String::new(),
+            child: Some(child),
+        };
         cluster.wait_until("the agents are connected", |cluster| {
             let targets = cluster.get("/v1/targets?limit=100").unwrap_or_default();
             let connected = |target: &&Value| target["state"] == "connected";
             Ok(targets["items"].as_array().map_or(0, |targets| targets.iter().filter(connected).count()) >= usize::from(agents))
         })?;
+        let created = cluster.json(&["token", "create", "ada", "--role", "developer"])?;
+        cluster.developer_token = created["token"].as_str().context("`swell token create` printed no token")?.to_owned();
         Ok(cluster)
     }
 
-    /// The token of a role.
-    pub fn token(&self, role: &str) -> String {
-        let file = self.folder.join("data/server/tokens").join(role);
+    /// The first administrator's token.
+    pub fn admin_token(&self) -> String {
+        let file = self.folder.join("data/server/tokens/admin");
         std::fs::read_to_string(file).unwrap_or_default().trim().to_owned()
     }
 
@@ -93,13 +104,13 @@ impl Cluster {
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(arguments).stdin(Stdio::null());
-        command.env("SWELL_ADDR", format!("http://{}", self.api)).env("SWELL_TOKEN", self.token("admin"));
+        command.env("SWELL_ADDR", format!("http://{}", self.api)).env("SWELL_TOKEN", self.admin_token());
         command
     }
 
     /// What the API answers.
     pub fn get(&self, path: &str) -> Result<Value> {
-        let (status, body) = ask(self.api, "localhost", path, &self.token("viewer"))?;
+        let (status, body) = ask(self.api, "localhost", path, &self.admin_token())?;
         ensure!(status == 200, "GET {path}: {status} {body}");
         Ok(serde_json::from_str(&body).unwrap_or(Value::String(body)))
     }

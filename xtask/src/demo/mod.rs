@@ -127,7 +127,7 @@ fn show(options: &Options) -> Result<()> {
 
     if options.keep {
         println!("It runs on. To look around:\n");
-        println!("  export SWELL_ADDR=http://{} SWELL_TOKEN={}", cluster.api, cluster.token("admin"));
+        println!("  export SWELL_ADDR=http://{} SWELL_TOKEN={}", cluster.api, cluster.admin_token());
         println!("  {} status", program.display());
         cluster.leave();
         return Ok(());

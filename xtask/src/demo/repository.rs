@@ -40,7 +40,7 @@ impl Repository {
     /// Pushes to the repository that the cluster hosts.
     pub fn push(&self, cluster: &Cluster) -> Result<()> {
         println!("    $ git push swell main");
-        self.git(&["push", "--quiet", &format!("http://ada:{}@{}/git/hello", cluster.token("developer"), cluster.api), "main"])
+        self.git(&["push", "--quiet", &format!("http://ada:{}@{}/git/hello", cluster.developer_token, cluster.api), "main"])
     }
 
     fn git(&self, arguments: &[&str]) -> Result<()> {

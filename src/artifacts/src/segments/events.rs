@@ -42,7 +42,7 @@ struct EventsIndex {
     head: Digest,
     /// The blocks that hold events about a subject, by its name.
     subjects: Vec<(String, Vec<u32>)>,
-    /// The blocks that hold events that people caused.
+    /// The blocks that hold events that the audit lists.
     people: Vec<u32>,
 }
 
@@ -51,8 +51,8 @@ struct EventsIndex {
 pub enum Wanted<'a> {
     All,
     About(&'a Subject),
-    /// Those that people caused.
-    ByPeople,
+    /// Those that the audit lists.
+    Audited,
 }
 
 impl Wanted<'_> {
@@ -60,7 +60,7 @@ impl Wanted<'_> {
         match self {
             Wanted::All => true,
             Wanted::About(subject) => event.subject == *subject,
-            Wanted::ByPeople => event.principal.role.is_person(),
+            Wanted::Audited => event.is_audited(),
         }
     }
 }
@@ -144,7 +144,7 @@ impl EventsWriter {
         self.block.extend_from_slice(&bytes);
         let number = self.blocks.len() as u32;
         let about = self.subjects.entry(event.subject.to_string()).or_default();
-        for blocks in [about].into_iter().chain(event.principal.role.is_person().then_some(&mut self.people)) {
+        for blocks in [about].into_iter().chain(event.is_audited().then_some(&mut self.people)) {
             if blocks.last() != Some(&number) {
                 blocks.push(number);
             }
@@ -311,7 +311,7 @@ async fn read_segment(
 fn blocks_of(index: &EventsIndex, wanted: Wanted<'_>) -> Vec<usize> {
     let blocks = match wanted {
         Wanted::All => return (0..index.blocks.len()).collect(),
-        Wanted::ByPeople => Some(&index.people),
+        Wanted::Audited => Some(&index.people),
         Wanted::About(subject) => {
             let subject = subject.to_string();
             let found = index.subjects.binary_search_by(|(name, _)| name.as_str().cmp(&subject));

@@ -142,7 +142,7 @@ async fn sealed_events_of_people_are_found_without_reading_the_others() {
         let read = events_after(&mut reader, segments.clone(), seq(0, 0), wanted, 10_000).await.unwrap();
         (read, reader.read_bytes())
     };
-    let (found, bytes) = read(Wanted::ByPeople).await;
+    let (found, bytes) = read(Wanted::Audited).await;
     assert_eq!((found.events.len(), found.up_to), (3, seq(3009, 1)));
     assert_eq!(found.events, of_people);
     let (_, bytes_of_all) = read(Wanted::All).await;

@@ -1,47 +1,121 @@
-//! `swell audit`: the newest changes that people made, as a table.
+//! `swell audit`: what people did and who was refused, as a table or for export, and the check of the hash chain.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::events;
+use super::{events, or_dash};
 use crate::{
+    client::Client,
     context::Context,
-    failure::{Exit, Result},
+    failure::{Exit, Failure, Result},
     human,
     output::table,
-    views::{self, Event},
+    views::{self, Chain, Cluster, Event},
 };
+use swell_model::{digest::Digest, event::EventSeq};
 
-/// Selection of changes to list.
+/// Selection of entries to list.
 #[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct AuditArgs {
-    /// Subject of the changes, such as rollout/r7, or a kind, such as environment/; separate several by commas
+    #[command(subcommand)]
+    pub command: Option<AuditCommand>,
+    /// Subject of the entries, such as rollout/r7, or a kind, such as token/; separate several by commas
     #[arg(long, short, value_name = "SUBJECT")]
     pub subject: Option<String>,
-    /// Number of changes to list
+    /// Number of entries to list
     #[arg(long, short = 'n', default_value_t = 20, value_name = "N")]
     pub limit: usize,
+}
+
+/// Subcommands of `swell audit`
+#[derive(Debug, clap::Subcommand)]
+pub enum AuditCommand {
+    /// Prints every entry as a line of JSON, oldest first
+    Export {
+        /// Start after this entry, such as `seq` of the last line of an earlier export
+        #[arg(long, value_name = "SEQ", default_value = "0.0")]
+        after: EventSeq,
+    },
+    /// Checks the hash chain of all events, and prints a checkpoint to keep elsewhere
+    Verify {
+        /// Checkpoint of an earlier run, through which the chain must still lead
+        #[arg(long, value_name = "SEQ@HASH", value_parser = checkpoint)]
+        checkpoint: Option<(EventSeq, Digest)>,
+    },
+}
+
+fn checkpoint(text: &str) -> Result<(EventSeq, Digest), String> {
+    let parsed = text.split_once('@').and_then(|(seq, hash)| seq.parse().ok().zip(hash.parse().ok()));
+    parsed.ok_or_else(|| "write it as `swell audit verify` printed it, such as 120.3@sha256:…".to_owned())
 }
 
 /// Runs `swell audit`.
 pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
     let client = context.client()?;
-    let by_people = ("by", "people".to_owned());
-    let query: Vec<(&str, String)> = [by_people].into_iter().chain(args.subject.map(|subject| ("subject", subject))).collect();
-    let newest = events::newest_index(&client).await?;
-    let found = events::tail(&client, &query, newest, args.limit).await?;
-    let changes: Vec<Event> = views::read_all(&found)?;
-    context.output.result(&json!({ "items": found }), || {
-        let rows = changes.into_iter().map(|event| row(context, event));
-        table(["SEQ", "WHEN", "WHO", "WHAT", "SUBJECT", "CHANGE", "WHY"], rows, "nobody has changed anything")
-    })?;
+    let mut query = vec![("only", "audit".to_owned())];
+    query.extend(args.subject.map(|subject| ("subject", subject)));
+    match args.command {
+        Some(AuditCommand::Verify { checkpoint }) => verify(context, &client, checkpoint).await?,
+        Some(AuditCommand::Export { after }) => {
+            let print = |page: &[Value]| page.iter().try_for_each(|event| context.output.print(&format!("{event}\n")));
+            events::each_page(&client, &query, after.to_string(), print).await?;
+        }
+        None => {
+            let newest = events::newest_index(&client).await?;
+            let found = events::tail(&client, &query, newest, args.limit).await?;
+            let entries: Vec<Event> = views::read_all(&found)?;
+            let header = ["SEQ", "WHEN", "WHO", "TOKEN", "FROM", "WHAT", "SUBJECT", "DETAIL", "WHY"];
+            context.output.result(&json!({ "items": found }), || {
+                table(header, entries.into_iter().map(|event| row(context, event)), "nobody has changed anything")
+            })?;
+        }
+    }
     Ok(Exit::Done)
 }
 
-fn row(context: &Context, event: Event) -> [String; 7] {
-    let change = match (event.from, event.to) {
-        (Some(from), Some(to)) => format!("{from} -> {to}"),
-        (_, to) => to.unwrap_or_default(),
+fn row(context: &Context, event: Event) -> [String; 9] {
+    let mut detail: Vec<String> = ["holder", "request", "ref"].iter().filter_map(|key| event.data.get(*key).cloned()).collect();
+    detail.extend(event.data.get("count").filter(|count| *count != "1").map(|count| format!("(last of {count})")));
+    detail.extend(match (event.from, event.to) {
+        (Some(from), Some(to)) => Some(format!("{from} -> {to}")),
+        (_, to) => to,
+    });
+    let [detail, why] = [detail.join(" "), event.why.unwrap_or_default()].map(|text| human::one_line(&text, 120));
+    let when = human::date_time(event.at, &context.zone);
+    [event.seq, when, event.by, or_dash(event.token_id), or_dash(event.address), event.kind, event.subject, detail, why]
+}
+
+/// Follows the chain from the first event, through `earlier`, to the hash that state has.
+async fn verify(context: &Context, client: &Client, earlier: Option<(EventSeq, Digest)>) -> Result<()> {
+    let broken = |detail: String| {
+        Failure::new(Exit::Failed, "chain_broken", format!("the chain of events is broken: {detail}")).hint(
+            "events were changed or lost, or a backup was restored; keep the server's data folder, and compare with an export",
+        )
     };
-    let why = human::one_line(&event.why.unwrap_or_default(), 120);
-    [event.seq, human::date_time(event.at, &context.zone), event.by, event.kind, event.subject, change, why]
+    let cluster: Cluster = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
+    let earlier = earlier.map(|(seq, hash)| (seq.to_string(), hash.to_string(), "the checkpoint"));
+    let (mut at, mut head, mut count) = (EventSeq::default().to_string(), Digest::default().to_string(), 0);
+    for (goal, expected, source) in earlier.into_iter().chain([(cluster.last_event, cluster.event_head, "state")]) {
+        while at != goal {
+            let query = [("after", at.clone()), ("up_to", goal.clone())];
+            let part: Chain = views::read(&client.get(&["v1", "audit", "chain"], &query).await?)?;
+            if part.events == 0 {
+                return Err(broken(format!("{source} names the event {goal}, which is missing")));
+            }
+            if part.previous != head {
+                return Err(broken(format!("the event after {at} does not follow it")));
+            }
+            head = part
+                .head
+                .ok_or_else(|| broken(format!("event {} does not follow the one before it", or_dash(part.broken_at))))?;
+            (at, count) = (part.up_to, count + part.events);
+        }
+        if head != expected {
+            return Err(broken(format!("its hash at {goal} is {head}, and {source} has {expected}")));
+        }
+    }
+    let checkpoint = format!("{at}@{head}");
+    context.output.result(&json!({ "events": count, "checkpoint": checkpoint }), || {
+        format!("the chain of {} is intact\ncheckpoint: {checkpoint}\n", human::count(count, "event"))
+    })
 }

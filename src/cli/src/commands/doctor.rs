@@ -2,14 +2,17 @@
 
 use serde_json::{Value, json};
 
+use super::whoami::Who;
 use crate::{
     check::Check,
     client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
+    human,
     output::Tone,
     views::{self, Cluster, Ready},
 };
+use swell_model::token::EXPIRY_WARNING;
 
 /// Runs `swell doctor`. Exit code 1 if a check failed. What builds and services need of this machine counts only for root, since nobody else
 /// can run them.
@@ -57,11 +60,12 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         }
     }
     checks.extend(readiness(ready).await);
-    checks.push(token(client).await);
+    checks.push(token(context, client).await);
     if let Ok(value) = client.get_once(&["v1", "cluster"]).await
         && let Ok(cluster) = views::read::<Cluster>(&value)
     {
         checks.push(version(&cluster.version));
+        checks.extend(cluster.machine_token_expires_at.map(|at| machine_tokens(at.saturating_sub(context.now_ms()))));
         let (targets, connected) = (cluster.targets, cluster.targets_connected);
         let seen = format!("{connected} of {targets} connected");
         checks.push(if connected < targets {
@@ -101,9 +105,9 @@ async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {
     ready.checks.into_iter().map(check).collect()
 }
 
-async fn token(client: &Client) -> Check {
-    match client.get_once(&["v1", "whoami"]).await {
-        Ok(value) => Check::passed("token", format!("you are {}:{}", text(&value, "role"), text(&value, "name"))),
+async fn token(context: &Context, client: &Client) -> Check {
+    match client.get_once(&["v1", "whoami"]).await.and_then(|value| views::read::<Who>(&value)) {
+        Ok(who) => Check::passed("token", format!("you are {}:{} ({})", who.role, who.name, who.token(context))),
         Err(failure) if !client.has_token() => Check::failed(
             "token",
             format!("no token for this server ({})", failure.code()),
@@ -113,8 +117,15 @@ async fn token(client: &Client) -> Check {
     }
 }
 
-fn text(value: &Value, field: &str) -> String {
-    value.get(field).and_then(Value::as_str).unwrap_or_default().to_owned()
+/// Fails while there is still time, so that no fleet falls off unnoticed.
+fn machine_tokens(left_ms: u64) -> Check {
+    let detail = format!("the next one expires in {}", human::duration(left_ms));
+    if left_ms > EXPIRY_WARNING.0 {
+        return Check::passed("tokens of machines", detail);
+    }
+    let hint =
+        "`swell token ls --state expiring` lists them; renew them with `swell token renew`, and revoke those that were replaced";
+    Check::failed("tokens of machines", detail, hint)
 }
 
 fn version(server: &str) -> Check {

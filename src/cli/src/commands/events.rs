@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::{
-    client::Client,
+    client::{Client, PAGE_ITEMS},
     context::Context,
     failure::{Exit, Result},
     human,
@@ -98,23 +98,39 @@ pub async fn tail(client: &Client, query: &[(&str, String)], newest: u64, limit:
     let mut reach = (limit as u64).max(1) * 2;
     for _ in 0..REACHES_MAX {
         let from = newest.saturating_sub(reach);
-        let mut query = query.to_vec();
-        query.push(("after", format!("{from}.0")));
-        // The list must reach the newest event: an entry rarely has more than a few events.
-        let mut found = match client.list(&["v1", "events"], &query, 20_000).await {
-            // Older events were deleted: start with the oldest.
-            Err(failure) if failure.code() == "cursor_too_old" => {
-                client.list(&["v1", "events"], &query[..query.len() - 1], 20_000).await?
-            }
-            found => found?,
-        };
-        if found.len() >= limit || from == 0 {
+        let mut found = Vec::new();
+        let mut keep_newest = |page: &[Value]| {
+            found.extend_from_slice(page);
             found.drain(..found.len().saturating_sub(limit));
+            Ok(())
+        };
+        match each_page(client, query, format!("{from}.0"), &mut keep_newest).await {
+            // Older events were deleted: start with the oldest.
+            Err(failure) if failure.code() == "cursor_too_old" => each_page(client, query, "0.0".to_owned(), keep_newest).await?,
+            read => read?,
+        }
+        if found.len() >= limit || from == 0 {
             return Ok(found);
         }
         reach = reach.saturating_mul(8);
     }
     Ok(Vec::new())
+}
+
+/// Calls `each` with every page of the events after `after`, up to the newest.
+pub async fn each_page(
+    client: &Client,
+    query: &[(&str, String)],
+    after: String,
+    mut each: impl FnMut(&[Value]) -> Result<()>,
+) -> Result<()> {
+    let mut position = ("after", after);
+    loop {
+        let page = client.get(&["v1", "events"], &[query, &[position, ("limit", PAGE_ITEMS.to_string())]].concat()).await?;
+        each(page["items"].as_array().map(Vec::as_slice).unwrap_or_default())?;
+        let Some(next) = page["next"].as_str() else { return Ok(()) };
+        position = ("cursor", next.to_owned());
+    }
 }
 
 /// An event on a line.

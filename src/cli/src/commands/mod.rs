@@ -27,6 +27,7 @@ pub mod env;
 pub mod fleet;
 pub mod pipeline;
 pub mod repo;
+pub mod token;
 
 // This program.
 pub mod completion;

@@ -181,7 +181,7 @@ pub struct Typed {
 
 /// `swell` with these arguments, without a terminal, against the server at `addr`.
 pub fn typed(addr: &str, arguments: &[&str]) -> Typed {
-    typed_with(addr, arguments, &[("SWELL_TOKEN", "swell_developer_1"), ("SWELL_USER", "ada")])
+    typed_with(addr, arguments, &[("SWELL_TOKEN", "swell_developer_1")])
 }
 
 pub fn typed_with(addr: &str, arguments: &[&str], vars: &[(&'static str, &str)]) -> Typed {

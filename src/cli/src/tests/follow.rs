@@ -78,10 +78,7 @@ async fn deploy_prints_progress_lines_until_deployed() {
     insta::assert_snapshot!(said.out, @"r7: deployed: production runs shop@12 on 3 targets (after 1m35s)");
     let asked = &server.seen_at("POST", "/v1/rollouts")[0];
     assert_eq!(asked.body, json!({ "pipeline": "shop", "environment": "production" }));
-    assert_eq!(
-        (asked.headers["authorization"].as_str(), asked.headers["x-swell-user"].as_str()),
-        ("Bearer swell_developer_1", "ada")
-    );
+    assert_eq!(asked.headers["authorization"], "Bearer swell_developer_1");
     assert_eq!(server.seen_at("GET", "/v1/events")[0].query, "subject=rollout%2Fr7");
 }
 

@@ -40,7 +40,11 @@ pub fn fine(seen: &Seen) -> Reply {
     let value = match (seen.method.as_str(), parts.as_slice()) {
         ("GET", ["v1", "whoami"]) => json!({ "role": "developer", "name": "ada" }),
         ("GET", ["v1", "cluster"]) | ("POST", ["v1", "cluster", "generation"]) => {
-            json!({ "server": 1, "leader": 1, "last_event": "9.0", "runners": 1, "version": env!("CARGO_PKG_VERSION") })
+            json!({ "server": 1, "leader": 1, "last_event": "9.0", "event_head": DIGEST, "runners": 1, "version": env!("CARGO_PKG_VERSION") })
+        }
+        ("GET", ["v1", "tokens"]) => one("ada"),
+        ("GET", ["v1", "audit", "chain"]) => {
+            json!({ "events": 9, "up_to": "9.0", "previous": swell_model::digest::Digest::default(), "head": DIGEST })
         }
         ("GET", ["readyz"]) => json!({ "ready": true, "checks": [{ "name": "leader", "ok": true, "detail": "server 1" }] }),
         ("GET", ["v1", "events"]) if seen.headers.get("accept").is_some_and(|kind| kind.contains("event-stream")) => {
@@ -100,6 +104,12 @@ const RUNS: &[&[&str]] = &[
     &["diff", "shop@11", "12"],
     &["events"],
     &["audit", "--subject", "rollout/"],
+    &["audit", "export"],
+    &["audit", "verify"],
+    &["token", "create", "web-1", "--role", "agent", "--label", "role=web"],
+    &["token", "ls", "--state", "expiring"],
+    &["token", "renew", "ada", "--lifetime", "30d"],
+    &["token", "revoke", "t3f9a0c51d27e"],
     &["pipeline", "create", "shop", "--repo", "shop"],
     &["pipeline", "ls"],
     &["pipeline", "show", "shop"],

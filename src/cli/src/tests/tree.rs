@@ -91,13 +91,14 @@ fn top_level_help_matches_snapshot() {
       why          Explains the state of a build or rollout
       diff         Compares two releases
       events       Lists events, and follows them
-      audit        Lists who changed what
+      audit        Lists who changed what, from where and why, and who was refused
       pipeline     Manages pipelines: repositories that are built and deployed
       repo         Manages git repositories hosted by Groundswell
       artifact     Manages artifacts: the output of builds
       fleet        Manages targets: the machines that releases run on
       env          Manages environments: sets of targets, and the policy for changing them
       cluster      Shows the state of the cluster, and lets agents follow it after a restore
+      token        Manages tokens: one for each person, agent, runner and gateway
       login        Stores a token for a server
       whoami       Shows the role and name that the server knows you by
       doctor       Checks this machine and the server for common problems

@@ -6,12 +6,13 @@ use axum::{
     extract::State,
     response::{IntoResponse, Response},
 };
-use hyper::{HeaderMap, Method, header::CONTENT_LENGTH};
+use hyper::{HeaderMap, Method, StatusCode, header::CONTENT_LENGTH};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::{
     app::{Answer, App, existing},
+    caller::Caller,
     input::{At, Params},
     page::{self, Page},
     problem::Problem,
@@ -24,6 +25,7 @@ use swell_model::{
     ids::PipelineName,
     release::{Artifact, ArtifactByPipeline},
     tables::{Key, ReadTables, key},
+    token::may_download,
 };
 
 /// Number of hexadecimal digits of a digest.
@@ -113,10 +115,11 @@ pub async fn get(State(app): State<App>, At(digest): At<Digest>) -> Result<Answe
 pub async fn content(
     State(app): State<App>,
     At(digest): At<Digest>,
+    caller: Caller,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let artifact = known(&app, digest).await?;
+    let artifact = known(&app, caller, digest).await?;
     let answer = serve(&app, artifact.digest, &method, &headers).await;
     if answer.status().is_success() && method == Method::GET {
         let length = answer.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
@@ -134,16 +137,25 @@ pub async fn content(
 pub async fn manifest(
     State(app): State<App>,
     At(digest): At<Digest>,
+    caller: Caller,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let artifact = known(&app, digest).await?;
+    let artifact = known(&app, caller, digest).await?;
     Ok(serve(&app, artifact.manifest, &method, &headers).await)
 }
 
-/// The artifact with this digest. Other objects of the content store have endpoints and roles of their own.
-async fn known(app: &App, digest: Digest) -> Result<Artifact, Problem> {
-    app.read(move |view| existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))).await
+/// The artifact with this digest, if the caller may download it. Other objects of the content store have endpoints and roles of their own.
+async fn known(app: &App, Caller(caller): Caller, digest: Digest) -> Result<Artifact, Problem> {
+    app.read(move |view| {
+        let artifact = existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))?;
+        if may_download(view, &caller, &artifact)? {
+            return Ok(artifact);
+        }
+        let detail = format!("the artifact is not deployed to an environment of target {}", caller.name);
+        Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "deploy its pipeline there first"))
+    })
+    .await
 }
 
 /// An answer with the content of `digest`.

@@ -4,14 +4,17 @@ use axum::{Json, extract::State};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{app::App, caller::Caller, input::Guards, problem::Problem};
+use crate::{app::App, authentication::token_of, caller::Caller, input::Guards, problem::Problem};
 use swell_model::{
     build::Runner,
     cluster::Cluster,
     command::ClusterAction,
     fleet::connected,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan},
+    token::next_machine_expiry,
+    units::Timestamp,
 };
+use swell_system::clock::unix_ms;
 
 /// State of the cluster as this server sees it.
 #[derive(Debug, Serialize, ToSchema)]
@@ -52,6 +55,8 @@ pub struct ClusterView {
     targets_connected: u64,
     /// Number of registered runners.
     runners: u64,
+    /// Next time at which the token of an agent, runner or gateway expires.
+    machine_token_expires_at: Option<u64>,
     /// Version of this server.
     version: String,
 }
@@ -85,6 +90,7 @@ pub async fn get(State(app): State<App>) -> Result<Json<ClusterView>, Problem> {
             targets: cluster.target_count,
             targets_connected: connected(view)?.len(),
             runners: view.scan::<Runner>(&Scan::all(), SCAN_RECORDS_MAX)?.len() as u64,
+            machine_token_expires_at: next_machine_expiry(view, Timestamp(unix_ms()))?.map(|at| at.0),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }))
     })
@@ -107,8 +113,12 @@ pub async fn begin_generation(State(app): State<App>, caller: Caller, guards: Gu
 pub struct WhoamiView {
     /// Role of the token.
     role: String,
-    /// Name within the role, for attribution.
+    /// Name of the person or machine that the token was created for.
     name: String,
+    /// Id of the token.
+    token_id: String,
+    /// Time at which the token expires.
+    expires_at: u64,
 }
 
 /// Shows the identity that the token proves.
@@ -116,6 +126,8 @@ pub struct WhoamiView {
     get, path = "/v1/whoami", operation_id = "getIdentity", tag = "cluster",
     responses((status = OK, body = WhoamiView)),
 )]
-pub async fn whoami(Caller(caller): Caller) -> Json<WhoamiView> {
-    Json(WhoamiView { role: caller.role.to_string(), name: caller.name })
+pub async fn whoami(State(app): State<App>, Caller(caller): Caller) -> Result<Json<WhoamiView>, Problem> {
+    let token = token_of(&app, &caller)?;
+    let (token_id, expires_at) = (token.id().to_string(), token.expires_at.0);
+    Ok(Json(WhoamiView { role: caller.role.to_string(), name: caller.name, token_id, expires_at }))
 }

@@ -24,7 +24,7 @@ use utoipa::{IntoParams, ToSchema};
 use crate::{
     app::App,
     archive,
-    event_reads::{read_events, read_people, read_subject},
+    event_reads::{read_audited, read_events, read_subject},
     event_stream::{EventStream, StreamItem, SubjectFilter},
     input::Params,
     page::{self, Page},
@@ -62,9 +62,9 @@ pub struct EventQuery {
     after: Option<String>,
     /// Returns only events about these subjects, separated by commas: `rollout/r7`, or all of a kind: `build/`.
     subject: Option<String>,
-    /// Pages only: `people` returns only what people did, or programs with the token of one.
+    /// Pages only: `audit` returns only what people did, changes of tokens, and denials.
     #[param(inline)]
-    by: Option<By>,
+    only: Option<Only>,
     /// Pages only: `next` of the previous page. Cannot be combined with `after`.
     cursor: Option<String>,
     /// Pages only: number of items, 1 to 500. Default: 50.
@@ -72,11 +72,11 @@ pub struct EventQuery {
     limit: Option<usize>,
 }
 
-/// Kind of principals whose events are listed.
+/// Part of the event log that has an index.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
-enum By {
-    People,
+enum Only {
+    Audit,
 }
 
 /// Lists events, or follows them: as server-sent events (`Accept: text/event-stream`), over a WebSocket (an upgrade), or else as a
@@ -104,10 +104,10 @@ pub async fn events(
     let after: Option<EventSeq> = page::cursor(&last_id.or(query.after).or(query.cursor))?;
     let streams = headers.get(ACCEPT).and_then(|kind| kind.to_str().ok()).is_some_and(|kind| kind.contains("text/event-stream"));
     if upgrade.is_err() && !streams {
-        return one_page(&app, after, filter, query.by, query.limit).await.map(IntoResponse::into_response);
+        return one_page(&app, after, filter, query.only, query.limit).await.map(IntoResponse::into_response);
     }
-    if query.by.is_some() {
-        return Err(Problem::invalid("`by` selects events of a page, not of a stream", "leave it out, or ask for pages"));
+    if query.only.is_some() {
+        return Err(Problem::invalid("`only` selects events of a page, not of a stream", "leave it out, or ask for pages"));
     }
     let stream = EventStream::start(app, after, filter).await?;
     match upgrade {
@@ -120,7 +120,7 @@ async fn one_page(
     app: &App,
     after: Option<EventSeq>,
     filter: SubjectFilter,
-    by: Option<By>,
+    only: Option<Only>,
     limit: Option<usize>,
 ) -> Result<Json<Page<EventView>>, Problem> {
     let limit = page::limit(limit)?;
@@ -129,7 +129,7 @@ async fn one_page(
     // Without a position, a page begins with the oldest event of all.
     let mut cursor = after.unwrap_or_default();
     if cursor < sealed_up_to {
-        let indexed = if by.is_some() { Wanted::ByPeople } else { filter.wanted() };
+        let indexed = if only.is_some() { Wanted::Audited } else { filter.wanted() };
         let decoded_max = if matches!(indexed, Wanted::All) { DECODED_MAX } else { limit };
         let read = archive::events(app, cursor, indexed, decoded_max).await?;
         let mut wanted = read.events.into_iter().filter(|event| filter.matches(event));
@@ -140,8 +140,8 @@ async fn one_page(
         return Ok(Json(Page { items: found.into_iter().map(EventView::from).collect(), next: Some(next.to_string()), as_of }));
     }
     app.read(move |view| {
-        let indexed = match (by, filter.only()) {
-            (Some(By::People), _) => Some(read_people(&events, cursor, limit)?),
+        let indexed = match (only, filter.only()) {
+            (Some(Only::Audit), _) => Some(read_audited(&events, cursor, limit)?),
             (None, Some(subject)) => Some(read_subject(&events, subject, cursor, limit)?),
             (None, None) => None,
         };

@@ -2,6 +2,7 @@
 
 pub mod artifact_imports;
 pub mod artifacts;
+pub mod audit;
 pub mod blobs;
 pub mod builds;
 pub mod cluster;
@@ -21,4 +22,5 @@ pub mod rollouts;
 pub mod runners;
 pub mod sessions;
 pub mod targets;
+pub mod tokens;
 pub mod why;

@@ -1,5 +1,5 @@
 //! `/v1/agents/session`, `/v1/gateways/session`: WebSockets with one MessagePack message a frame, handed over as a [`Link`].
-//! Knows nothing of what the messages mean but a gateway's first.
+//! Knows nothing of what the messages mean but the first, which is held to the token.
 
 use std::{future::ready, time::Duration};
 
@@ -16,7 +16,7 @@ use hyper::StatusCode;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
-use crate::{app::App, problem::Problem, request_classes::Slot};
+use crate::{admission::Admission, app::App, caller::Caller, problem::Problem, request_classes::Slot};
 use swell_model::{
     interfaces::{Link, LinkClosed, Outgoing},
     routing::messages::GatewayToServer,
@@ -36,23 +36,40 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(5);
 type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
 /// An agent's session.
-pub async fn agent(State(app): State<App>, Extension(slot): Extension<Slot>, upgrade: Upgrade) -> Result<Response, Problem> {
+pub async fn agent(
+    State(app): State<App>,
+    caller: Caller,
+    Extension(slot): Extension<Slot>,
+    upgrade: Upgrade,
+) -> Result<Response, Problem> {
+    let admission = Admission::of(&app, caller)?;
     Ok(bounded(upgrade, FRAME_BYTES_MAX)?.on_upgrade(move |socket| async move {
         let _slot = slot;
         let mut link = link(socket, FRAME_BYTES_MAX);
-        app.sessions.agent(&mut link).await;
+        // On the heap only while it lasts: a session at rest is small.
+        if Box::pin(admission.agent(&app, &mut link)).await {
+            app.sessions.agent(&mut link).await;
+        }
         end(link.outgoing).await;
     }))
 }
 
 /// A gateway's session. Its first frame is its hello.
-pub async fn gateway(State(app): State<App>, Extension(slot): Extension<Slot>, upgrade: Upgrade) -> Result<Response, Problem> {
+pub async fn gateway(
+    State(app): State<App>,
+    caller: Caller,
+    Extension(slot): Extension<Slot>,
+    upgrade: Upgrade,
+) -> Result<Response, Problem> {
+    let admission = Admission::of(&app, caller)?;
     Ok(bounded(upgrade, ROUTES_BYTES_MAX)?.on_upgrade(move |mut socket| async move {
         let _slot = slot;
         match receive(&mut socket).await {
             Ok(GatewayToServer::Hello(hello)) => {
                 let mut link = link(socket, ROUTES_BYTES_MAX);
-                app.sessions.gateway(hello, &mut link).await;
+                if let Some(hello) = admission.gateway(&app, hello, &mut link.outgoing).await {
+                    app.sessions.gateway(hello, &mut link).await;
+                }
                 end(link.outgoing).await;
             }
             Ok(_) => close(socket, "the first message must be a hello").await,

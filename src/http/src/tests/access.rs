@@ -4,7 +4,7 @@ use hyper::header::WWW_AUTHENTICATE;
 use reqwest::{Method, StatusCode};
 
 use super::*;
-use crate::{Needs, USER_HEADER, openapi, rules};
+use crate::{Needs, openapi, rules};
 
 /// A path that the router matches, of a resource that does not exist.
 fn concrete(path: &str) -> String {
@@ -51,8 +51,12 @@ async fn role_is_refused_what_it_may_not_do() {
         assert_eq!(status, StatusCode::FORBIDDEN, "{} {}", rule.method, rule.path);
         assert_problem(status, &body, "forbidden");
     }
-    for (role, path) in [(Role::Viewer, "/v1/agents/session"), (Role::Agent, "/v1/gateways/session"), (Role::Agent, "/v1/builds")]
-    {
+    for (role, path) in [
+        (Role::Viewer, "/v1/agents/session"),
+        (Role::Admin, "/v1/agents/session"),
+        (Role::Agent, "/v1/gateways/session"),
+        (Role::Agent, "/v1/builds"),
+    ] {
         let (status, _) = answer(server.request(Method::GET, path, role)).await;
         assert_eq!(status, StatusCode::FORBIDDEN, "{role} {path}");
     }
@@ -69,7 +73,8 @@ async fn role_is_refused_what_it_may_not_do() {
     }
     let environment = server.request(Method::POST, "/v1/environments", Role::Developer);
     assert_eq!(answer(environment).await.0, StatusCode::FORBIDDEN, "policy is the admin's");
-    assert_eq!(*server.node.last_event().borrow(), before, "nothing happened");
+    let since = server.node.events().range(before, 100).unwrap();
+    assert!(since.iter().all(|event| event.kind == swell_model::event::EventKind::AccessDenied), "nothing happened");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,17 +96,18 @@ async fn every_documented_endpoint_has_one_rule_and_every_rule_an_endpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn change_is_attributed_to_user_header() {
+async fn change_is_attributed_to_its_token_and_peer_whatever_headers_say() {
     let server = Server::start().await;
-    let request = server.request(Method::POST, "/v1/repositories", Role::Developer).header(USER_HEADER, "ada@example.org");
+    let request = server.request(Method::POST, "/v1/repositories", Role::Developer);
+    let request = request.header("x-swell-user", "grace").header("x-forwarded-for", "192.0.2.1");
     let (status, _) = answer(request.json(&serde_json::json!({ "name": "shop" }))).await;
     assert_eq!(status, StatusCode::CREATED);
-    let (_, events) = server.get("/v1/events?subject=repository/").await;
-    assert_eq!(events["items"][0]["by"], "developer:ada@example.org");
-    let bad = server.request(Method::GET, "/v1/whoami", Role::Developer).header(USER_HEADER, "ada lovelace");
-    assert_eq!(answer(bad).await.0, StatusCode::BAD_REQUEST);
+    let (_, whoami) = answer(server.request(Method::GET, "/v1/whoami", Role::Developer)).await;
+    let event = &server.get("/v1/events?subject=repository/").await.1["items"][0];
+    let expected = ["developer:ada", "127.0.0.1", whoami["token_id"].as_str().unwrap()];
+    assert_eq!([&event["by"], &event["address"], &event["token_id"]], expected);
     let (_, whoami) = answer(server.request(Method::GET, "/v1/whoami", Role::Agent)).await;
-    assert_eq!(whoami, serde_json::json!({ "role": "agent", "name": "agent" }));
+    assert_eq!([&whoami["role"], &whoami["name"]], ["agent", "web-1"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -146,6 +146,10 @@ async fn sealed_events_are_read_by_pages_streams_and_why() {
     assert_eq!(read[..all.len()], all);
     assert_eq!(read.iter().collect::<BTreeSet<_>>().len(), read.len(), "nothing is read twice");
     assert!(read.len() >= all.len() + 2, "what came later follows: {read:?}");
+    let (_, sealed) = server.get("/v1/audit/chain").await;
+    let (_, live) = server.get(&format!("/v1/audit/chain?after={}", sealed["up_to"].as_str().unwrap())).await;
+    assert_eq!(sealed["up_to"], sealed_up_to.to_string());
+    assert_eq!((&sealed["head"], &live["head"]), (&live["previous"], &server.get("/v1/cluster").await.1["event_head"]));
     let of_build = events_of(&server, &format!("/v1/events?after=0.0&subject=build/{}", builds[0])).await;
     assert_eq!(of_build.len(), why["events"].as_array().unwrap().len());
     assert_eq!(server.get(&format!("/v1/why/{}", builds[0])).await.1, why, "as before they were sealed");

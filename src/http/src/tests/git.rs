@@ -27,7 +27,7 @@ async fn ok(dir: &Path, arguments: &[&str]) -> String {
 async fn pushed_commit_is_in_state_and_can_be_cloned_and_built() {
     let server = Server::start().await;
     server.done("/v1/repositories", json!({ "name": "shop" })).await;
-    let url = |role: Role| server.base.replace("http://", &format!("http://ada:{}@", server.token(role))) + "/git/shop.git";
+    let url = |role: Role| server.base.replace("http://", &format!("http://grace:{}@", server.token(role))) + "/git/shop.git";
     let work = server.dir.path().join("work");
     std::fs::create_dir(&work).unwrap();
     ok(&work, &["init", "-q"]).await;

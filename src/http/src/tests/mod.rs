@@ -9,6 +9,7 @@ mod overload;
 mod resources;
 mod rollouts;
 mod streams;
+mod tokens;
 
 use std::{
     path::Path,
@@ -27,6 +28,7 @@ use super::{Api, Options, serve};
 use swell_artifacts::store::{ContentStore, Embedded, EmbeddedOptions};
 use swell_model::{
     command::{Action, Outcome},
+    fleet::TargetInfo,
     ids::BuildId,
     interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer, SessionSink},
     principal::{Principal, Role},
@@ -34,11 +36,11 @@ use swell_model::{
         messages::{GatewayHello, GatewayToServer, ServerToGateway},
         update::RouteUpdate,
     },
+    token::{Grant, TargetGrant, TokenAction, default_lifetime},
     wire::{AgentToServer, ServerToAgent},
 };
 use swell_raft::{self, Node};
 use swell_repositories::{HostedRepositories, RaftPushSink};
-use swell_security::tokens::Tokens;
 
 /// How long a test waits for anything.
 const SOON: Duration = Duration::from_secs(20);
@@ -82,7 +84,6 @@ impl Server {
             logs: logs.clone(),
             git: Some(hosted),
             commits: swell_repositories::Commits::new(node.clone(), None),
-            tokens: Arc::new(Tokens::load_or_create(dir.path().join("tokens")).unwrap()),
             options,
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -92,6 +93,7 @@ impl Server {
         let client = reqwest::Client::new();
         let server = Self { base, node, content, sessions, logs, client, dir, serving, stop: Some(stop) };
         server.leads().await;
+        server.create_tokens().await;
         server
     }
 
@@ -102,12 +104,26 @@ impl Server {
         tokio::time::timeout(SOON, led).await.unwrap().unwrap();
     }
 
-    pub fn tokens(&self) -> std::path::PathBuf {
-        self.dir.path().join("tokens")
+    /// Creates a token of each role: people are `ada`, machines `web-1`, `edge-1` and `r1`.
+    async fn create_tokens(&self) {
+        for role in Role::WITH_TOKEN {
+            let grant = match role {
+                Role::Agent => {
+                    let TargetInfo { name, region, zone, labels, address, .. } = swell_model::apply::testing::info(1);
+                    let target = Some(TargetGrant { region, zone, labels, addresses: [address].into() });
+                    Grant { target, ..Grant::new(role, name.as_str()) }
+                }
+                Role::Gateway => Grant::new(role, "edge-1"),
+                Role::Runner => Grant::new(role, "r1"),
+                _ => Grant::new(role, "ada"),
+            };
+            let hash = swell_security::tokens::hash(&self.token(role));
+            self.apply(TokenAction::Create { hash, grant: Box::new(grant), lifetime: default_lifetime(role), why: None }).await;
+        }
     }
 
     pub fn token(&self, role: Role) -> String {
-        Tokens::read(&self.tokens(), role).unwrap()
+        format!("swell_{role}_test")
     }
 
     pub fn request(&self, method: Method, path: &str, role: Role) -> RequestBuilder {

@@ -4,7 +4,6 @@ use reqwest::{Method, StatusCode, header::ETAG};
 use serde_json::json;
 
 use super::*;
-use crate::USER_HEADER;
 use swell_model::{
     apply::testing::info,
     command::{FleetAction, RepositoryAction},
@@ -153,7 +152,7 @@ async fn target_whose_agent_is_away_is_disconnected_and_can_be_removed_once_it_i
 async fn target_is_removed_by_an_admin_once_it_is_cordoned() {
     let server = Server::start().await;
     server.apply(FleetAction::Join { info: info(1) }).await;
-    let remove = |role: Role| server.request(Method::DELETE, "/v1/targets/web-1", role).header(USER_HEADER, "ada");
+    let remove = |role: Role| server.request(Method::DELETE, "/v1/targets/web-1", role);
     let (status, body) = answer(remove(Role::Developer)).await;
     assert_problem(status, &body, "forbidden");
     let (status, body) = answer(remove(Role::Admin)).await;

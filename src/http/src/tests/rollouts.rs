@@ -127,7 +127,7 @@ async fn imported_artifact_becomes_release_and_is_served() {
     assert_eq!(shown["file"]["service"]["web"]["command"], json!(["bin/web"]));
     let digest = shown["artifact"].as_str().unwrap();
     let (_, artifact) = server.get(&format!("/v1/artifacts/{digest}")).await;
-    let (_, manifest) = answer(server.request(Method::GET, &format!("/v1/artifacts/{digest}/manifest"), Role::Agent)).await;
+    let (_, manifest) = answer(server.request(Method::GET, &format!("/v1/artifacts/{digest}/manifest"), Role::Viewer)).await;
     assert_eq!((&manifest["digest"], &manifest["size"]), (&artifact["digest"], &artifact["size_bytes"]));
     let digits = digest.trim_start_matches("sha256:");
     for (prefix, count) in [(&digits[..4], 1), (&digits[..63], 1), ("", 1), (if digits.starts_with('f') { "0" } else { "f" }, 0)]
@@ -137,7 +137,10 @@ async fn imported_artifact_becomes_release_and_is_served() {
     }
     assert_eq!(server.get(&format!("/v1/artifacts?prefix={digits}")).await.0, StatusCode::BAD_REQUEST);
     let path = format!("/v1/artifacts/{digest}/content");
-    let part = server.request(Method::GET, &path, Role::Agent).header("range", "bytes=0-3").send().await.unwrap();
+    for path in [path.clone(), path.replace("content", "manifest")] {
+        assert_eq!(answer(server.request(Method::GET, &path, Role::Agent)).await.0, StatusCode::FORBIDDEN, "it is not deployed");
+    }
+    let part = server.request(Method::GET, &path, Role::Viewer).header("range", "bytes=0-3").send().await.unwrap();
     assert_eq!(part.status(), StatusCode::PARTIAL_CONTENT);
     assert_eq!(part.bytes().await.unwrap().as_ref(), [0x28, 0xb5, 0x2f, 0xfd], "Zstandard's magic number");
 
@@ -166,7 +169,7 @@ async fn import_of_the_same_archive_replaces_a_manifest_that_was_lost() {
             std::fs::remove_file(object).unwrap()
         }
         release(&server, 1).await;
-        let (status, manifest) = answer(server.request(Method::GET, &format!("{path}/manifest"), Role::Agent)).await;
+        let (status, manifest) = answer(server.request(Method::GET, &format!("{path}/manifest"), Role::Viewer)).await;
         assert_eq!((status, &manifest["digest"]), (StatusCode::OK, &artifact["digest"]), "damaged: {is_damaged}");
     }
 }

@@ -164,13 +164,13 @@ async fn what_people_did_is_listed_without_what_machines_did() {
     server.pipeline("a").await;
     server.apply(FleetAction::Join { info: info(2) }).await;
     let kinds = async |query: &str| -> Vec<String> {
-        let (_, page) = server.get(&format!("/v1/events?by=people{query}")).await;
+        let (_, page) = server.get(&format!("/v1/events?only=audit{query}")).await;
         page["items"].as_array().unwrap().iter().map(|event| event["kind"].as_str().unwrap().to_owned()).collect()
     };
-    assert_eq!(kinds("").await, ["pipeline.created"]);
+    assert_eq!(kinds("").await, [&["token.created"; 6][..], &["pipeline.created"]].concat());
     assert_eq!(kinds("&subject=pipeline/").await, ["pipeline.created"]);
     assert_eq!(kinds("&subject=target/").await, [""; 0]);
-    let stream = server.request(Method::GET, "/v1/events?by=people", Role::Viewer).header("accept", "text/event-stream");
+    let stream = server.request(Method::GET, "/v1/events?only=audit", Role::Viewer).header("accept", "text/event-stream");
     let (status, body) = answer(stream).await;
     assert_problem(status, &body, "invalid");
 }

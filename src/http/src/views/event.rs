@@ -16,6 +16,12 @@ pub struct EventView {
     pub at: u64,
     /// Principal that caused it, such as `developer:ada`.
     pub by: String,
+    /// Id of the token that proved the principal, if a request caused it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_id: Option<String>,
+    /// IP address that the request came from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
     /// Resource that it is about, such as `build/b42`.
     pub subject: String,
     /// Kind of the event, such as `build.queued`. Stable.
@@ -46,6 +52,8 @@ impl From<Event> for EventView {
             seq: event.seq.to_string(),
             at: event.at.0,
             by: event.principal.to_string(),
+            token_id: event.principal.origin.as_ref().and_then(|origin| origin.token).map(|token| token.to_string()),
+            address: event.principal.origin.as_ref().map(|origin| origin.address.to_string()),
             subject: event.subject.to_string(),
             kind: event.kind.to_string(),
             from: event.from,

@@ -16,7 +16,7 @@ use crate::{
     fleet::{Environment, Target, TargetByName},
     ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RolloutId, TargetName},
     pipeline::Pipeline,
-    principal::Principal,
+    principal::{Origin, Principal},
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{Deployment, DeploymentByPipeline, Rollout, RolloutHead, RolloutState, deployment_key},
@@ -40,6 +40,8 @@ pub(crate) struct Context<'a, T> {
     pub tables: &'a mut T,
     pub cluster: Cluster,
     pub principal: Principal,
+    /// Origin of the principal, which only events keep.
+    pub origin: Option<Origin>,
     /// The adopted time.
     pub at: Timestamp,
     /// The leader's wall clock.
@@ -113,7 +115,8 @@ impl<'a, T: Tables> Context<'a, T> {
             wall: command.at,
             cluster,
             tables,
-            principal: command.principal.clone(),
+            principal: Principal::new(command.principal.role, &command.principal.name),
+            origin: command.principal.origin.as_deref().copied(),
             index: first.index,
             if_revision: command.if_revision,
             revision_checked: Cell::new(false),
@@ -142,7 +145,7 @@ impl<'a, T: Tables> Context<'a, T> {
             let event = Event {
                 seq: self.next,
                 at: self.at,
-                principal: self.principal.clone(),
+                principal: Principal { origin: self.origin.map(Box::new), ..self.principal.clone() },
                 subject: draft.subject,
                 kind: draft.kind,
                 from: draft.from,

@@ -64,6 +64,7 @@ pub fn apply<T: Tables>(tables: &mut T, first: EventSeq, command: &Command) -> R
 fn dispatch<T: Tables>(context: &mut Context<'_, T>, command: &Command) -> Result<Subject, RuleError> {
     match &command.action {
         Action::Cluster(action) => crate::cluster::apply::apply(context, action),
+        Action::Token(action) => crate::token::apply::apply(context, action),
         Action::Repository(action) => crate::repository::apply::apply(context, action),
         Action::Pipeline(action) => crate::pipeline::apply::apply(context, action),
         Action::Build(action) => crate::build::apply::apply(context, action),

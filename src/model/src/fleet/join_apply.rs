@@ -56,12 +56,18 @@ pub(super) fn join<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) -
     Ok(subject)
 }
 
+/// Checks a text that describes a target, such as its zone.
+pub(crate) fn check_property(what: &str, text: &str) -> Result<(), RuleError> {
+    if text.is_empty() || text.len() > 100 || text.chars().any(char::is_control) {
+        return Err(invalid(what, "it must have between 1 and 100 printable bytes"));
+    }
+    Ok(())
+}
+
 fn check(info: &TargetInfo) -> Result<(), RuleError> {
     check_labels(&info.labels)?;
     for (what, text) in [("region", &info.region), ("zone", &info.zone), ("agent_version", &info.agent_version)] {
-        if text.is_empty() || text.len() > 100 || text.chars().any(char::is_control) {
-            return Err(invalid(what, "it must have between 1 and 100 printable bytes"));
-        }
+        check_property(what, text)?;
     }
     if info.ports.first < 1024 || info.ports.pairs() == 0 {
         return Err(invalid("ports", "the range must begin at 1024 or above and hold at least two ports"));

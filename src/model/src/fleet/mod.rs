@@ -5,7 +5,7 @@ mod attributes;
 pub mod chunk;
 pub mod chunk_values;
 pub(crate) mod environment_apply;
-mod join_apply;
+pub(crate) mod join_apply;
 mod membership;
 pub mod observation;
 mod observed;

@@ -8,7 +8,7 @@ use super::{
     table::{RoutesHash, ServiceKey},
     update::RouteUpdate,
 };
-use crate::{rollout::assignment::StateVersion, units::Millis, wire::Refusal};
+use crate::{ids::EnvironmentName, rollout::assignment::StateVersion, units::Millis, wire::Refusal};
 
 /// Id of a gateway: 32 random hexadecimal digits, made once and saved with its table.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -20,6 +20,8 @@ pub struct GatewayId(pub String);
 pub enum ServedServices {
     /// Every service of every environment.
     All,
+    /// Every service of these environments.
+    Environments(BTreeSet<EnvironmentName>),
     /// Only these, deployed or not.
     Only(BTreeSet<ServiceKey>),
 }
@@ -29,6 +31,7 @@ impl ServedServices {
     pub fn contains(&self, service: &ServiceKey) -> bool {
         match self {
             ServedServices::All => true,
+            ServedServices::Environments(environments) => environments.contains(&service.environment),
             ServedServices::Only(services) => services.contains(service),
         }
     }

@@ -25,6 +25,7 @@ use swell_model::{
         observation::{Observation, Progress},
     },
     pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline},
+    principal::Role,
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, ReleaseUse},
     repository::{Bundle, Ref, RefUpdate, Repository},
     rollout::{
@@ -32,7 +33,8 @@ use swell_model::{
         RolloutPlanTargets, RolloutTargets, Verdict,
     },
     tables::{ReadTables, Record, Scan, Table, Tables},
-    units::{ByteSize, Timestamp},
+    token::{Grant, Token, TokenAction, TokenByExpiry, TokenByName},
+    units::{ByteSize, Millis, Timestamp},
 };
 
 /// One line a table: its name, a key, a value. Add lines for new formats (`print_golden` prints them); never change one.
@@ -54,6 +56,9 @@ macro_rules! of_table {
     ($table:expr, $function:ident($argument:expr)) => {
         match $table {
             Table::Cluster => $function::<Cluster>($argument),
+            Table::Tokens => $function::<Token>($argument),
+            Table::TokensByName => $function::<TokenByName>($argument),
+            Table::TokensByExpiry => $function::<TokenByExpiry>($argument),
             Table::Repositories => $function::<Repository>($argument),
             Table::Refs => $function::<Ref>($argument),
             Table::Bundles => $function::<Bundle>($argument),
@@ -157,6 +162,8 @@ fn print_golden() {
     let with_key = RepositoryAction::Create { name: name("docs"), default_branch: "main".into() };
     let command = Command { idempotency_key: Some("again".into()), ..world.command(with_key) };
     world.propose(command).unwrap();
+    let grant = Box::new(Grant { environments: Some([name("production")].into()), ..Grant::new(Role::Gateway, "edge") });
+    world.ok(TokenAction::Create { hash: artifact(9).digest, grant, lifetime: Millis::from_secs(60), why: None });
     for table in Table::ALL {
         match of_table!(table, first(&world)) {
             Some((key, value)) => println!("golden {} -{} {}", table.name(), hex::encode(key), hex::encode(value)),

@@ -21,12 +21,14 @@ use swell_model::{
     ids::RolloutId,
     pipeline::{Retention, Source},
     pipeline_file::PipelineFile,
+    principal::Role,
     repository::{RefUpdate, Repository},
     rollout::{
         Gate, Purpose, Verdict,
         decide::{Conditions, next, start_or_reject},
     },
     tables::{MemoryTables, key},
+    token::{Grant, TokenAction, default_lifetime},
     units::{ByteSize, Millis, Timestamp},
 };
 
@@ -182,6 +184,10 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("presence without one target", |world, _| {
         let count = world.index_of_targets();
         world.presence(1, &(1..count).collect()).into()
+    }),
+    ("token create", |_, _| {
+        let grant = Box::new(Grant::new(Role::Viewer, "ada"));
+        TokenAction::Create { hash: Default::default(), grant, lifetime: default_lifetime(Role::Viewer), why: None }.into()
     }),
     ("build request", |_, _| request(9).into()),
     ("build assign", |world, _| BuildAction::Assign { build: queued(world), runner: name("r1") }.into()),

@@ -1,4 +1,4 @@
-//! The database `events/`: what happened, by sequence number, by subject, and what people did. Append-only, outside state and its snapshots. Knows
+//! The database `events/`: what happened, by sequence number, by subject, and those of the audit. Append-only, outside state and its snapshots. Knows
 //! nothing of who reads.
 //!
 //! Events are written before the state that they belong to, without a sync. A server that dies in between applies the same entries
@@ -34,7 +34,7 @@ use gaps::Gaps;
 
 const BY_SEQ: &str = "by_seq";
 const BY_SUBJECT: &str = "by_subject";
-const BY_PEOPLE: &str = "by_people";
+const AUDITED: &str = "audited";
 const META: &str = "meta";
 const GAPS: &[u8] = b"gaps";
 
@@ -141,7 +141,7 @@ impl EventStore {
         files::create_dir(path)?;
         let mut options = rocks::options();
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, [BY_SEQ, BY_SUBJECT, BY_PEOPLE, META]));
+        let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, [BY_SEQ, BY_SUBJECT, AUDITED, META]));
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
         let (gaps, visible) = (Mutex::default(), Mutex::default());
         let shared = Shared { db: OpenDatabase::new(db), path: path.to_owned(), gaps, visible };
@@ -163,14 +163,14 @@ impl EventStore {
     /// When they could not be written: the node must stop.
     pub fn append<'e>(&self, events: impl IntoIterator<Item = &'e Event>) -> Result<(), StorageError> {
         let shared = &*self.shared;
-        let (by_seq, by_subject, by_people) = (shared.family(BY_SEQ)?, shared.family(BY_SUBJECT)?, shared.family(BY_PEOPLE)?);
+        let (by_seq, by_subject, audited) = (shared.family(BY_SEQ)?, shared.family(BY_SUBJECT)?, shared.family(AUDITED)?);
         let mut batch = WriteBatch::default();
         for event in events {
             let value = codec::encode(event).map_err(|error| shared.unusable(error))?;
             batch.put_cf(by_seq, key_of_seq(event.seq), value);
             batch.put_cf(by_subject, subject_key(&event.subject, event.seq), []);
-            if event.principal.role.is_person() {
-                batch.put_cf(by_people, key_of_seq(event.seq), []);
+            if event.is_audited() {
+                batch.put_cf(audited, key_of_seq(event.seq), []);
             }
         }
         if batch.is_empty() { Ok(()) } else { shared.write(batch) }
@@ -274,11 +274,11 @@ impl EventStore {
         self.indexed(BY_SUBJECT, prefix.len(), options, mode, limit)
     }
 
-    /// The oldest events after `after` that people caused, at most `limit` and at most [`EVENTS_READ_MAX`]. Leaves out what stands in a gap.
+    /// The oldest events after `after` that the audit lists, at most `limit` and at most [`EVENTS_READ_MAX`]. Leaves out what stands in a gap.
     ///
     /// # Errors
     /// When they cannot be read.
-    pub fn by_people(&self, after: EventSeq, limit: usize) -> Result<Vec<Event>, StorageError> {
+    pub fn audited(&self, after: EventSeq, limit: usize) -> Result<Vec<Event>, StorageError> {
         let end = next(self.last());
         if next(after) >= end {
             return Ok(Vec::new());
@@ -286,7 +286,7 @@ impl EventStore {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(key_of_seq(next(after)));
         options.set_iterate_upper_bound(key_of_seq(end));
-        self.indexed(BY_PEOPLE, 0, options, IteratorMode::Start, limit)
+        self.indexed(AUDITED, 0, options, IteratorMode::Start, limit)
     }
 
     /// The events whose sequence numbers stand in the keys of an index, after `prefix` bytes.
@@ -341,7 +341,7 @@ impl EventStore {
                 newest = Some(shared.seq_of(&key)?);
             }
             let Some(newest) = newest else { return Ok(()) };
-            for family in [BY_SEQ, BY_PEOPLE] {
+            for family in [BY_SEQ, AUDITED] {
                 batch.delete_range_cf(shared.family(family)?, key_of_seq(EventSeq::default()), key_of_seq(next(newest)));
             }
             shared.write(batch)?;

@@ -90,12 +90,12 @@ fn events_of_people_are_found_among_those_of_machines_until_they_are_forgotten()
     let store = EventStore::open(dir.path()).unwrap();
     store.append(&mixed).unwrap();
     store.show_up_to(seq(8, 0));
-    assert_eq!(seqs(&store.by_people(EventSeq::default(), 9).unwrap()), [(4, 0), (8, 0)]);
-    assert_eq!(seqs(&store.by_people(EventSeq::default(), 1).unwrap()), [(4, 0)]);
-    assert_eq!(seqs(&store.by_people(seq(4, 0), 9).unwrap()), [(8, 0)]);
-    assert_eq!(store.by_people(seq(8, 0), 9).unwrap(), []);
+    assert_eq!(seqs(&store.audited(EventSeq::default(), 9).unwrap()), [(4, 0), (8, 0)]);
+    assert_eq!(seqs(&store.audited(EventSeq::default(), 1).unwrap()), [(4, 0)]);
+    assert_eq!(seqs(&store.audited(seq(4, 0), 9).unwrap()), [(8, 0)]);
+    assert_eq!(store.audited(seq(8, 0), 9).unwrap(), []);
     store.forget_up_to(seq(4, 0), || true).unwrap();
-    assert_eq!(seqs(&store.by_people(EventSeq::default(), 9).unwrap()), [(8, 0)]);
+    assert_eq!(seqs(&store.audited(EventSeq::default(), 9).unwrap()), [(8, 0)]);
 }
 
 #[test]

@@ -1,0 +1,193 @@
+//! `swell token`: the tokens of people, agents, runners and gateways.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use serde_json::{Value, json};
+
+use super::{LIST_MAX, labels};
+use crate::{
+    client::Client,
+    context::Context,
+    failure::{Exit, Failure, Result},
+    flag_values::key_value,
+    human,
+    output::{Tone, table},
+    views::{self, Token},
+};
+use swell_model::{ids::TokenId, principal::Role, units::Millis};
+
+/// Subcommands of `swell token`
+#[derive(Debug, clap::Subcommand)]
+pub enum TokenCommand {
+    /// Creates a token and prints its secret, which cannot be shown again
+    Create(CreateArgs),
+    /// Lists tokens, without their secrets
+    Ls {
+        #[command(flatten)]
+        selection: Selection,
+        /// Number of tokens to list
+        #[arg(long, short = 'n', default_value_t = LIST_MAX, value_name = "N")]
+        limit: usize,
+    },
+    /// Moves the expiry of tokens, also after it has passed; their secrets stay
+    Renew {
+        #[command(flatten)]
+        change: ChangeArgs,
+        /// Time from now until they expire, such as 30d [default: as long as before]
+        #[arg(long, value_name = "DURATION")]
+        lifetime: Option<Millis>,
+    },
+    /// Ends tokens for good, and closes their sessions and streams
+    Revoke(ChangeArgs),
+}
+
+/// Options of `swell token create`
+#[derive(Debug, clap::Args)]
+pub struct CreateArgs {
+    /// Name of the person, or the name under which the agent, runner or gateway runs
+    pub name: String,
+    /// Role of the holder: admin, developer, viewer, agent, runner or gateway
+    #[arg(long, value_name = "ROLE")]
+    pub role: Role,
+    /// Time until it expires, at most 730d [default: 90d for people, 365d for machines]
+    #[arg(long, value_name = "DURATION")]
+    pub lifetime: Option<Millis>,
+    /// Region with which the agent must join [default: default]
+    #[arg(long, value_name = "NAME")]
+    pub region: Option<String>,
+    /// Zone with which the agent must join [default: default]
+    #[arg(long, value_name = "NAME")]
+    pub zone: Option<String>,
+    /// Label with which the agent must join; repeat it for each label
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = key_value)]
+    pub labels: Vec<(String, String)>,
+    /// Address that the agent may name; repeat it for each address [default: the one that it connects from]
+    #[arg(long = "address", value_name = "IP")]
+    pub addresses: Vec<IpAddr>,
+    /// Environment whose routes the gateway gets; repeat it for each environment
+    #[arg(long = "env", short = 'e', value_name = "NAME")]
+    pub environments: Vec<String>,
+    /// Give the gateway the routes of every environment
+    #[arg(long, conflicts_with = "environments")]
+    pub all_envs: bool,
+    /// Reason, recorded in the event log
+    #[arg(long, value_name = "TEXT")]
+    pub why: Option<String>,
+}
+
+/// Selection of tokens.
+#[derive(Debug, clap::Args)]
+pub struct Selection {
+    /// Id of a token, or the name of its holder
+    #[arg(value_name = "ID|NAME")]
+    pub token: Option<String>,
+    /// Select only tokens of this role
+    #[arg(long, value_name = "ROLE")]
+    pub role: Option<Role>,
+    /// Select only tokens in this state; a token is expiring in its last 14 days
+    #[arg(long, value_name = "STATE", value_parser = ["active", "expiring", "expired", "revoked"])]
+    pub state: Option<String>,
+}
+
+/// Options of a change of tokens.
+#[derive(Debug, clap::Args)]
+pub struct ChangeArgs {
+    #[command(flatten)]
+    pub selection: Selection,
+    /// Change every selected token, if there are several
+    #[arg(long)]
+    pub all: bool,
+    /// Reason, recorded in the event log
+    #[arg(long, value_name = "TEXT")]
+    pub why: Option<String>,
+}
+
+/// Runs `swell token`.
+pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
+    let client = context.client()?;
+    let items = match command {
+        TokenCommand::Create(args) => return create(context, &client, args).await,
+        TokenCommand::Ls { selection, limit } => select(&client, selection, limit).await?,
+        TokenCommand::Renew { change: args, lifetime } => {
+            change(&client, args, "renew", json!({ "lifetime_ms": lifetime.map(|lifetime| lifetime.0) })).await?
+        }
+        TokenCommand::Revoke(args) => change(&client, args, "revoke", json!({})).await?,
+    };
+    let tokens: Vec<Token> = views::read_all(&items)?;
+    let expiring = tokens.iter().filter(|token| token.state == "expiring").count() as u64;
+    let header = ["ID", "NAME", "ROLE", "STATE", "EXPIRES", "BOUND TO", "CREATED BY"];
+    let rows = tokens.into_iter().map(|token| row(context, token));
+    context.output.result(&json!({ "items": items }), || table(header, rows, "no such tokens"))?;
+    if expiring > 0 {
+        let hint = "`swell token renew --role ROLE --state expiring --all` renews those of a role";
+        context.output.progress(format!("warning: {} will expire within 14 days; {hint}", human::count(expiring, "token")));
+    }
+    Ok(Exit::Done)
+}
+
+async fn create(context: &Context, client: &Client, args: CreateArgs) -> Result<Exit> {
+    let body = json!({
+        "name": args.name, "role": args.role, "lifetime_ms": args.lifetime.map(|lifetime| lifetime.0), "why": args.why,
+        "region": args.region, "zone": args.zone, "labels": BTreeMap::from_iter(args.labels), "addresses": args.addresses,
+        "environments": args.environments, "all_environments": args.all_envs,
+    });
+    let value = client.post(&["v1", "tokens"], &body).await?;
+    let Token { id, token, role, name, expires_at, .. } = views::read(&value)?;
+    let until = human::date_time(expires_at, &context.zone);
+    context.output.progress(format!("created token {id} for {role}:{name}, valid until {until}; its secret is shown only now"));
+    context.output.result(&value, || format!("{token}\n"))?;
+    Ok(Exit::Done)
+}
+
+async fn select(client: &Client, Selection { token, role, state }: Selection, limit: usize) -> Result<Vec<Value>> {
+    if let Some(id) = token.as_ref().filter(|token| token.parse::<TokenId>().is_ok()) {
+        return Ok(vec![client.get(&["v1", "tokens", id], &[]).await?]);
+    }
+    let filters = [("holder", token), ("role", role.map(|role| role.to_string())), ("state", state)];
+    let query: Vec<_> = filters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    client.list(&["v1", "tokens"], &query, limit).await
+}
+
+/// Posts `verb` to each selected token that is not revoked, and returns them as they are then.
+async fn change(client: &Client, args: ChangeArgs, verb: &str, mut body: Value) -> Result<Vec<Value>> {
+    if args.selection.token.is_none() && args.selection.role.is_none() {
+        return Err(Failure::usage(format!("no token to {verb} is named")).hint("give its id, the name of its holder, or --role"));
+    }
+    let mut tokens: Vec<Token> = views::read_all(&select(client, args.selection, usize::MAX).await?)?;
+    tokens.retain(|token| token.state != "revoked");
+    if tokens.is_empty() {
+        let failure = Failure::new(Exit::Failed, "not_found", "there is no such token, or it is revoked already");
+        return Err(failure.hint("`swell token ls` lists them"));
+    }
+    if tokens.len() > 1 && !args.all {
+        let hint = format!("give the id of one (`swell token ls` lists them), or {verb} them all with --all");
+        return Err(Failure::usage(format!("{} tokens are selected", tokens.len())).hint(hint));
+    }
+    // The caller's own comes last: once that is revoked, it changes no other.
+    let own = client.get(&["v1", "whoami"], &[]).await?;
+    tokens.sort_by_key(|token| own["token_id"] == token.id);
+    body["why"] = json!(args.why);
+    let mut changed = Vec::new();
+    for token in tokens {
+        changed.push(client.post(&["v1", "tokens", &token.id, verb], &body).await?);
+    }
+    Ok(changed)
+}
+
+fn row(context: &Context, token: Token) -> [String; 7] {
+    let listed = |values: &[String], none: &str| if values.is_empty() { none.to_owned() } else { values.join(",") };
+    let bound = match token.region.zip(token.zone) {
+        Some((region, zone)) => {
+            format!("{region}/{zone}, {}, labels {}", listed(&token.addresses, "own address"), labels(&token.labels))
+        }
+        None if token.role == Role::Gateway.name() => listed(&token.environments, "all environments"),
+        None => "-".to_owned(),
+    };
+    let tone = match token.state.as_str() {
+        "active" => Tone::Good,
+        "revoked" => Tone::Faint,
+        _ => Tone::Bad,
+    };
+    let (state, expires) = (context.output.paint(tone, &token.state), human::date_time(token.expires_at, &context.zone));
+    [token.id, token.name, token.role, state, expires, bound, token.created_by]
+}

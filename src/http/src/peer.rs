@@ -1,0 +1,102 @@
+//! The other end of a connection: its address, and a way to cut it off below whatever is spoken. Knows nothing of why it is cut.
+
+use std::{
+    io::{self, IoSlice},
+    net::IpAddr,
+    pin::Pin,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll},
+};
+
+use futures::task::AtomicWaker;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
+
+/// The other end of one connection. Each of its requests has it as an extension.
+pub struct Peer {
+    pub address: IpAddr,
+    is_cut: AtomicBool,
+    reader: AtomicWaker,
+    writer: AtomicWaker,
+    guard: OnceLock<Box<dyn Send + Sync>>,
+}
+
+impl Peer {
+    /// Lets every read and write of the connection fail, also those that wait.
+    pub fn cut(&self) {
+        self.is_cut.store(true, Ordering::SeqCst);
+        self.reader.wake();
+        self.writer.wake();
+    }
+
+    /// Keeps `guard` until the connection ends. For an upgrade, of which a connection has one at most.
+    pub fn hold(&self, guard: impl Send + Sync + 'static) {
+        self.guard.get_or_init(|| Box::new(guard));
+    }
+
+    fn check(&self, waiter: &AtomicWaker, context: &Context<'_>) -> io::Result<()> {
+        waiter.register(context.waker());
+        if self.is_cut.load(Ordering::SeqCst) { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
+    }
+}
+
+/// A connection that obeys [`Peer::cut`].
+pub struct PeerStream {
+    stream: TcpStream,
+    peer: Arc<Peer>,
+}
+
+impl PeerStream {
+    /// Wraps a connection. Fails if it has ended already.
+    pub fn new(stream: TcpStream) -> io::Result<(Self, Arc<Peer>)> {
+        let peer = Arc::new(Peer {
+            // A socket that listens on IPv6 shows peers of IPv4 as mapped addresses.
+            address: stream.peer_addr()?.ip().to_canonical(),
+            is_cut: AtomicBool::new(false),
+            reader: AtomicWaker::new(),
+            writer: AtomicWaker::new(),
+            guard: OnceLock::new(),
+        });
+        Ok((Self { stream, peer: Arc::clone(&peer) }, peer))
+    }
+}
+
+impl AsyncRead for PeerStream {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.peer.check(&self.peer.reader, context)?;
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for PeerStream {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.peer.check(&self.peer.writer, context)?;
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.peer.check(&self.peer.writer, context)?;
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,71 @@
+//! `/v1/audit/chain`: recomputes the hash chain of events, a bounded part a request.
+
+use axum::{Json, extract::State};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::{app::App, archive, event_reads::read_events, input::Params, problem::Problem};
+use swell_artifacts::segments::events::Wanted;
+use swell_model::event::{EventSeq, follow_chain};
+
+/// The most events that one request hashes.
+const EVENTS_MAX: usize = 2000;
+
+/// Range of events to verify.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ChainQuery {
+    /// Begins after this event, such as `120.3`. Without it, with the oldest.
+    #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,9}$")]
+    after: Option<String>,
+    /// Ends with this event at the latest.
+    #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,9}$")]
+    up_to: Option<String>,
+}
+
+/// Part of the chain of events, hashed anew from what is stored.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ChainView {
+    /// Number of events in the part; 0 where none follows.
+    events: usize,
+    /// Last event of the part, and `after` of the next one.
+    up_to: String,
+    /// Hash from which the part continues. It must be `head` of the part before, or zeros at the beginning.
+    previous: String,
+    /// Hash after the last event. Null if the chain is broken.
+    head: Option<String>,
+    /// First event that does not follow the one before it.
+    broken_at: Option<String>,
+}
+
+/// Verifies the hash chain of up to 2,000 events, archived or not.
+#[utoipa::path(
+    get, path = "/v1/audit/chain", operation_id = "verifyAuditChain", tag = "events",
+    params(ChainQuery), responses((status = OK, body = ChainView)),
+)]
+pub async fn verify(State(app): State<App>, Params(query): Params<ChainQuery>) -> Result<Json<ChainView>, Problem> {
+    let (after, up_to) = (seq("after", query.after)?.unwrap_or_default(), seq("up_to", query.up_to)?);
+    let is_archived = after < app.read_here(|view| Ok(archive::sealed_up_to(view)?))?;
+    let archived = if is_archived { Some(archive::events(&app, after, Wanted::All, EVENTS_MAX).await?.events) } else { None };
+    let store = app.node.events();
+    app.read(move |_| {
+        let mut events = archived.map_or_else(|| read_events(&store, after, EVENTS_MAX), Ok)?;
+        events.retain(|event| up_to.is_none_or(|up_to| event.seq <= up_to));
+        let previous = events.first().map(|first| first.previous).unwrap_or_default();
+        let head = follow_chain(previous, &events);
+        Ok(Json(ChainView {
+            events: events.len(),
+            up_to: events.last().map_or(after, |last| last.seq).to_string(),
+            previous: previous.to_string(),
+            head: head.ok().map(|head| head.to_string()),
+            broken_at: head.err().map(|seq| seq.to_string()),
+        }))
+    })
+    .await
+}
+
+fn seq(name: &str, text: Option<String>) -> Result<Option<EventSeq>, Problem> {
+    let parsed = text.map(|text| text.parse()).transpose();
+    parsed.map_err(|_| Problem::invalid(format!("`{name}` is not the number of an event"), "write it as `120.3`"))
+}

@@ -1,0 +1,278 @@
+//! `/v1/tokens`: the tokens of people and machines. A secret is in the answer that creates it, and nowhere else.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use axum::{Json, extract::State};
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::{
+    app::{Answer, App, existing},
+    caller::Caller,
+    input::{At, Body, Guards, Params, Why},
+    page::{self, Page},
+    problem::Problem,
+};
+use swell_model::{
+    event::Subject,
+    ids::{EnvironmentName, TokenId},
+    principal::Role,
+    rejection::Rejection,
+    tables::{Key, ReadTables, key},
+    token::{Grant, TargetGrant, Token, TokenAction, TokenByName, TokenState, default_lifetime},
+    units::{Millis, Timestamp},
+};
+use swell_security::tokens;
+use swell_system::clock::unix_ms;
+
+/// A token of a person or machine.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct TokenView {
+    /// Id of the token, such as `t3f9a0c51d27e`. Not secret.
+    id: String,
+    /// The secret. Only in the answer that creates the token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+    /// Name of its holder.
+    name: String,
+    /// Role of its holder.
+    role: String,
+    /// `active`, `expiring` (within 14 days), `expired` or `revoked`.
+    #[schema(value_type = String)]
+    state: TokenState,
+    /// Region with which an agent must join.
+    region: Option<String>,
+    /// Zone with which an agent must join.
+    zone: Option<String>,
+    /// Labels with which an agent must join.
+    labels: BTreeMap<String, String>,
+    /// Addresses that an agent may name. Empty: only the one that it connects from.
+    addresses: Vec<String>,
+    /// Environments whose routes a gateway gets. Empty: all.
+    environments: Vec<String>,
+    /// Principal that created it.
+    created_by: String,
+    /// Time of its creation.
+    created_at: u64,
+    /// Time at which it expires, or ended.
+    expires_at: u64,
+}
+
+impl TokenView {
+    fn new(token: &Token, now: Timestamp) -> Self {
+        let target = token.grant.target.as_ref();
+        Self {
+            id: token.id().to_string(),
+            token: None,
+            name: token.grant.name.clone(),
+            role: token.grant.role.to_string(),
+            state: token.state(now),
+            region: target.map(|target| target.region.clone()),
+            zone: target.map(|target| target.zone.clone()),
+            labels: target.map(|target| target.labels.clone()).unwrap_or_default(),
+            addresses: target.iter().flat_map(|target| &target.addresses).map(ToString::to_string).collect(),
+            environments: token.grant.environments.iter().flatten().map(ToString::to_string).collect(),
+            created_by: token.created_by.to_string(),
+            created_at: token.created_at.0,
+            expires_at: token.expires_at.0,
+        }
+    }
+}
+
+/// Filters of a list of tokens.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct TokenFilter {
+    /// Returns only tokens of holders with this name.
+    holder: Option<String>,
+    /// Returns only tokens of this role.
+    #[param(value_type = Option<String>, pattern = "^(admin|developer|viewer|agent|gateway|runner)$")]
+    role: Option<Role>,
+    /// Returns only tokens in this state.
+    #[param(value_type = Option<String>, pattern = "^(active|expiring|expired|revoked)$")]
+    state: Option<TokenState>,
+    /// `next` of the previous page.
+    cursor: Option<String>,
+    /// Number of items, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+}
+
+/// Lists tokens by the names of their holders. Those that ended are kept for at least 30 days.
+#[utoipa::path(
+    get, path = "/v1/tokens", operation_id = "listTokens", tag = "tokens",
+    params(TokenFilter), responses((status = OK, body = Page<TokenView>)),
+)]
+pub async fn list(State(app): State<App>, Params(query): Params<TokenFilter>) -> Result<Json<Page<TokenView>>, Problem> {
+    let limit = page::limit(query.limit)?;
+    let after: Option<Cursor> = page::cursor(&query.cursor)?;
+    app.read(move |view| {
+        let now = Timestamp(unix_ms());
+        let is_wanted = |token: &Token| {
+            query.role.is_none_or(|role| role == token.grant.role) && query.state.is_none_or(|state| state == token.state(now))
+        };
+        let scan = page::scan(query.holder.as_deref().map_or_else(Key::all, key), after.map(|cursor| cursor.0));
+        let (items, last) = page::collect_indexed(view, scan, limit, |listed: &TokenByName| {
+            Ok(view.get(&key(listed.token.0))?.filter(is_wanted).map(|token| TokenView::new(&token, now)))
+        })?;
+        Ok(Json(Page { items, next: last.map(|last| format!("{}.{}", last.token, last.name)), as_of: view.applied() }))
+    })
+    .await
+}
+
+/// A position in the index of names, written `ID.NAME`.
+struct Cursor(Key);
+
+impl std::str::FromStr for Cursor {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (id, name) = text.split_once('.').ok_or(())?;
+        Ok(Self(key(name).then(id.parse::<TokenId>().map_err(drop)?.0)))
+    }
+}
+
+/// A token to create.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewToken {
+    /// Name of the person, or the name under which the agent, runner or gateway runs.
+    #[schema(pattern = "^[A-Za-z0-9._@+-]{1,64}$")]
+    name: String,
+    /// Role of its holder.
+    #[schema(value_type = String, pattern = "^(admin|developer|viewer|agent|gateway|runner)$")]
+    role: Role,
+    /// Time until it expires, at most two years. Default: 90 days for people, a year for machines.
+    lifetime_ms: Option<u64>,
+    /// Region of an agent. Default: `default`.
+    region: Option<String>,
+    /// Zone of an agent. Default: `default`.
+    zone: Option<String>,
+    /// All labels of an agent.
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    /// IP addresses that an agent may name. Default: only the one that it connects from.
+    #[serde(default)]
+    addresses: Vec<String>,
+    /// Environments whose routes a gateway gets. They need not exist yet.
+    #[serde(default)]
+    environments: Vec<String>,
+    /// Whether a gateway gets the routes of every environment, in place of `environments`.
+    #[serde(default)]
+    all_environments: bool,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+impl NewToken {
+    fn into_grant(self) -> Result<Grant, Rejection> {
+        let Self { name, role, region, zone, labels, all_environments, .. } = self;
+        let addresses: BTreeSet<IpAddr> = parsed("addresses", &self.addresses)?;
+        let environments: BTreeSet<EnvironmentName> = parsed("environments", &self.environments)?;
+        if all_environments != (role == Role::Gateway && environments.is_empty()) {
+            let why = "tokens of gateways, and only those, are either for some environments (--env) or for all (--all-envs)";
+            return Err(Rejection::Invalid { what: "environments".into(), why: why.into() });
+        }
+        let is_of_target =
+            role == Role::Agent || region.is_some() || zone.is_some() || !labels.is_empty() || !addresses.is_empty();
+        let [region, zone] = [region, zone].map(|given| given.unwrap_or_else(|| "default".to_owned()));
+        let target = is_of_target.then_some(TargetGrant { region, zone, labels, addresses });
+        Ok(Grant { role, name, target, environments: (!environments.is_empty()).then_some(environments) })
+    }
+}
+
+fn parsed<T: Ord + std::str::FromStr<Err: ToString>>(what: &str, texts: &[String]) -> Result<BTreeSet<T>, Rejection> {
+    let invalid = |error: T::Err| Rejection::Invalid { what: what.into(), why: error.to_string() };
+    texts.iter().map(|text| text.parse().map_err(invalid)).collect()
+}
+
+/// Creates a token. The cluster keeps only the hash of its secret, so a repeated `Idempotency-Key` is answered with 409.
+#[utoipa::path(
+    post, path = "/v1/tokens", operation_id = "createToken", tag = "tokens",
+    request_body = NewToken, responses((status = CREATED, body = TokenView)),
+)]
+pub async fn create(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Body(mut new): Body<NewToken>,
+) -> Result<Answer<TokenView>, Problem> {
+    let secret = tokens::generate(new.role).map_err(Problem::internal)?;
+    let (hash, lifetime, why) =
+        (tokens::hash(&secret), new.lifetime_ms.map_or(default_lifetime(new.role), Millis), new.why.take());
+    let action = TokenAction::Create { hash, grant: Box::new(new.into_grant()?), lifetime, why };
+    let id = TokenId::of(&hash);
+    match app.propose(caller, guards, action).await?.subject {
+        Subject::Token(first) if first != id => {
+            let detail = format!("an earlier try of this request created the token {first}, whose secret cannot be shown again");
+            let hint = format!("run `swell token revoke {first}`, and create another");
+            Err(Problem::new(StatusCode::CONFLICT, "secret_not_kept", detail, hint))
+        }
+        _ => Ok(shown(&app, id, Some(secret))?.created(format!("/v1/tokens/{id}"))),
+    }
+}
+
+/// Shows a token, without its secret.
+#[utoipa::path(
+    get, path = "/v1/tokens/{id}", operation_id = "getToken", tag = "tokens",
+    params(("id" = String, Path, pattern = "^t[0-9a-fA-F]{12}$")), responses((status = OK, body = TokenView)),
+)]
+pub async fn get(State(app): State<App>, At(id): At<TokenId>) -> Result<Answer<TokenView>, Problem> {
+    shown(&app, id, None)
+}
+
+/// A new expiry of a token.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Renewal {
+    /// Time from now until it expires, at most two years. Default: as when it was created or last renewed.
+    lifetime_ms: Option<u64>,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Moves the expiry of a token, also after it has passed. The secret stays, so its holder changes nothing.
+#[utoipa::path(
+    post, path = "/v1/tokens/{id}/renew", operation_id = "renewToken", tag = "tokens",
+    params(("id" = String, Path, pattern = "^t[0-9a-fA-F]{12}$")),
+    request_body = Renewal, responses((status = OK, body = TokenView)),
+)]
+pub async fn renew(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(token): At<TokenId>,
+    Body(Renewal { lifetime_ms, why }): Body<Renewal>,
+) -> Result<Answer<TokenView>, Problem> {
+    let outcome = app.propose(caller, guards, TokenAction::Renew { token, lifetime: lifetime_ms.map(Millis), why }).await?;
+    Ok(shown(&app, token, None)?.after(&outcome))
+}
+
+/// Revokes a token for good, and closes its sessions and streams.
+#[utoipa::path(
+    post, path = "/v1/tokens/{id}/revoke", operation_id = "revokeToken", tag = "tokens",
+    params(("id" = String, Path, pattern = "^t[0-9a-fA-F]{12}$")),
+    request_body = Why, responses((status = OK, body = TokenView)),
+)]
+pub async fn revoke(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(token): At<TokenId>,
+    Body(Why { why }): Body<Why>,
+) -> Result<Answer<TokenView>, Problem> {
+    let outcome = app.propose(caller, guards, TokenAction::Revoke { token, why }).await?;
+    Ok(shown(&app, token, None)?.after(&outcome))
+}
+
+fn shown(app: &App, id: TokenId, secret: Option<String>) -> Result<Answer<TokenView>, Problem> {
+    app.read_here(|view| {
+        let token: Token = existing(view, &key(id.0), || Subject::Token(id))?;
+        Ok(Answer::read(view, TokenView { token: secret, ..TokenView::new(&token, Timestamp(unix_ms())) }, None))
+    })
+}

@@ -1,0 +1,68 @@
+//! Holds what agents and gateways say of themselves to the grants of their tokens. Knows nothing of sessions.
+
+use std::net::IpAddr;
+
+use super::grant::{Grant, joined, joined_labels};
+use crate::{event::cut, fleet::TargetInfo, principal::Role, routing::messages::ServedServices};
+
+/// The most of a claim that is repeated, in bytes: its sender chose its length.
+const CLAIM_BYTES_MAX: usize = 200;
+
+/// A claim of a machine that its token does not grant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mismatch {
+    /// Name of the property, such as `zone`.
+    pub property: &'static str,
+    pub claimed: String,
+    pub granted: String,
+}
+
+fn mismatch(property: &'static str, claimed: impl ToString, granted: impl ToString) -> Mismatch {
+    Mismatch { property, claimed: cut(&claimed.to_string(), CLAIM_BYTES_MAX), granted: granted.to_string() }
+}
+
+fn same(property: &'static str, claimed: &str, granted: &str) -> Result<(), Mismatch> {
+    if claimed == granted { Ok(()) } else { Err(mismatch(property, claimed, granted)) }
+}
+
+/// Checks that an agent that connects from `peer` may join as `info`.
+///
+/// # Errors
+/// The first property that is not granted.
+pub fn admit_agent(grant: &Grant, info: &TargetInfo, peer: IpAddr) -> Result<(), Mismatch> {
+    let Some(target) = &grant.target else { return Err(mismatch("role", Role::Agent, grant.role)) };
+    same("name", info.name.as_str(), &grant.name)?;
+    same("region", &info.region, &target.region)?;
+    same("zone", &info.zone, &target.zone)?;
+    if info.labels != target.labels {
+        return Err(mismatch("labels", joined_labels(&info.labels), joined_labels(&target.labels)));
+    }
+    if target.addresses.is_empty() {
+        // `localhost` may be ::1 for the session and 127.0.0.1 for services.
+        let is_own = info.address == peer || info.address.is_loopback() && peer.is_loopback();
+        return if is_own { Ok(()) } else { Err(mismatch("address", info.address, peer)) };
+    }
+    if target.addresses.contains(&info.address) {
+        Ok(())
+    } else {
+        Err(mismatch("address", info.address, joined(&target.addresses)))
+    }
+}
+
+/// The services whose routes the gateway `name` gets when it asks for `wanted`. To ask for all is to ask for all that are granted.
+///
+/// # Errors
+/// When it has another name, or names an environment that is not granted.
+pub fn admit_gateway(grant: &Grant, name: &str, wanted: &ServedServices) -> Result<ServedServices, Mismatch> {
+    same("role", Role::Gateway.name(), grant.role.name())?;
+    same("name", name, &grant.name)?;
+    let Some(granted) = &grant.environments else { return Ok(wanted.clone()) };
+    let foreign = match wanted {
+        ServedServices::All => return Ok(ServedServices::Environments(granted.clone())),
+        ServedServices::Environments(environments) => environments.difference(granted).next(),
+        ServedServices::Only(services) => {
+            services.iter().map(|service| &service.environment).find(|name| !granted.contains(*name))
+        }
+    };
+    foreign.map_or_else(|| Ok(wanted.clone()), |foreign| Err(mismatch("environment", foreign, joined(granted))))
+}

@@ -1,0 +1,164 @@
+//! Creates, renews and revokes tokens, and records denials.
+
+use super::{
+    action::TokenAction,
+    grant::{Grant, TargetGrant, joined, joined_labels},
+    state::{Token, TokenByExpiry, TokenByName},
+};
+use crate::{
+    apply::context::{Context, Draft, invalid},
+    digest::Digest,
+    event::{DataKey, EventKind, Subject},
+    fleet::{environment_apply::check_labels, join_apply::check_property},
+    ids::{RunnerName, TargetName, TokenId},
+    principal::{Role, is_user},
+    rejection::{Rejection, RuleError},
+    tables::{Record, Scan, Tables, key},
+    units::Millis,
+};
+
+/// The longest lifetime: two years.
+const LIFETIME_MAX: Millis = Millis::from_secs(730 * 86_400);
+
+/// Least time for which state keeps a token after its end, so that it can be renewed and denials name its holder: 30 days.
+pub(super) const KEPT_AFTER_END: Millis = Millis::from_secs(30 * 86_400);
+
+/// The most tokens that a new one lets state forget. More than one, so that those that ended do not pile up.
+const FORGOTTEN_AT_ONCE: usize = 4;
+
+/// The most addresses, or environments, of a grant.
+const LISTED_MAX: usize = 64;
+
+/// Applies an action on tokens.
+pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenAction) -> Result<Subject, RuleError> {
+    let own = context.origin.and_then(|origin| origin.token);
+    if let Some(own) = own.filter(|_| !matches!(action, TokenAction::RecordDenial { .. })) {
+        // Else a request that was held open across the revocation would leave its sender a new token.
+        unrevoked(context, own)?;
+    }
+    match action {
+        TokenAction::Create { hash, grant, lifetime, why } => create(context, *hash, grant, *lifetime, why.as_ref()),
+        TokenAction::Renew { token, lifetime, why } => {
+            let before = unrevoked(context, *token)?;
+            let lifetime = checked_lifetime(lifetime.unwrap_or(before.lifetime))?;
+            context.tables.delete::<TokenByExpiry>(&before.by_expiry().key())?;
+            let renewed = Token { lifetime, expires_at: context.wall.plus(lifetime), ..before };
+            put(context, &renewed, EventKind::TokenRenewed)?.why_given(why.as_ref());
+            Ok(Subject::Token(*token))
+        }
+        TokenAction::Revoke { token, why } => {
+            let before = existing(context, *token)?;
+            if !before.is_revoked {
+                context.tables.delete::<TokenByExpiry>(&before.by_expiry().key())?;
+                let revoked = Token { is_revoked: true, expires_at: before.expires_at.min(context.wall), ..before };
+                put(context, &revoked, EventKind::TokenRevoked)?.why_given(why.as_ref());
+            }
+            Ok(Subject::Token(*token))
+        }
+        TokenAction::RecordDenial { denial, request, count } => {
+            let subject = own.map_or(Subject::Cluster, Subject::Token);
+            let event = context.event(subject.clone(), EventKind::AccessDenied);
+            event.data(DataKey::Reason, denial.name()).data(DataKey::Request, request).data(DataKey::Count, count);
+            Ok(subject)
+        }
+    }
+}
+
+fn create<T: Tables>(
+    context: &mut Context<'_, T>,
+    hash: Digest,
+    grant: &Grant,
+    lifetime: Millis,
+    why: Option<&String>,
+) -> Result<Subject, RuleError> {
+    check(grant)?;
+    let token = Token {
+        hash,
+        grant: grant.clone(),
+        created_by: context.principal.clone(),
+        created_at: context.wall,
+        lifetime: checked_lifetime(lifetime)?,
+        expires_at: context.wall.plus(lifetime),
+        is_revoked: false,
+    };
+    let subject = Subject::Token(token.id());
+    if context.tables.get::<Token>(&token.key())?.is_some() {
+        return Err(Rejection::Exists(subject).into());
+    }
+    forget_ended(context, grant.role)?;
+    context.tables.put(&token.by_name())?;
+    let event = put(context, &token, EventKind::TokenCreated)?.why_given(why);
+    if let Some(TargetGrant { region, zone, labels, addresses }) = &grant.target {
+        event.data(DataKey::Region, region).data(DataKey::Zone, zone);
+        event.data(DataKey::Labels, joined_labels(labels)).data(DataKey::Addresses, joined(addresses));
+    }
+    if let Some(environments) = &grant.environments {
+        event.data(DataKey::Environment, joined(environments));
+    }
+    context.created.push(subject.clone());
+    Ok(subject)
+}
+
+/// Writes a token with its expiry, and appends an event about it.
+fn put<'c, T: Tables>(context: &'c mut Context<'_, T>, token: &Token, kind: EventKind) -> Result<&'c mut Draft, RuleError> {
+    context.tables.put(token)?;
+    context.tables.put(&token.by_expiry())?;
+    let event = context.event(Subject::Token(token.id()), kind);
+    Ok(event.data(DataKey::Holder, token.grant.holder()).data(DataKey::ExpiresAt, token.expires_at.0))
+}
+
+fn existing<T: Tables>(context: &Context<'_, T>, id: TokenId) -> Result<Token, RuleError> {
+    context.tables.get(&key(id.0))?.ok_or_else(|| Rejection::NotFound(Subject::Token(id)).into())
+}
+
+fn unrevoked<T: Tables>(context: &Context<'_, T>, id: TokenId) -> Result<Token, RuleError> {
+    let token = existing(context, id)?;
+    if token.is_revoked { Err(Rejection::TokenRevoked(Subject::Token(id)).into()) } else { Ok(token) }
+}
+
+/// Removes a few tokens that ended long ago by both clocks, so that a jump of the wall clock removes none.
+fn forget_ended<T: Tables>(context: &mut Context<'_, T>, role: Role) -> Result<(), RuleError> {
+    let oldest = Scan::prefix(TokenByExpiry::prefix(role.is_person()));
+    for listed in context.tables.scan::<TokenByExpiry>(&oldest, FORGOTTEN_AT_ONCE)? {
+        if context.at.min(context.wall).since(listed.expires_at) <= KEPT_AFTER_END {
+            break;
+        }
+        let token = existing(context, listed.token)?;
+        context.tables.delete::<Token>(&token.key())?;
+        context.tables.delete::<TokenByName>(&token.by_name().key())?;
+        context.tables.delete::<TokenByExpiry>(&listed.key())?;
+    }
+    Ok(())
+}
+
+fn checked_lifetime(lifetime: Millis) -> Result<Millis, RuleError> {
+    if (Millis::from_secs(1)..=LIFETIME_MAX).contains(&lifetime) {
+        return Ok(lifetime);
+    }
+    Err(invalid("lifetime", format!("it must be between 1s and {LIFETIME_MAX}")))
+}
+
+fn check(Grant { role, name, target, environments }: &Grant) -> Result<(), RuleError> {
+    let wrong_name = match role {
+        Role::System => return Err(invalid("role", "`system` has no tokens")),
+        Role::Agent => name.parse::<TargetName>().err().map(|error| error.to_string()),
+        Role::Runner => name.parse::<RunnerName>().err().map(|error| error.to_string()),
+        _ => (!is_user(name)).then(|| "it must have 1 to 64 of `A-Z a-z 0-9 . _ @ + -`".to_owned()),
+    };
+    if let Some(why) = wrong_name {
+        return Err(invalid("name", why));
+    }
+    if target.is_some() != (*role == Role::Agent) {
+        return Err(invalid("role", "tokens of agents, and only those, have a region, a zone, labels and addresses"));
+    }
+    if environments.as_ref().is_some_and(|listed| *role != Role::Gateway || !(1..=LISTED_MAX).contains(&listed.len())) {
+        return Err(invalid("environments", format!("only tokens of gateways name them, between 1 and {LISTED_MAX}")));
+    }
+    let Some(target) = target else { return Ok(()) };
+    if target.addresses.len() > LISTED_MAX {
+        return Err(invalid("addresses", format!("there may be {LISTED_MAX} of them")));
+    }
+    check_property("region", &target.region)?;
+    check_property("zone", &target.zone)?;
+    check_labels(&target.labels)
+}

@@ -1,0 +1,66 @@
+//! The identity that a token proves, as an administrator decided it. Knows nothing of how it is stored or checked.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::EnvironmentName,
+    principal::{Principal, Role},
+    units::Millis,
+};
+
+/// The lifetime of a token of `role` unless another is asked for: 90 days for people, a year for machines.
+pub const fn default_lifetime(role: Role) -> Millis {
+    Millis::from_secs(86_400 * if role.is_person() { 90 } else { 365 })
+}
+
+/// The identity that a token proves. Never changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    pub role: Role,
+    /// Name of the person, target, runner or gateway. Several tokens may have it, so that one can be replaced without a gap.
+    pub name: String,
+    /// Set for agents, and only for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<TargetGrant>,
+    /// The environments whose routes a gateway gets. None for a gateway that gets all, and for other roles.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environments: Option<BTreeSet<EnvironmentName>>,
+}
+
+impl Grant {
+    /// A grant that binds only role and name.
+    pub fn new(role: Role, name: impl Into<String>) -> Self {
+        Self { role, name: name.into(), target: None, environments: None }
+    }
+
+    /// The principal that holds the token.
+    pub fn holder(&self) -> Principal {
+        Principal::new(self.role, &self.name)
+    }
+}
+
+/// The properties with which an agent may join.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetGrant {
+    pub region: String,
+    pub zone: String,
+    /// All of its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Addresses to which it may have gateways send requests. Empty: only the one that it connects from.
+    pub addresses: BTreeSet<IpAddr>,
+}
+
+/// Joins values by commas, as flags take them.
+pub(super) fn joined(values: impl IntoIterator<Item = impl ToString>) -> String {
+    values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(",")
+}
+
+/// Writes labels as `rack=7,role=web`.
+pub(super) fn joined_labels(labels: &BTreeMap<String, String>) -> String {
+    joined(labels.iter().map(|(name, value)| format!("{name}={value}")))
+}

@@ -1,0 +1,16 @@
+//! Tokens: one for each person and machine, of which state has only the hash. Knows nothing of secrets, nor of how they arrive.
+
+mod action;
+pub mod admission;
+pub(crate) mod apply;
+mod downloads;
+mod grant;
+mod state;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+pub use self::action::{Denial, TokenAction};
+pub use self::downloads::may_download;
+pub use self::grant::{Grant, TargetGrant, default_lifetime};
+pub use self::state::{EXPIRY_WARNING, Token, TokenByExpiry, TokenByName, TokenState, next_machine_expiry};

@@ -1,0 +1,45 @@
+//! The tokens of the gateway and the agents of `swell dev`: created through the API as an administrator would, and kept for the next start.
+
+use std::{net::SocketAddr, path::Path, time::Duration};
+
+use anyhow::{Context as _, Result};
+use reqwest::StatusCode;
+use serde_json::Value;
+use swell_security::tokens;
+use tokio::time::{Instant, sleep};
+
+use super::private_folder;
+
+/// How long the server is asked, which may be restarting, and the pause between two tries.
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// The secret of a valid token that `request`, a body of `POST /v1/tokens`, describes. `data` is the folder of `swell dev`.
+pub async fn obtain(data: &Path, server: SocketAddr, request: Value) -> Result<String> {
+    let (folder, name) = (data.join("tokens"), request["name"].as_str().unwrap_or_default());
+    private_folder(&folder)?;
+    let (file, admin_file) = (folder.join(name), data.join("server/tokens/admin"));
+    let deadline = Instant::now() + ANSWER_WITHIN;
+    loop {
+        match kept_or_created(&file, &admin_file, server, &request).await {
+            Err(error) if error.is::<reqwest::Error>() && Instant::now() < deadline => sleep(RETRY_AFTER).await,
+            obtained => return obtained.with_context(|| format!("failed to create a token for {name}")),
+        }
+    }
+}
+
+async fn kept_or_created(file: &Path, admin_file: &Path, server: SocketAddr, request: &Value) -> Result<String> {
+    let client = reqwest::Client::builder().no_proxy().timeout(ANSWER_WITHIN).build()?;
+    if let Some(kept) = tokens::read(file)? {
+        let answer = client.get(format!("http://{server}/v1/whoami")).bearer_auth(&kept).send().await?;
+        if answer.status() != StatusCode::UNAUTHORIZED {
+            return Ok(kept);
+        }
+    }
+    let admin = tokens::read(admin_file)?.with_context(|| format!("{} is missing", admin_file.display()))?;
+    let answer = client.post(format!("http://{server}/v1/tokens")).bearer_auth(admin).json(request).send().await?;
+    let created: Value = answer.error_for_status()?.json().await?;
+    let secret = created["token"].as_str().context("the server's answer has no token")?;
+    tokens::write(file, secret)?;
+    Ok(secret.to_owned())
+}

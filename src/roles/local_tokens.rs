@@ -1,0 +1,100 @@
+//! The tokens in a server's data folder: the first administrator's, and that of the runner beside it. The server keeps them valid, so
+//! whoever may read its disk is never locked out.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result};
+use swell_model::{
+    interfaces::{Proposal, Proposer as _},
+    principal::{Principal, Role},
+    token::{EXPIRY_WARNING, Grant, Token, TokenAction, default_lifetime, next_machine_expiry},
+    units::Timestamp,
+};
+use swell_raft::Node;
+use swell_security::tokens;
+use swell_system::clock::unix_ms;
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::private_folder;
+
+/// How long a server that starts may take to lead and to apply its log.
+const LEADS_WITHIN: Duration = Duration::from_secs(600);
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
+
+/// How often a file is compared with state, and how long that rests after a failure.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+const RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// How often the log warns of tokens that expire soon.
+const WARN_EVERY: Duration = Duration::from_secs(3600);
+
+/// Keeps a valid token of `role` and `name` in `DATA/tokens/ROLE`, from when this returns that path until `stop`.
+pub async fn keep(node: &Node, data: &Path, role: Role, name: &str, stop: &CancellationToken) -> Result<PathBuf> {
+    let folder = data.join("tokens");
+    private_folder(&folder)?;
+    let (path, grant) = (folder.join(role.name()), Grant::new(role, name));
+    // After a crash, state may lack the newest tokens and revocations until the log is applied.
+    let caught_up = async {
+        while node.linearizable_view().await.is_err_and(|error| error.retryable()) {
+            sleep(ASK_AGAIN_AFTER).await;
+        }
+    };
+    timeout(LEADS_WITHIN, caught_up).await.context("this server did not begin to lead; its log above says why")?;
+    refresh(node, &path, &grant).await.with_context(|| format!("failed to keep a token in {}", path.display()))?;
+    let (node, file) = (node.clone(), path.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+        loop {
+            sleep(CHECK_EVERY).await;
+            if let Err(error) = refresh(&node, &file, &grant).await {
+                tracing::error!(file = %file.display(), %error, "failed to keep a token valid");
+                sleep(RETRY_AFTER).await;
+            }
+        }
+    }));
+    Ok(path)
+}
+
+/// Acts when half of the token's lifetime is over. A person's is replaced, so that copies of it expire; a machine's is renewed, since
+/// its process reads the file only once. A secret that state does not know is never adopted: it may have been revoked long ago.
+async fn refresh(node: &Node, path: &Path, grant: &Grant) -> Result<()> {
+    let propose = |action: TokenAction| node.propose(Proposal::new(action, Principal::system("server")));
+    let (lifetime, why) = (default_lifetime(grant.role), Some(format!("for tokens/{} in the server's data folder", grant.role)));
+    let file = path.to_owned();
+    let secret = spawn_blocking(move || tokens::read(&file)).await??;
+    let token = secret.map(|secret| Token::find(&node.view(), &tokens::hash(&secret))).transpose()?.flatten();
+    match token.filter(|token| token.grant == *grant && !token.is_revoked) {
+        Some(token) if token.expires_at.since(Timestamp(unix_ms())).0 > lifetime.0 / 2 => {}
+        Some(token) if !grant.role.is_person() => {
+            propose(TokenAction::Renew { token: token.id(), lifetime: Some(lifetime), why }).await?;
+        }
+        _ => {
+            let (secret, file) = (tokens::generate(grant.role)?, path.to_owned());
+            propose(TokenAction::Create { hash: tokens::hash(&secret), grant: Box::new(grant.clone()), lifetime, why }).await?;
+            spawn_blocking(move || tokens::write(&file, &secret)).await??;
+            tracing::info!(file = %path.display(), holder = %grant.holder(), "wrote a new token");
+        }
+    }
+    Ok(())
+}
+
+/// Warns in the log while the token of any machine is about to expire, until `stop`.
+pub async fn warn_of_expiry(node: Node, stop: CancellationToken) {
+    while stop.run_until_cancelled(sleep(WARN_EVERY)).await.is_some() {
+        let now = Timestamp(unix_ms());
+        match next_machine_expiry(&node.view(), now) {
+            Ok(Some(at)) if at.since(now) <= EXPIRY_WARNING => {
+                let hint = "`swell token ls --state expiring` lists them, `swell token renew` renews them";
+                tracing::warn!(first_in = %at.since(now), hint, "tokens of machines expire soon");
+            }
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "failed to read the expiries of tokens"),
+        }
+    }
+}
