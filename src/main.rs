@@ -42,14 +42,15 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs `swell shim DIR` before anything else: the shim must stay single-threaded.
+/// Runs `swell shim DIR [COMMAND…]` before anything else: the shim must stay single-threaded.
 fn shim_command() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
     if args.next()? != OsStr::new("shim") {
         return None;
     }
     let dir = args.next()?;
-    Some(shim::main(dir.as_ref()))
+    let command: Vec<String> = args.map(|word| word.to_string_lossy().into_owned()).collect();
+    Some(if command.is_empty() { shim::main(dir.as_ref()) } else { shim::join(dir.as_ref(), command) })
 }
 
 fn client(globals: &swell_cli::Globals, command: Command) -> ExitCode {

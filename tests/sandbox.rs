@@ -21,8 +21,8 @@ use swell_sandbox::{
     isolation::{self, Level},
     runtime::{self, ShimHandle, ShimRuntime, ShimStatus},
     shim::{
-        Bind, CHILD_PID_FILE, ContainerSpec, ExitRecord, Isolation, Outcome, ProcessSpec, SHIM_PID_FILE, ShimSpec, StopPolicy,
-        read_process, reap,
+        Account, Bind, CHILD_PID_FILE, ContainerSpec, ExitRecord, Isolation, Outcome, ProcessSpec, SHIM_PID_FILE, ShimSpec,
+        StopPolicy, read_process, reap,
     },
     spool::{OutputPolicy, SpoolReader, Stream},
 };
@@ -73,7 +73,17 @@ impl Place {
     }
 
     fn process(&self, user: Option<&str>, script: &str) -> ShimSpec {
-        self.spec(Isolation::Process(ProcessSpec { user: user.map(str::to_owned) }), script)
+        let process = ProcessSpec {
+            account: Account::Named(user.unwrap_or("root").to_owned()),
+            groups: vec![],
+            capabilities: vec![],
+            syscalls: vec![],
+            ports: vec![],
+            read_only: vec![],
+            hidden: vec![],
+            writable: [(self.root.path().to_owned(), self.root.path().canonicalize().unwrap())].into(),
+        };
+        self.spec(Isolation::Process(process), script)
     }
 
     async fn start(&self, spec: &ShimSpec) -> ShimHandle {

@@ -142,12 +142,17 @@ impl ChildProcess {
     fn agent(program: &Path, options: &Options, number: u16, token: &str) -> Self {
         let (name, zone) = name_and_zone(number);
         let data = options.data.join("agents").join(&name);
+        let (service_data, id_claims) = (options.data.join("services").join(&name), options.data.join("ids"));
         let first = options.first_port + (number - 1) * PORTS_EACH;
         let arguments = [
             "agent",
             "--allow-unisolated",
             "--name",
             &name,
+            "--service-data",
+            &service_data.to_string_lossy(),
+            "--id-claims",
+            &id_claims.to_string_lossy(),
             "--region",
             REGION,
             "--zone",
@@ -295,7 +300,11 @@ fn lock(data: &Path) -> Result<Flock<File>> {
 
 /// Every folder below `data` that a shim was started in.
 fn shim_folders(data: &Path) -> Vec<PathBuf> {
-    let specs = walkdir::WalkDir::new(data).max_depth(8).into_iter().filter_map(Result::ok);
+    // Data and releases of services may hold files of any name.
+    let is_ours = |entry: &walkdir::DirEntry| {
+        !matches!((entry.depth(), entry.file_name().to_str()), (1, Some("services")) | (5, Some("releases")))
+    };
+    let specs = walkdir::WalkDir::new(data).max_depth(8).into_iter().filter_entry(is_ours).filter_map(Result::ok);
     specs.filter(|entry| entry.file_name() == "spec.json").filter_map(|entry| entry.path().parent().map(Path::to_owned)).collect()
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-use swell_agent::AgentOptions;
+use swell_agent::{AgentOptions, Policy};
 use swell_cli::{
     Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, ServerArgs, Tuning, Upstream, default_data_dir},
@@ -58,9 +58,20 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<AgentOptions> {
     let servers = args.upstream.servers.clone();
     let mut options = AgentOptions::new(info, data, servers, token(globals, Role::Agent)?);
     options.reserve = args.reserve;
-    options.default_user = args.default_user;
+    options.service_data = args.service_data.unwrap_or(options.service_data);
+    options.id_claims = args.id_claims.unwrap_or(options.id_claims);
+    options.private_paths = globals.token_file.iter().cloned().chain(["/etc/swell".into()]).collect();
+    options.policy = policy(args.tuning)?;
     options.allow_unisolated = args.allow_unisolated;
     Ok(options)
+}
+
+/// The `[policy]` of an agent's file.
+fn policy(mut tuning: Tuning) -> Result<Policy> {
+    let read = tuning.keys.remove("policy").map_or_else(|| Ok(Policy::default()), toml::Value::try_into);
+    read.map_err(|error| {
+        anyhow::anyhow!("{}: [policy]: {}", tuning.file.display(), error.to_string().trim_end().replace('\n', " "))
+    })
 }
 
 /// The configuration of a gateway: its file, overridden by its flags.
@@ -153,6 +164,16 @@ mod tests {
         let bounds: Vec<&String> = default["limits"].as_object().map(|bounds| bounds.keys().collect()).unwrap();
         let missing: Vec<_> = bounds.into_iter().filter(|bound| shown["limits"].get(bound.as_str()).is_none()).collect();
         assert!(missing.is_empty(), "config/gateway.toml must show {missing:?}");
+    }
+
+    #[test]
+    fn agent_example_shows_a_policy_and_misspelled_one_is_refused() {
+        let path = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("config/agent.toml");
+        let text = std::fs::read_to_string(path).unwrap();
+        let settings = text.lines().filter_map(|line| line.strip_prefix('#')).filter(|line| !line.starts_with(' '));
+        assert_ne!(policy(tuning(&settings.collect::<Vec<_>>().join("\n"))).unwrap(), Policy::default());
+        let said = policy(tuning("[policy.grant.shop]\nuser = ['shop']")).unwrap_err().to_string();
+        assert!(said.contains("unknown field `user`") && said.contains("grant.shop"), "{said}");
     }
 
     #[test]

@@ -245,9 +245,7 @@ async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let (ports, more) = (free_ports(), free_ports());
-    let data = tempfile::tempdir().unwrap();
-    fs::set_permissions(data.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
-    let kept = data.path().join("kept");
+    let kept = target.data_of("shop").join("kept");
     let alive = "#!/bin/sh\ntest -e \"$KEPT/up\" || { echo not yet up; exit 1; }\n";
     let work = "#!/bin/sh\nid -un > \"$KEPT/up\"; pwd >> \"$KEPT/up\"; exec sleep 1000\n";
     let pack = packed(&[("bin/web", WEB), ("bin/alive", alive), ("bin/work", work)]);
@@ -270,7 +268,7 @@ async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
     server.until_healthy("blog", 7).await;
     let up = fs::read_to_string(kept.join("up")).unwrap();
     let folder = target.data_dir.join("pipelines/shop/releases").join(pack.manifest.digest.hex());
-    assert_eq!(up, format!("nobody\n{}\n", folder.display()));
+    assert_eq!(up, format!("swell-shop\n{}\n", folder.display()));
     assert_eq!(get(more[0]).as_deref(), Some("7"));
 
     // A release of one pipeline is no matter of the other.
@@ -329,7 +327,7 @@ async fn a_disk_that_is_too_small_is_told_with_figures() {
     let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=2m,mode=755", "tmpfs"]).arg(&disk).status().unwrap();
     assert!(mounted.success());
     let mount = Mount(disk);
-    let mut target = Target::in_folder(root, "disk", &[&server], "reserve = \"1MiB\"\ndefault_user = \"nobody\"");
+    let mut target = Target::in_folder(root, "disk", &[&server], "reserve = \"1MiB\"");
     let ports = free_ports();
     let noise: String = (0..400_000_u32).map(|i| char::from(b'a' + (i.wrapping_mul(2_654_435_761) >> 27) as u8 % 26)).collect();
     let pack = packed(&[("bin/web", WEB), ("noise", &format!("{noise}{noise}{noise}"))]);

@@ -1,6 +1,6 @@
 //! What an agent refuses, and what it does when it is stopped.
 
-use std::{fs, os::unix::fs::PermissionsExt, process::Command};
+use std::{fs, os::unix::fs::PermissionsExt};
 
 use nix::{
     sys::signal::{Signal, kill},
@@ -83,11 +83,8 @@ async fn an_instance_that_hangs_when_the_agent_comes_back_is_never_told_to_serve
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let folder = tempfile::tempdir().unwrap();
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    let sick = folder.path().join("sick");
-    let mut service = web(1, "", &free_ports());
-    service.settings.env.insert("SICK".to_owned(), sick.to_string_lossy().into_owned());
+    let sick = target.data_dir.join("current/shop/sick");
+    let service = web(1, "", &free_ports());
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     server.want(&target.name, &[release("shop", 1, &pack, &[("api", service)])]);
@@ -243,15 +240,6 @@ async fn without_root_it_says_so_or_runs_instances_bare() {
     }
 }
 
-/// Removes the user that the agent made.
-struct OwnUser(String);
-
-impl Drop for OwnUser {
-    fn drop(&mut self) {
-        Command::new("userdel").arg(&self.0).output().ok();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_service_without_a_user_gets_one_of_its_own_and_its_limits_hold() {
     if !can_run() {
@@ -264,18 +252,15 @@ async fn a_service_without_a_user_gets_one_of_its_own_and_its_limits_hold() {
     let eat = "#!/bin/sh\necho I am $(id -un); exec perl -e 'my @all; while (1) { push @all, \"x\" x 1000000 }'\n";
     let pack = packed(&[("bin/eat", eat)]);
     server.keep(&pack);
-    let mut eat = service(
+    let eat = service(
         serde_json::json!({ "command": ["bin/eat"], "limits": { "memory": "32MiB" }, "health": { "min_healthy": "30s" } }),
     );
-    eat.user = None;
     let pipeline = format!("own{}", std::process::id());
     let eat = DesiredService { settings: eat, ports: [].into() };
     server.want(&target.name, &[release(&pipeline, 1, &pack, &[("eat", eat)])]);
     target.start();
     let failure = server.until_progress(&pipeline, Progress::Failed).await.failure.unwrap();
-    let user = failure.output.trim().strip_prefix("I am ").unwrap().to_owned();
-    let user = OwnUser(user);
-    assert!(user.0.starts_with("swell-own"), "{}", user.0);
+    assert_eq!(failure.output.trim(), format!("I am swell-{pipeline}"));
     assert_eq!(failure.exit.as_deref(), Some("signal 9 (out of memory)"));
     assert!(failure.reason.contains("was killed for lack of memory") && failure.hint.contains("limits.memory"), "{failure:#?}");
     server.want(&target.name, &[]);

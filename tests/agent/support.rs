@@ -73,7 +73,7 @@ while (1) {
   my $c = $s->accept or next;
   my $line = <$c> // '';
   while (my $h = <$c>) { last if $h =~ /^\r?\n$/ }
-  my $status = ($line =~ m{ /healthz} && ($mode eq 'sick' || -e "$ENV{SICK}")) ? '500 Sick' : '200 OK';
+  my $status = ($line =~ m{ /healthz} && ($mode eq 'sick' || -e 'sick')) ? '500 Sick' : '200 OK';
   my $body = $status =~ /^200/ ? $version : 'the queue is stuck';
   print $c "HTTP/1.1 $status\r\nContent-Length: " . length($body) . "\r\nConnection: close\r\n\r\n$body";
   close $c;
@@ -437,10 +437,9 @@ async fn say<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     socket.send(Message::binary(rmp_serde::to_vec_named(message).unwrap())).await.is_ok()
 }
 
-/// A service out of JSON, quick and of a user that every machine has.
+/// A service out of JSON that is quick to start and to stop.
 pub fn service(more: serde_json::Value) -> Service {
     let mut value = serde_json::json!({
-        "user": "nobody",
         "health": { "interval": "50ms", "timeout": "1s", "start_timeout": "20s", "min_healthy": "100ms" },
         "stop": { "signal": "TERM", "timeout": "5s", "drain": "100ms" },
     });
@@ -542,7 +541,7 @@ impl Target {
     pub fn new(servers: &[&FakeServer]) -> Self {
         let root = tempfile::tempdir().unwrap();
         fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        Self::in_folder(root, "data", servers, "default_user = \"nobody\"")
+        Self::in_folder(root, "data", servers, "")
     }
 
     /// Whose agent and instances are an ordinary user, who owns its folder.
@@ -568,10 +567,13 @@ impl Target {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("t-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let (data_dir, config) = (root.path().join(data), root.path().join("agent.toml"));
+        let (service_data, id_claims) = (root.path().join("services"), root.path().join("ids"));
         let servers: Vec<String> = servers.iter().map(|server| format!("http://{}", server.address)).collect();
         let text = format!(
             r#"
             data_dir = {data_dir:?}
+            service_data = {service_data:?}
+            id_claims = {id_claims:?}
             servers = {servers:?}
             token = "secret"
             {more}
@@ -696,6 +698,11 @@ impl Target {
             found.extend(ours.map(|group| group.path().display().to_string()));
         }
         found
+    }
+
+    /// The folder that `${data}` stands for.
+    pub fn data_of(&self, pipeline: &str) -> PathBuf {
+        self.config.with_file_name("services").join(pipeline)
     }
 
     pub fn releases(&self, pipeline: &str) -> BTreeSet<String> {

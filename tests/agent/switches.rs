@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -15,17 +14,15 @@ use swell_model::{
 use super::support::*;
 
 /// Where web servers note that they were asked to end.
-struct Ends(tempfile::TempDir);
+struct Ends(PathBuf);
 
 impl Ends {
-    fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o777)).unwrap();
-        Self(folder)
+    fn new(target: &Target) -> Self {
+        Self(target.data_of("shop"))
     }
 
     fn file(&self) -> PathBuf {
-        self.0.path().join("ended")
+        self.0.join("ended")
     }
 
     /// The versions of those that were asked to end, in order.
@@ -36,6 +33,7 @@ impl Ends {
 
 fn shop(version: u64, pack: &Packed, ports: &[u16], ends: &Path) -> DesiredRelease {
     let mut service = web(version, "", ports);
+    service.settings.data.push(".".to_owned());
     service.settings.env.insert("ENDED".to_owned(), ends.to_string_lossy().into_owned());
     release("shop", version, pack, &[("api", service)])
 }
@@ -61,7 +59,7 @@ async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
     }
     let (first, second) = (FakeServer::start().await, FakeServer::start().await);
     let mut target = Target::new(&[&first, &second]);
-    let (ports, ends) = (free_ports(), Ends::new());
+    let (ports, ends) = (free_ports(), Ends::new(&target));
     let pack = packed(&[("bin/web", WEB)]);
     let releases = [1, 2].map(|version| shop(version, &pack, &ports, &ends.file()));
     for server in [&first, &second] {
@@ -108,7 +106,7 @@ async fn replaced_instance_that_dies_while_gateways_may_use_it_is_restarted() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (ports, ends) = (free_ports(), Ends::new());
+    let (ports, ends) = (free_ports(), Ends::new(&target));
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     server.want(&target.name, &[shop(1, &pack, &ports, &ends.file())]);
@@ -135,7 +133,7 @@ async fn rollback_reuses_instance_whose_departure_is_not_routed() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let (ports, ends) = (free_ports(), Ends::new());
+    let (ports, ends) = (free_ports(), Ends::new(&target));
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     let releases = [1, 2].map(|version| shop(version, &pack, &ports, &ends.file()));

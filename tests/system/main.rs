@@ -9,6 +9,7 @@ mod crash_points;
 mod faults;
 mod harness;
 mod outage;
+mod policy;
 mod push;
 mod pusher;
 mod refusals;

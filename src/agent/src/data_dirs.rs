@@ -8,8 +8,8 @@ use std::{
     collections::VecDeque,
     ffi::{OsStr, OsString},
     io,
-    os::fd::{AsFd, OwnedFd},
-    path::{Component, Path},
+    os::fd::{AsFd, AsRawFd, OwnedFd},
+    path::{Component, Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering},
 };
 
@@ -18,41 +18,40 @@ use nix::{
     errno::Errno,
     fcntl::{AtFlags, OFlag, open, openat, readlinkat, renameat},
     sys::stat::{Mode, SFlag, fchmod, fstat, fstatat, mkdirat},
-    unistd::{Uid, UnlinkatFlags, User, fchown, geteuid, unlinkat},
+    unistd::{Gid, Uid, UnlinkatFlags, User, fchown, geteuid, unlinkat},
 };
 
 use super::refusal::Refusal;
 
 /// Links on one way, as in the kernel (path_resolution(7)).
 const LINKS_MAX: u32 = 40;
-/// How often the last step is taken again because another agent made the folder meanwhile, or removed it.
+/// How often a step is taken again because another agent made the folder meanwhile, or removed it.
 const TRIES_MAX: u32 = 8;
 
+/// The user and group that a folder is given to.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Owner {
+    pub uid: Uid,
+    pub gid: Gid,
+}
+
 /// Makes `folder`, which is absolute, unless it is there, and gives what it made to `user`; without one it stays the agent's.
+/// Returns its path without links.
 ///
 /// # Errors
 /// Where the way there has a link that is not root's or the agent's; where the folder is there and belongs to somebody else; where the
 /// file system refuses.
-pub(super) fn make_folder(folder: &str, user: Option<&str>) -> Result<(), Refusal> {
+pub(super) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf, Refusal> {
+    let (found, folder) = (find_or_make(folder, user), folder.display());
     let hint = "check the folder named in the service's `data`";
     let failed = |reason: String| Refusal {
         reason: format!("failed to prepare the data folder {folder}: {reason}"),
         hint: hint.to_owned(),
     };
-    let user = match user {
-        None => None,
-        Some(name) => match User::from_name(name).map_err(|errno| failed(io::Error::from(errno).to_string()))? {
-            Some(user) => Some(user),
-            None => {
-                return Err(Refusal {
-                    reason: format!("this target has no user `{name}`"),
-                    hint: "create it (`useradd --system`), or name another in `user`".to_owned(),
-                });
-            }
-        },
-    };
-    match find_or_make(Path::new(folder), user.as_ref()) {
-        Ok(()) => Ok(()),
+    match found {
+        Ok(found) => {
+            std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd())).map_err(|error| failed(error.to_string()))
+        }
         Err(DataDirError::Taken { owner, user }) => Err(Refusal {
             reason: format!("the data folder {folder} belongs to {owner}, not to {user}"),
             hint: format!("chown it to {user}, or name another folder in the service's `data`"),
@@ -85,19 +84,18 @@ fn root() -> Result<OwnedFd, DataDirError> {
     open("/", OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty()).map_err(system("opening", OsStr::new("/")))
 }
 
-fn find_or_make(path: &Path, user: Option<&User>) -> Result<(), DataDirError> {
+fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirError> {
     let mut ahead = VecDeque::from(steps(path));
     let mut at = root()?;
     let (mut links, mut tries) = (0, 0);
     while let Some(name) = ahead.pop_front() {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         match openat(&at, name.as_os_str(), flags, Mode::empty()) {
-            Ok(next) => at = next,
+            Ok(next) => (at, tries) = (next, 0),
             Err(Errno::ENOENT) if tries < TRIES_MAX => {
                 tries += 1;
                 match user.filter(|_| ahead.is_empty()) {
-                    Some(user) if make_for(&at, &name, user)? => return Ok(()),
-                    Some(_) => {}
+                    Some(user) => make_for(&at, &name, user)?,
                     None => {
                         let mode = if ahead.is_empty() { 0o750 } else { 0o755 };
                         match mkdirat(&at, name.as_os_str(), Mode::from_bits_truncate(mode)) {
@@ -120,12 +118,12 @@ fn find_or_make(path: &Path, user: Option<&User>) -> Result<(), DataDirError> {
             Err(errno) => return Err(system("opening folder", &name)(errno)),
         }
     }
-    let Some(user) = user else { return Ok(()) };
+    let Some(user) = user else { return Ok(at) };
     let owner = fstat(&at).map_err(system("looking at", path.as_os_str()))?.st_uid;
     if owner == user.uid.as_raw() {
-        return Ok(());
+        return Ok(at);
     }
-    Err(DataDirError::Taken { owner: name_of(owner), user: user.name.clone() })
+    Err(DataDirError::Taken { owner: name_of(owner), user: name_of(user.uid.as_raw()) })
 }
 
 /// Where `name` leads, if it is a link that may be followed: it and its folder are root's or the agent's, so nobody else put it there.
@@ -142,9 +140,9 @@ fn link(at: &OwnedFd, name: &OsStr) -> Result<Option<OsString>, DataDirError> {
     }
 }
 
-/// Makes `name` in `at` for `user`: under another name first, so that what a crash leaves is never found half given away. False when
-/// it was there after all.
-fn make_for(at: &OwnedFd, name: &OsStr, user: &User) -> Result<bool, DataDirError> {
+/// Makes `name` in `at` for `user`: under another name first, so that what a crash leaves is never found half given away. It may be
+/// there after all.
+fn make_for(at: &OwnedFd, name: &OsStr, user: Owner) -> Result<(), DataDirError> {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let beside = OsString::from(format!(".swell-{}-{}.new", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed)));
     let failed = || system("making", name);
@@ -158,15 +156,14 @@ fn make_for(at: &OwnedFd, name: &OsStr, user: &User) -> Result<bool, DataDirErro
         tracing::warn!(%errno, folder = %beside.display(), "failed to remove an unused folder");
     }
     match named {
-        Ok(()) => Ok(true),
-        Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR) => Ok(false),
+        Ok(()) | Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR) => Ok(()),
         Err(errno) => Err(failed()(errno)),
     }
 }
 
 /// Gives away a folder that was just made. Whoever may write around it could have put another in its place meanwhile: what is not the
 /// agent's own and empty is refused.
-fn give(made: impl AsFd + Copy, user: &User) -> nix::Result<()> {
+fn give(made: impl AsFd + Copy, user: Owner) -> nix::Result<()> {
     let mut folder = Dir::openat(made, ".", OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
     let is_empty = folder.iter().all(|entry| entry.is_ok_and(|entry| matches!(entry.file_name().to_bytes(), b"." | b"..")));
     if !is_empty || fstat(made)?.st_uid != geteuid().as_raw() {
@@ -203,6 +200,10 @@ mod tests {
         0
     }
 
+    fn user(id: u32) -> Owner {
+        Owner { uid: id.into(), gid: id.into() }
+    }
+
     fn owner(path: &Path) -> u32 {
         fs::symlink_metadata(path).unwrap().uid()
     }
@@ -218,18 +219,17 @@ mod tests {
         fs::create_dir(root.path().join("large")).unwrap();
         symlink("large/../large", root.path().join("link")).unwrap();
         let folder = root.path().join("link/of/shop");
-        let text = folder.to_str().unwrap();
-        make_folder(text, Some("nobody")).unwrap();
+        assert_eq!(make_folder(&folder, Some(user(nobody))).unwrap(), root.path().canonicalize().unwrap().join("large/of/shop"));
         let made = fs::metadata(root.path().join("large/of/shop")).unwrap();
         assert_eq!((made.uid(), made.permissions().mode() & 0o777), (nobody, 0o750));
         assert_eq!(owner(&root.path().join("large/of")), 0);
         fs::write(folder.join("kept"), "x").unwrap();
-        make_folder(text, Some("nobody")).unwrap();
+        make_folder(&folder, Some(user(nobody))).unwrap();
         assert_eq!(fs::read_to_string(folder.join("kept")).unwrap(), "x");
         assert_eq!(fs::read_dir(root.path().join("large/of")).unwrap().count(), 1);
         // Who is to run as the agent takes what is there.
-        make_folder(text, None).unwrap();
-        make_folder(root.path().join("own").to_str().unwrap(), None).unwrap();
+        make_folder(&folder, None).unwrap();
+        make_folder(&root.path().join("own"), None).unwrap();
         assert_eq!(owner(&root.path().join("own")), 0);
     }
 
@@ -242,12 +242,12 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("etc");
         fs::create_dir(&folder).unwrap();
-        let refusal = make_folder(folder.to_str().unwrap(), Some("nobody")).unwrap_err();
+        let refusal = make_folder(&folder, Some(user(nobody))).unwrap_err();
         assert_eq!(refusal.reason, format!("the data folder {} belongs to root, not to nobody", folder.display()));
         assert_eq!(refusal.hint, "chown it to nobody, or name another folder in the service's `data`");
         assert_eq!(owner(&folder), 0);
         fs::write(root.path().join("file"), "").unwrap();
-        let refusal = make_folder(root.path().join("file/x").to_str().unwrap(), Some("nobody")).unwrap_err();
+        let refusal = make_folder(&root.path().join("file/x"), Some(user(nobody))).unwrap_err();
         assert!(refusal.reason.contains("opening folder `file`: Not a directory"), "{refusal}");
     }
 
@@ -260,27 +260,26 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (victim, own) = (root.path().join("victim"), root.path().join("own"));
         fs::create_dir(&victim).unwrap();
-        make_folder(own.to_str().unwrap(), Some("nobody")).unwrap();
+        make_folder(&own, Some(user(nobody))).unwrap();
         for folder in [own.join("data"), own.join("data/below")] {
             let link = own.join("data");
             symlink(&victim, &link).unwrap();
             std::os::unix::fs::lchown(&link, Some(nobody), Some(nobody)).unwrap();
-            let refusal = make_folder(folder.to_str().unwrap(), Some("nobody")).unwrap_err();
+            let refusal = make_folder(&folder, Some(user(nobody))).unwrap_err();
             assert!(refusal.reason.contains("`data` on the way there is a link of nobody"), "{refusal}");
             // Root's own link, moved to where somebody else may write, is no better.
             fs::remove_file(&link).unwrap();
             symlink(&victim, &link).unwrap();
-            assert!(make_folder(folder.to_str().unwrap(), Some("nobody")).is_err());
+            assert!(make_folder(&folder, Some(user(nobody))).is_err());
             fs::remove_file(&link).unwrap();
         }
         assert_eq!((owner(&victim), fs::read_dir(&victim).unwrap().count()), (0, 0));
         // Nor is one given away that it put in place of the one that was just made.
         fs::write(victim.join("shadow"), "").unwrap();
-        let user = User::from_name("nobody").unwrap().unwrap();
-        assert_eq!(give(fs::File::open(&victim).unwrap().as_fd(), &user), Err(Errno::EPERM));
+        assert_eq!(give(fs::File::open(&victim).unwrap().as_fd(), user(nobody)), Err(Errno::EPERM));
         assert_eq!(owner(&victim), 0);
         // Nor does a folder of its own that it handed to another come back by itself.
         chown(&own, Some(1), None).unwrap();
-        assert!(make_folder(own.to_str().unwrap(), Some("nobody")).is_err());
+        assert!(make_folder(&own, Some(user(nobody))).is_err());
     }
 }

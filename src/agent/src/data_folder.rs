@@ -139,7 +139,7 @@ fn new_identity() -> Result<Identity, AgentError> {
     Ok(Identity { id: AgentId(hex::encode(bytes)), incarnation: unix_ms() })
 }
 
-/// A folder through which services' users can pass, whatever the umask.
+/// A folder through which other programs, such as a web server, reach releases, whatever the umask.
 pub(super) fn make_open_folder(path: &Path) -> std::io::Result<()> {
     fs::create_dir_all(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o755))

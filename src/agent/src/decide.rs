@@ -97,6 +97,10 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     if (missing().next().is_none() && is_complete) || !alarm.is_due(view.hold_until) {
         return None;
     }
+    // Before anything is fetched, or stopped to make room.
+    if view.is_refused {
+        return Some(Step::Refuse);
+    }
     if !view.on_disk.contains(&release.artifact) {
         return (!view.fetching).then_some(Step::Fetch);
     }

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::{
+    confinement::Confinement,
     context::Context,
     data_folder::{self, DataFolder},
     decide::Desired,
@@ -33,8 +34,8 @@ use swell_sandbox::{isolation, runtime::ShimRuntime};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before the task of a pipeline that panicked is started again.
 const PANIC_PAUSE: Duration = Duration::from_secs(5);
-/// What isolation needs to run plain processes, as `sandbox::isolation` names it.
-const NEEDED: [&str; 3] = ["root", "control groups", "resource limits"];
+/// What isolation needs to run instances, as `sandbox::isolation` names it.
+const NEEDED: [&str; 5] = ["root", "control groups", "resource limits", "seccomp", "read-only mounts"];
 
 /// The agent of one target.
 pub struct Agent {
@@ -57,13 +58,13 @@ impl Agent {
     pub fn open(mut options: AgentOptions) -> Result<Self, AgentError> {
         options.check()?;
         let folder = DataFolder::open(&options.data_dir)?;
-        let isolated = is_isolated(options.allow_unisolated)?;
+        let confinement = Confinement::new(&options, is_isolated(options.allow_unisolated)?)?;
         let desired = folder.load_desired()?;
         let client = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy().build();
         let client = client.map_err(|error| AgentError::Client(error.to_string()))?;
         let context = Context {
             identity: folder.begin_incarnation()?,
-            around: Surroundings { info: options.info, tag: folder.tag(), isolated, default_user: options.default_user },
+            around: Surroundings { info: options.info, tag: folder.tag(), confinement },
             runtime: options.shim.map_or_else(ShimRuntime::default, ShimRuntime::with_executable),
             timing: options.timing,
             reserve: options.reserve,
@@ -205,14 +206,20 @@ fn recorded_ports(folder: &DataFolder) -> Result<PortsInUse, AgentError> {
 fn is_isolated(allow_unisolated: bool) -> Result<bool, AgentError> {
     let report = isolation::probe();
     let missing = report.checks.iter().find(|check| NEEDED.contains(&check.name) && !check.ok);
-    let Some(missing) = missing else { return Ok(true) };
+    let Some(missing) = missing else {
+        if let Some(check) = report.checks.iter().find(|check| check.name == "port rules" && !check.ok) {
+            tracing::warn!(reason = check.reason, fix = check.fix, "PORTS OF INSTANCES ARE NOT CONFINED");
+        }
+        return Ok(true);
+    };
     let reason = format!("{}: {}", missing.name, missing.reason);
     if !allow_unisolated {
         return Err(AgentError::NotIsolated(reason));
     }
     tracing::warn!(
         reason,
-        "INSTANCES ARE NOT ISOLATED: they run without limits, as this user, and can read and change what it can"
+        "INSTANCES ARE NOT ISOLATED: they run as this user, without limits or filters, and can read, change and signal what it \
+         can, also each other and the agent's token"
     );
     Ok(false)
 }

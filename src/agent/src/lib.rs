@@ -12,7 +12,10 @@
 //! - `pipeline`: takes the steps of one pipeline, one after the other
 //! - `steps`, `start`, `recover`, `disk`: what each step does to the disk and to processes
 //! - `deliver`: brings a release to the disk
-//! - `launch`: what an instance is started with: command, environment, user, folders
+//! - `launch`: what an instance is started with: command, environment, limits
+//! - `policy`: what the operator lets services do
+//! - `confinement`: the user, folders and rights of one instance
+//! - `id_claims`: the ids of pipelines, among all agents of a machine
 //! - `data_dirs`: the folders that a service keeps across releases
 //! - `ports_in_use`: the ports of all instances on this target
 //! - `port_conflicts`: which other program has a port
@@ -38,6 +41,7 @@
 //! `agent::start_recorded`, `agent::started`, `agent::failure_recorded`, `agent::switch_recorded`, `agent::linked`,
 //! `agent::leave_recorded`, `agent::drain_recorded`, `agent::stop_asked`, `agent::cleared`, `agent::forgotten`, `agent::removed`.
 
+mod confinement;
 mod context;
 mod data_dirs;
 mod data_folder;
@@ -46,10 +50,12 @@ mod deliver;
 mod disk;
 mod failure_details;
 mod host;
+mod id_claims;
 mod journal;
 mod launch;
 mod options;
 mod pipeline;
+mod policy;
 mod port_conflicts;
 mod ports_in_use;
 mod probe;
@@ -66,4 +72,5 @@ pub use self::{
     decide::UNHEALTHY_AFTER_FAILURES,
     host::Agent,
     options::{AgentError, AgentOptions, Timing},
+    policy::{Policy, PolicyError},
 };

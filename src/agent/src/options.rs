@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
+use super::policy::{Policy, PolicyError};
 use swell_model::{
     fleet::TargetInfo,
     units::{ByteSize, Millis},
@@ -18,7 +19,7 @@ use swell_system::{checksummed_file, files::FileError};
 pub struct AgentOptions {
     /// The target that it serves. [`super::Agent::open`] fills in the agent's version.
     pub info: TargetInfo,
-    /// Where everything is kept, for this agent alone. Services that run as other users pass through it: its parents need mode 0755.
+    /// Where everything is kept, for this agent alone.
     pub data_dir: PathBuf,
     /// Servers of the cluster, as `http://HOST:PORT` or `HOST:PORT`; tried in turn.
     pub servers: Vec<String>,
@@ -30,9 +31,15 @@ pub struct AgentOptions {
     /// Runs instances without control groups where this machine forbids them. For development.
     #[serde(default)]
     pub allow_unisolated: bool,
-    /// The user of services that name none; without it each gets a user of its own, made when it is first needed.
+    /// Holds a folder for the data of each pipeline; apart from `data_dir`.
+    pub service_data: PathBuf,
+    /// The folder in which all agents of this machine claim the ids of pipelines.
+    pub id_claims: PathBuf,
+    /// Files and folders with secrets, which instances must not see whatever their modes.
     #[serde(default)]
-    pub default_user: Option<String>,
+    pub private_paths: Vec<PathBuf>,
+    #[serde(default)]
+    pub policy: Policy,
     /// The program that is run as `PROGRAM shim DIR`; this very one by default.
     #[serde(default)]
     pub shim: Option<PathBuf>,
@@ -51,7 +58,10 @@ impl AgentOptions {
             token: token.into(),
             reserve: ByteSize(0),
             allow_unisolated: false,
-            default_user: None,
+            service_data: "/var/lib/swell/data".into(),
+            id_claims: "/var/lib/swell/ids".into(),
+            private_paths: Vec::new(),
+            policy: Policy::default(),
             shim: None,
             timing: Timing::default(),
         }
@@ -161,6 +171,9 @@ pub enum AgentError {
         /// The URL scheme that it begins with, without `://`.
         scheme: String,
     },
+    /// The policy cannot be followed.
+    #[error("failed to apply `[policy]` and `service_data`")]
+    Policy(#[from] PolicyError),
     /// Instances would not be isolated.
     #[error("instances cannot be isolated here ({0}); run the agent as root; `swell doctor` shows what is missing")]
     NotIsolated(String),

@@ -77,6 +77,8 @@ pub(super) struct Pipeline {
     pub(super) context: Arc<Context>,
     pub(super) name: PipelineName,
     pub(super) folder: PathBuf,
+    /// Whether `folder` was removed because nothing is desired.
+    pub(super) has_left: bool,
     pub(super) desired: Desired,
     assigned_by: Option<AssignedBy>,
     pub(super) journal: Journal,
@@ -120,6 +122,7 @@ pub(super) async fn run(
         context,
         name,
         folder,
+        has_left: false,
         desired,
         assigned_by,
         journal: Journal::default(),
@@ -186,6 +189,7 @@ impl Pipeline {
             journal: &self.journal,
             observed: &self.observed,
             on_disk: &self.on_disk,
+            is_refused: self.refusal().is_some(),
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
@@ -197,7 +201,13 @@ impl Pipeline {
     async fn reconcile(&mut self, stop: &CancellationToken) -> Option<u64> {
         let soon = |pipeline: &Self| Some(pipeline.context.now() + FAILED_STEP_PAUSE.as_millis() as u64);
         for _ in 0..STEPS_MAX {
+            // Before the report: whoever hears that the pipeline has stopped finds nothing of it.
+            let folder = self.reconcile_folder().await;
             let wake_at = self.report();
+            if let Err(error) = folder {
+                self.log_failed_step(&error);
+                return soon(self);
+            }
             if stop.is_cancelled() {
                 return None;
             }

@@ -9,9 +9,13 @@ use socket2::{Domain, Socket, Type};
 
 /// Who has `port`, such as `another program (nginx, pid 812)`; `None` where it is free.
 pub(super) fn port_holder(port: u16) -> Option<String> {
+    is_taken(port).then(|| holder(port).unwrap_or_else(|| "another program".to_owned()))
+}
+
+/// Whether any program has `port`.
+pub(super) fn is_taken(port: u16) -> bool {
     let addresses = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
-    let is_taken = addresses.iter().any(|ip| !can_bind(SocketAddr::new(*ip, port)));
-    is_taken.then(|| holder(port).unwrap_or_else(|| "another program".to_owned()))
+    addresses.iter().any(|ip| !can_bind(SocketAddr::new(*ip, port)))
 }
 
 /// Binds without listening, so that nobody can connect by mistake. An address family that is missing takes nothing.

@@ -2,7 +2,7 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
-    process::Stdio,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -12,7 +12,7 @@ use hyper::{Request, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
 use nix::{
     sys::signal::{Signal, killpg},
-    unistd::{Pid, User},
+    unistd::Pid,
 };
 use tokio::{
     io::AsyncReadExt,
@@ -23,7 +23,7 @@ use tokio::{
 
 use super::{journal::Instance, launch::Launch};
 use swell_model::pipeline_file::Probe;
-use swell_sandbox::shim::DEFAULT_PATH;
+use swell_sandbox::runtime::ShimRuntime;
 
 /// Most bytes of an answer's body, or of a command's output, that are kept.
 const ANSWER_BYTES_MAX: usize = 200;
@@ -39,19 +39,21 @@ pub(super) enum Question {
     Tcp(SocketAddr),
     /// What it answers to a GET.
     Http(SocketAddr, String),
-    /// Whether a command exits with 0.
-    Command(Box<Launch>),
+    /// Whether a command exits with 0, beside the instance whose shim is in `dir`.
+    Command { runtime: ShimRuntime, dir: PathBuf, command: Vec<String> },
 }
 
 impl Question {
     /// What `instance` is to be asked at `address`.
-    pub fn of(instance: &Instance, address: IpAddr, launch: &Launch) -> Self {
+    pub fn of(instance: &Instance, address: IpAddr, launch: &Launch, runtime: &ShimRuntime, dir: &Path) -> Self {
         let at = |port| instance.ports.get(port).map(|port| SocketAddr::new(address, *port));
         match instance.settings.settings.health.probe() {
             Probe::Alive => Question::Alive,
             Probe::Tcp { port } => at(port).map_or(Question::Alive, Question::Tcp),
             Probe::Http { port, path } => at(port).map_or(Question::Alive, |at| Question::Http(at, path.to_owned())),
-            Probe::Command(_) => Question::Command(Box::new(launch.clone())),
+            Probe::Command(_) => {
+                Question::Command { runtime: runtime.clone(), dir: dir.to_owned(), command: launch.probe.clone() }
+            }
         }
     }
 
@@ -68,7 +70,10 @@ impl Question {
                 Ok(answer) => answer,
                 Err(_) => Err(format!("GET http://{address}{path}: no answer within {patience:?}")),
             },
-            Question::Command(launch) => run(launch, patience).await,
+            Question::Command { runtime, dir, command } => {
+                let program = command.first().ok_or("the probe's command is empty")?;
+                run(program, runtime.command_beside(dir, command), patience).await
+            }
         }
     }
 }
@@ -106,31 +111,9 @@ async fn get(address: SocketAddr, path: &str) -> Result<(), String> {
     }
 }
 
-/// As the service runs: its user, environment and folder; without its control group, but within `patience`.
-async fn run(launch: &Launch, patience: Duration) -> Result<(), String> {
-    let [program, arguments @ ..] = &launch.probe[..] else { return Err("the probe's command is empty".to_owned()) };
-    let mut command = Command::new(program);
-    command
-        .args(arguments)
-        .env_clear()
-        .env("PATH", DEFAULT_PATH)
-        .envs(&launch.env)
-        .current_dir(&launch.folder)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .process_group(0)
-        .kill_on_drop(true);
-    if let Some(name) = &launch.user {
-        let name = name.clone();
-        let user = tokio::task::spawn_blocking(move || User::from_name(&name)).await;
-        let Ok(Ok(Some(user))) = user else { return Err(format!("{program}: this target has no user {:?}", launch.user)) };
-        // As root, the standard library drops the supplementary groups with it.
-        command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
-    }
-    let no_new_privileges = || nix::sys::prctl::set_no_new_privs().map_err(std::io::Error::from);
-    // SAFETY: the closure makes one system call and allocates nothing.
-    unsafe { command.pre_exec(no_new_privileges) };
+/// Runs a probe's command for `patience` at most. What leaves its process group ends with the instance.
+async fn run(program: &str, mut command: Command, patience: Duration) -> Result<(), String> {
+    command.process_group(0).kill_on_drop(true);
     let child = command.spawn().map_err(|error| format!("{program}: {error}"))?;
     let group = Group(child.id());
     let ended = timeout(patience, output_of(child)).await;

@@ -1,4 +1,4 @@
-//! Taking up a pipeline again after whatever happened. Must not decide what follows.
+//! Taking up a pipeline again after whatever happened, and clearing it away when it has left. Must not decide what follows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     data_folder::{MAGIC, make_open_folder},
-    decide::{Desired, Observed, Process, UNHEALTHY_AFTER_FAILURES},
+    decide::{Desired, Observed, Process, Step, UNHEALTHY_AFTER_FAILURES},
     deliver,
     disk::{blocking, names_in, remove_shim},
     journal::{Instance, Journal, Role},
@@ -33,11 +33,8 @@ impl Pipeline {
     pub(super) async fn recover(&mut self) -> Result<(), StepError> {
         let folder = self.folder.clone();
         (self.journal, self.on_disk) = blocking(move || {
-            let releases = folder.join("releases");
-            for open in [&folder, &releases] {
-                make_open_folder(open).map_err(failed("create", open))?;
-            }
-            Ok::<_, StepError>((load_journal(&folder)?, releases_in(&releases)?))
+            make_folders(&folder)?;
+            Ok::<_, StepError>((load_journal(&folder)?, releases_in(&folder.join("releases"))?))
         })
         .await?;
         (self.observed, self.last) = (BTreeMap::new(), BTreeMap::new());
@@ -78,6 +75,37 @@ impl Pipeline {
         self.link(active).await
     }
 
+    /// Removes the folder and the id of a pipeline that has left this target, and makes the folder again when it returns.
+    pub(super) async fn reconcile_folder(&mut self) -> Result<(), StepError> {
+        let Journal { instances, active, attempt, .. } = &self.journal;
+        let is_idle = instances.is_empty() && active.is_none() && attempt.is_none() && self.fetching.is_none();
+        let has_left = self.desired == Desired::Nothing && is_idle;
+        if has_left == self.has_left {
+            return Ok(());
+        }
+        let (context, folder) = (self.context.clone(), self.folder.clone());
+        if has_left {
+            // One by one, so that a crash leaves none half removed under its name.
+            for digest in self.on_disk.clone() {
+                self.take(Step::Remove(digest)).await?;
+            }
+            // Processes that the journal does not know still have the id.
+            let shims = folder.join("instances");
+            for name in blocking(move || names_in(&shims)).await? {
+                remove_shim(&folder.join("instances").join(name)).await?;
+            }
+            blocking(move || {
+                context.around.confinement.release_id(&folder).map_err(failed("give up the id of", &folder))?;
+                remove_tree(&folder).map_err(failed("remove", &folder))
+            })
+            .await?;
+        } else {
+            blocking(move || make_folders(&folder)).await?;
+        }
+        self.has_left = has_left;
+        Ok(())
+    }
+
     /// Removes archives of releases that are not desired.
     pub(super) async fn forget_archives(&self) -> Result<(), StepError> {
         let desired = self.desired.release().map(|release| release.artifact);
@@ -93,7 +121,8 @@ impl Pipeline {
         let proven = instance.role == Role::Current || instance.served;
         match Launch::of(&self.name, instance, &self.release_dir(instance.artifact), &self.context.around) {
             Ok(launch) => {
-                let question = Question::of(instance, self.context.around.info.address, &launch);
+                let question =
+                    Question::of(instance, self.context.around.info.address, &launch, &self.context.runtime, handle.dir());
                 let probe_state = if matches!(question, Question::Alive) {
                     ProbeState { passing_since: proven.then_some(now), passed: proven, ..ProbeState::default() }
                 } else {
@@ -125,6 +154,13 @@ impl Pipeline {
             *restart_at = now;
         }
     }
+}
+
+fn make_folders(folder: &Path) -> Result<(), StepError> {
+    for open in [folder, &folder.join("releases")] {
+        make_open_folder(open).map_err(failed("create", open))?;
+    }
+    Ok(())
 }
 
 /// The journal of the pipeline in `folder`. Sets a damaged one aside.

@@ -1,16 +1,16 @@
 //! Starting instances, and why they are not. Every step may be taken again after it was interrupted anywhere. Must not decide which
 //! step is next.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     decide::{Observed, Process},
-    disk::remove_shim,
+    disk::{blocking, remove_shim},
     failure_details::{self, LastSeen},
-    journal::Instance,
+    journal::{Instance, Journal},
     launch::Launch,
     pipeline::{Pipeline, StepError},
-    port_conflicts::port_holder,
+    port_conflicts::{is_taken, port_holder},
     probe::Question,
     refusal::Refusal,
     watch::{ProbeState, Watch},
@@ -19,7 +19,10 @@ use swell_model::{
     ids::{PortName, ServiceName},
     pipeline_file::Probe,
 };
-use swell_sandbox::runtime::{RuntimeError, ShimHandle};
+use swell_sandbox::{
+    runtime::{RuntimeError, ShimHandle},
+    shim::Isolation,
+};
 use swell_system::error_chain::chain;
 
 impl Pipeline {
@@ -31,6 +34,7 @@ impl Pipeline {
         }
         let mut journal = self.journal.clone();
         let id = journal.add(release, service, settings, ports);
+        let journal = self.avoid_taken_ports(journal, id).await?;
         self.commit(journal).await?;
         swell_system::crash::point("agent::start_recorded");
         self.observed.insert(id, Observed::down(self.context.now()));
@@ -42,6 +46,7 @@ impl Pipeline {
         remove_shim(&self.dir_of(instance)).await?;
         let mut journal = self.journal.clone();
         journal.rerun(id);
+        let journal = self.avoid_taken_ports(journal, id).await?;
         self.commit(journal).await?;
         swell_system::crash::point("agent::start_recorded");
         if let Some(observed) = self.observed.get_mut(&id) {
@@ -67,9 +72,8 @@ impl Pipeline {
     async fn try_launch(&mut self, instance: &Instance) -> Result<(), Refusal> {
         let launch = Launch::of(&self.name, instance, &self.release_dir(instance.artifact), &self.context.around)?;
         self.check_ports(instance).await?;
-        launch.prepare().await?;
         let dir = self.dir_of(instance);
-        let spec = launch.spec(self.context.around.isolated);
+        let spec = launch.spec(self.prepare(instance).await?);
         let started = self.context.runtime.start(&dir, &spec).await;
         let handle = match started {
             Ok(handle) => handle,
@@ -90,9 +94,41 @@ impl Pipeline {
         let probe_state =
             ProbeState { passing_since: is_alive.then(|| self.context.now()), passed: is_alive, ..ProbeState::default() };
         tracing::info!(pipeline = %self.name, release = %instance.release, instance = instance.name(), "instance started");
-        let question = Question::of(instance, self.context.around.info.address, &launch);
+        let question = Question::of(instance, self.context.around.info.address, &launch, &self.context.runtime, handle.dir());
         self.watch(instance, handle, question, probe_state);
         Ok(())
+    }
+
+    async fn prepare(&self, instance: &Instance) -> Result<Isolation, Refusal> {
+        let (context, name, folder) = (self.context.clone(), self.name.clone(), self.folder.clone());
+        let (release, instance) = (self.release_dir(instance.artifact), instance.clone());
+        let prepared =
+            tokio::task::spawn_blocking(move || context.around.confinement.prepare(&name, &folder, release, &instance));
+        prepared.await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
+    }
+
+    /// Moves each `auto` port of an instance that another program has to the highest free one of the range: leases begin with the lowest.
+    /// Gateways learn it from the report. Where none is free the port stays, and the start says who has it.
+    async fn avoid_taken_ports(&self, mut journal: Journal, id: u64) -> Result<Journal, StepError> {
+        let (context, pipeline) = (self.context.clone(), self.name.clone());
+        blocking(move || {
+            let own: BTreeSet<u16> = journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
+            let range = context.around.info.ports;
+            let mut spare = (range.first..=range.last).rev().filter(|port| !own.contains(port) && !is_taken(*port));
+            let Some(instance) = journal.instance_mut(id) else { return Ok(journal) };
+            for (name, port) in &mut instance.ports {
+                let is_leased = instance.settings.ports.get(name).is_some_and(|numbers| numbers.len() > 1);
+                if is_leased
+                    && is_taken(*port)
+                    && let Some(free) = spare.find(|free| context.ports.claim(&pipeline, [*free].into(), &BTreeSet::new()))
+                {
+                    tracing::warn!(%pipeline, taken = *port, port = free, "another program has a leased port, using a spare one");
+                    *port = free;
+                }
+            }
+            Ok::<_, StepError>(journal)
+        })
+        .await
     }
 
     /// Refuses ports that another program has. A sibling may share a fixed one.
@@ -132,6 +168,19 @@ impl Pipeline {
             probe_events: self.probe_events.clone(),
         };
         self.watchers.insert(instance.id, watch.spawn());
+    }
+
+    pub(super) async fn refuse(&mut self) {
+        let Some((service, refusal)) = self.refusal() else { return };
+        tracing::warn!(pipeline = %self.name, reason = refusal.reason, "release refused");
+        let mut failure = failure_details::failure_without_instance(refusal.reason, refusal.hint);
+        failure.service = Some(service);
+        self.failed(None, failure, |_| ()).await;
+    }
+
+    /// The first service of the desired release that the policy refuses.
+    pub(super) fn refusal(&self) -> Option<(ServiceName, Refusal)> {
+        self.context.around.confinement.refusal_of(&self.name, self.desired.release()?)
     }
 
     pub(super) async fn no_port(&mut self, service: &ServiceName, port: &PortName) {

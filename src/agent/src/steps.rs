@@ -24,6 +24,7 @@ impl Pipeline {
     /// Takes one step.
     pub(super) async fn take(&mut self, step: Step) -> Result<(), StepError> {
         match step {
+            Step::Refuse => self.refuse().await,
             Step::Fetch => self.fetch(),
             Step::Start { service, ports } => return self.start(&service, ports).await,
             Step::NoPort { service, port } => self.no_port(&service, &port).await,

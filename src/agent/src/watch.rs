@@ -131,7 +131,7 @@ impl Watch {
             return std::future::pending().await;
         }
         let interval = self.health.interval.as_duration();
-        let eager = !matches!(self.question, Question::Command(_));
+        let eager = !matches!(self.question, Question::Command { .. });
         loop {
             let began = Instant::now();
             let result = self.question.ask(self.health.timeout.as_duration()).await;

@@ -49,7 +49,11 @@ impl RoleFile {
     /// The command line with this file's values as defaults of `role`'s flags, and the settings that have no flag.
     pub fn apply(self, mut command: Command, role: &str, sources: &RoleSources<'_>) -> Result<(Command, Tuning)> {
         let flags = flags(&command, role);
-        let tables: &[&str] = if role == "gateway" { &GATEWAY_TABLES } else { &[] };
+        let tables: &[&str] = match role {
+            "gateway" => &GATEWAY_TABLES,
+            "agent" => &["policy"],
+            _ => &[],
+        };
         let beside = ["listen", "service"].into_iter().find(|key| self.table.contains_key(*key));
         if let Some(key) = beside.filter(|_| role == "gateway" && self.table.contains_key("listener")) {
             let failure = wrong(&self.path, format!("`{key}` and `[[listener]]` both set where the gateway listens"));

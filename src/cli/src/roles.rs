@@ -124,9 +124,15 @@ pub struct AgentArgs {
     /// Disk space that releases leave free, such as 1GiB
     #[arg(long, default_value = "0", value_name = "SIZE")]
     pub reserve: ByteSize,
-    /// User for services that name none [default: a user for each service]
-    #[arg(long, value_name = "USER")]
-    pub default_user: Option<String>,
+    /// Folder for the data of services, with a folder for each pipeline [default: /var/lib/swell/data]
+    #[arg(long, value_name = "DIR")]
+    pub service_data: Option<PathBuf>,
+    /// Folder in which agents claim user ids; only for `swell dev`
+    #[arg(long, hide = true, value_name = "DIR")]
+    pub id_claims: Option<PathBuf>,
+    /// Settings of the configuration file that have no flag.
+    #[arg(skip)]
+    pub tuning: Tuning,
     /// Run services without control groups where this machine forbids them; only for `swell dev`
     #[arg(long, hide = true)]
     pub allow_unisolated: bool,
@@ -157,12 +163,12 @@ pub struct GatewayArgs {
 /// The keys of a gateway's configuration file that have no flag. The gateway parses them.
 pub const GATEWAY_TABLES: [&str; 4] = ["listener", "trust_forwarded", "table_file", "limits"];
 
-/// The settings of a gateway's configuration file that have no flag, unparsed.
+/// The settings of a role's configuration file that have no flag, unparsed.
 #[derive(Debug, Clone, Default)]
 pub struct Tuning {
     /// The file, for messages.
     pub file: PathBuf,
-    /// Values of [`GATEWAY_TABLES`].
+    /// Values of [`GATEWAY_TABLES`], or an agent's `policy`.
     pub keys: toml::Table,
 }
 

@@ -87,8 +87,10 @@ pub(super) fn parse_with(
     let file = RoleFile::read(role, &cli.globals, sources)?;
     let (command, tuning) = file.apply(command(), role, sources)?;
     let mut cli = parse(command)?;
-    if let Command::Gateway(args) = &mut cli.command {
-        args.tuning = tuning;
+    match &mut cli.command {
+        Command::Agent(args) => args.tuning = tuning,
+        Command::Gateway(args) => args.tuning = tuning,
+        _ => {}
     }
     Ok(cli)
 }

@@ -8,6 +8,7 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
+use landlock::{AccessNet, CompatLevel, Compatible, Ruleset, RulesetAttr};
 use nix::{
     sched::{CloneFlags, unshare},
     unistd::geteuid,
@@ -55,7 +56,7 @@ pub struct IsolationReport {
 
 /// Looks at this machine. Takes some ten milliseconds and blocks: not on an async task.
 pub fn probe() -> IsolationReport {
-    let checks = vec![root(), user_namespaces(), cgroups(), limits(), seccomp(), overlay()];
+    let checks = vec![root(), user_namespaces(), cgroups(), limits(), seccomp(), read_only_mounts(), port_rules(), overlay()];
     let failed = checks.iter().find(|check| check.required && !check.ok);
     let level = failed.map_or(Level::Full, |check| Level::None { why: format!("{}: {}", check.name, check.reason) });
     IsolationReport { checks, level }
@@ -126,6 +127,25 @@ fn seccomp() -> Check {
         if has_errno { Ok(()) } else { Err(io::Error::other("filters cannot refuse calls")) }
     });
     check("seccomp", true, actions, "system call filters are available", "use a kernel with CONFIG_SECCOMP_FILTER")
+}
+
+fn read_only_mounts() -> Check {
+    let tried = try_in_child(|| {
+        unshare(CloneFlags::CLONE_NEWNS)?;
+        let change = libc::mount_attr { attr_set: libc::MOUNT_ATTR_RDONLY, attr_clr: 0, propagation: 0, userns_fd: 0 };
+        // SAFETY: a constant string, and a structure with its size, as mount_setattr(2) documents.
+        let changed = unsafe {
+            libc::syscall(libc::SYS_mount_setattr, libc::AT_FDCWD, c"/".as_ptr(), 0, &raw const change, size_of_val(&change))
+        };
+        if changed == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    });
+    check("read-only mounts", true, tried, "services can be given a root of their own", "run as root on Linux 5.12 or later")
+}
+
+fn port_rules() -> Check {
+    let tried = Ruleset::default().set_compatibility(CompatLevel::HardRequirement).handle_access(AccessNet::BindTcp);
+    let tried = tried.map(drop).map_err(|_| "without Landlock's rules for ports a service can bind any port that is free");
+    check("port rules", false, tried, "services can be kept to their ports", "use Linux 6.7 or later with Landlock enabled")
 }
 
 fn overlay() -> Check {

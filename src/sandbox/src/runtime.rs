@@ -157,6 +157,15 @@ impl ShimRuntime {
         Self { executable: executable.into() }
     }
 
+    /// Prepares `command`, which is not empty, to run beside the instance in `dir`, with its environment and within its bounds.
+    pub fn command_beside(&self, dir: &Path, command: &[String]) -> Command {
+        let mut beside = Command::new(&self.executable);
+        // It begins as root, so the instance's variables, such as LD_PRELOAD, must come later.
+        beside.arg0("swell").arg("shim").arg(dir).args(command).env_clear();
+        beside.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        beside
+    }
+
     /// Runs `spec` under a new shim in `dir`, which is created, and must not have been used before. Returns once the shim has
     /// recorded itself; from then on it outlives this process. A command that cannot be started is told by its exit record.
     pub async fn start(&self, dir: &Path, spec: &ShimSpec) -> Result<ShimHandle, RuntimeError> {

@@ -23,6 +23,8 @@ pub(in super::super) enum Fault {
 /// One thing to do. Numbers are ids of instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in super::super) enum Step {
+    /// Records that the policy refuses the desired release.
+    Refuse,
     /// Begins to bring the desired release to the disk.
     Fetch,
     /// Records and starts a new instance of the desired release.

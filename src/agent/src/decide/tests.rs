@@ -112,6 +112,7 @@ impl World {
             journal: &self.journal,
             observed: &self.observed,
             on_disk: &self.on_disk,
+            is_refused: false,
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
@@ -184,6 +185,7 @@ impl World {
                 self.observed.insert(id, Observed::down(self.now));
                 self.up(id);
             }
+            Step::Refuse => unreachable!("no policy refuses anything here"),
             Step::NoPort { .. } => unreachable!("every service has ports here"),
             Step::Restart(id) => {
                 self.journal.rerun(id);

@@ -87,6 +87,8 @@ pub(in super::super) struct View<'a> {
     /// The time of the decision, in monotonic milliseconds.
     pub now: u64,
     pub desired: &'a Desired,
+    /// Whether the policy refuses a service of the desired release.
+    pub is_refused: bool,
     pub journal: &'a Journal,
     /// By the ids of instances.
     pub observed: &'a BTreeMap<u64, Observed>,

@@ -145,7 +145,7 @@ fn token_is_taken_from_source_with_highest_precedence() {
 fn wrong_setting_is_refused_with_file_key_and_hint() {
     for (role, text, words) in [
         ("agent", "zoen = 'b'", ["unknown key `zoen`", "`zone`?"]),
-        ("agent", "default-user = 'app'", ["unknown key `default-user`", "`default_user`?"]),
+        ("agent", "service-data = 'app'", ["unknown key `service-data`", "`service_data`?"]),
         ("agent", "allow_unisolated = true", ["unknown key `allow_unisolated`", "the keys are"]),
         ("agent", "addr = 'http://x:1'", ["unknown key `addr`", "/etc/swell/config.toml"]),
         ("server", "token_file = '/x'", ["unknown key `token_file`", "`swell server`"]),
@@ -213,7 +213,7 @@ fn example_files_set_nothing_and_show_every_flag_with_its_default() {
             );
         }
         let known: BTreeSet<String> = flags.iter().map(name).chain(GATEWAY_TABLES.map(str::to_owned)).collect();
-        assert!(table.keys().all(|key| known.contains(key)));
+        assert!(table.keys().all(|key| known.contains(key) || (role, key.as_str()) == ("agent", "policy")));
     }
 }
 

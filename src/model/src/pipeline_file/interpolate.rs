@@ -26,9 +26,11 @@ pub enum Variable {
     Zone,
     /// `${instance}`: the instance's id on its target, another one after each restart.
     Instance,
+    /// `${data}`: the pipeline's folder on the target, below which relative `data` folders lie.
+    Data,
 }
 
-const WORDS: [(&str, Variable); 8] = [
+const WORDS: [(&str, Variable); 9] = [
     ("pipeline", Variable::Pipeline),
     ("service", Variable::Service),
     ("release", Variable::Release),
@@ -37,6 +39,7 @@ const WORDS: [(&str, Variable); 8] = [
     ("region", Variable::Region),
     ("zone", Variable::Zone),
     ("instance", Variable::Instance),
+    ("data", Variable::Data),
 ];
 
 impl fmt::Display for Variable {

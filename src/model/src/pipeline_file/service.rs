@@ -23,6 +23,8 @@ const PORTS_MAX: usize = 32;
 const WORDS_MAX: usize = 256;
 /// The most data folders of one service.
 const DATA_MAX: usize = 32;
+/// The longest path of one of them.
+const FOLDER_BYTES_MAX: usize = 512;
 
 /// A process, or a systemd unit, that a release runs on each target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -44,10 +46,10 @@ pub struct Service {
     pub env: BTreeMap<String, String>,
     /// Environment variables with secrets: the value of a secret, or with `{ file = … }` the path of a file that has it.
     pub secrets: BTreeMap<String, SecretUse>,
-    /// The user that runs the service. Default: one that the agent creates for it.
+    /// The user that runs the service, if the target grants it. Default: one of the pipeline's own.
     #[schemars(with = "String")]
     pub user: Option<String>,
-    /// Absolute paths of folders that are kept across releases.
+    /// Folders that the service can write to, kept across releases: relative to `${data}`, or absolute if the target grants them.
     pub data: Vec<String>,
     /// Limits on memory, CPU, files and processes.
     pub limits: Limits,
@@ -384,13 +386,13 @@ fn read_user(value: Value<'_>) -> Option<String> {
 
 fn read_folders(value: Value<'_>) -> Option<Vec<String>> {
     let mut folders = Vec::new();
-    for item in value.items(r#"a list of folders such as ["/var/lib/shop"]"#, DATA_MAX)? {
-        let folder = item.text(r#""/var/lib/shop""#)?;
-        if folder.len() < 2 || !folder.starts_with('/') || folder.split('/').any(|part| part == "..") {
+    for item in value.items(r#"a list of folders such as ["state"]"#, DATA_MAX)? {
+        let folder = item.text(r#""state""#)?;
+        if folder == "/" || folder.len() > FOLDER_BYTES_MAX || folder.split('/').any(|part| part == "..") {
             item.report(
                 "bad_value",
-                format!("`{folder}` is not an absolute folder"),
-                Some("write one such as \"/var/lib/shop\"".to_owned()),
+                format!("`{folder}` cannot be a data folder"),
+                Some("write a short path such as \"state\", without `..`".to_owned()),
             );
             return None;
         }

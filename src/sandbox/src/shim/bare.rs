@@ -26,9 +26,14 @@ use super::{
 const MARK: &str = "SWELL_SHIM_DIR";
 
 pub(super) fn start(dir: &Path, spec: &ShimSpec) -> Result<Child, Failure> {
+    child::start(dir, spec, &environment(dir, spec), || child::limit_open_files(spec.limits.nofile))
+}
+
+/// The command's environment, with the mark by which it is found.
+pub(super) fn environment(dir: &Path, spec: &ShimSpec) -> Vec<(String, String)> {
     let mut env = child::environment(spec, &[]);
     env.push((MARK.to_owned(), dir.to_string_lossy().into_owned()));
-    child::start(dir, spec, &env, || child::limit_open_files(spec.limits.nofile))
+    env
 }
 
 /// Kills every descendant of this process and reaps it; returns how `child` ended if it was reaped here. `child` is `None`

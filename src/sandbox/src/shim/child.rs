@@ -94,6 +94,11 @@ fn become_command(
     unistd::setsid().map_err(|errno| format!("starting a session: {errno}"))?;
     unistd::dup2_stdout(stdout).and_then(|()| unistd::dup2_stderr(stderr)).map_err(|errno| format!("redirecting: {errno}"))?;
     setup()?;
+    execute(spec, env)
+}
+
+/// Turns this process into `spec.command`; returns only when that failed.
+pub(super) fn execute(spec: &ShimSpec, env: &[(String, String)]) -> Result<std::convert::Infallible, String> {
     unistd::chdir(&spec.cwd).map_err(|errno| format!("changing to working directory {}: {errno}", spec.cwd.display()))?;
     let path = env.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, value)| value);
     let program = find_program(&spec.command[0], path)?;

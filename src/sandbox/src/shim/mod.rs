@@ -12,6 +12,7 @@
 //! | `exit.json` | how it ended: [`ExitRecord`], written once, atomically; until then `exit.tmp` keeps its room on the disk |
 //! | `shim.log` | the shim's own diagnostics, at most 64 KiB |
 //! | `cgroup.claimed` | the control group is ours: made by this shim, or about to be |
+//! | `confined` | the namespaces of an instance are whole, and probes may join them |
 //! | `bundle/`, `state/` | the container while it exists |
 //!
 //! Signals to the shim: SIGTERM or SIGINT stop politely (`stop` in the spec), SIGUSR1 kills at once; both end with an exit
@@ -25,7 +26,10 @@
 mod bare;
 mod child;
 mod container;
+mod credentials;
+mod filters;
 mod oci;
+mod private_root;
 mod process;
 mod reap;
 mod record;
@@ -54,12 +58,14 @@ use tracing_subscriber::{
 
 pub use self::{
     child::DEFAULT_PATH,
+    credentials::is_capability,
+    filters::is_system_call,
     reap::{ReapError, reap},
     record::{
         CHILD_PID_FILE, EXIT_FILE, ExitRecord, Failure, Outcome, ProcessRef, RecordError, SHIM_PID_FILE, boot_id, read_exit,
         read_process, write_spec,
     },
-    spec::{Bind, ContainerSpec, Isolation, ProcessSpec, SPEC_FILE, ShimSpec, SpecError, StopPolicy},
+    spec::{Account, Bind, ContainerSpec, Isolation, ProcessSpec, SPEC_FILE, ShimSpec, SpecError, StopPolicy},
 };
 use swell_system::error_chain::chain;
 
@@ -84,6 +90,21 @@ pub fn main(dir: &Path) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// `swell shim DIR COMMAND…`: becomes `command` beside the instance that runs in `dir`, with its environment and within its bounds.
+/// Call it before any thread exists, with pipes for output. Returns only when it failed.
+pub fn join(dir: &Path, command: Vec<String>) -> ExitCode {
+    let Err(why) = ShimSpec::read(dir).map_err(|error| chain(&error)).and_then(|spec| {
+        let spec = ShimSpec { command, ..spec };
+        match &spec.kind {
+            Isolation::Process(process) => process::join(dir, &spec, process),
+            Isolation::Bare => child::execute(&spec, &bare::environment(dir, &spec)),
+            Isolation::Container(_) => Err("nothing can join a container".to_owned()),
+        }
+    });
+    writeln!(io::stderr(), "{why}").ok();
+    ExitCode::FAILURE
 }
 
 /// Why a shim could not even begin; afterwards everything is told in the exit record.

@@ -115,7 +115,7 @@ const RESOURCES: u64 = 16;
 
 /// The filter of system calls. It names no architectures, so a call by the 32-bit conventions kills its thread: each
 /// architecture more would be compiled at every start, and is a second way into the kernel.
-fn seccomp() -> Value {
+pub(super) fn seccomp() -> Value {
     let mut rules = narrowed_calls();
     let is_narrowed = |name: &str| rules.iter().any(|rule| rule["names"][0] == name);
     let plain = syscalls::ALLOWED.iter().filter(|name| !is_narrowed(name)).collect::<Vec<_>>();

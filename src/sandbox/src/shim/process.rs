@@ -1,57 +1,80 @@
-//! A plain process in its own control group, as its own user. Must not know of containers.
+//! An instance of a service: a process in the machine's network, with its own control group, user and view of the files. Must not know
+//! who decided what it may do.
 
-use std::{ffi::CString, path::Path};
-
-use nix::{
-    sys::prctl,
-    unistd::{self, User},
+use std::{
+    convert::Infallible,
+    fs::File,
+    path::Path,
+    time::{Duration, Instant},
 };
+
+use nix::sched::{CloneFlags, setns, unshare};
 
 use super::{
     child::{self, Child},
-    record::Failure,
+    credentials::Credentials,
+    filters::{self, Binding},
+    private_root,
+    record::{CHILD_PID_FILE, Failure, read_process},
     spec::{ProcessSpec, ShimSpec},
 };
 use crate::cgroup::Cgroup;
 
+/// Exists once the command's namespaces are whole. Before that they show the machine's files, and nobody may join them.
+const CONFINED_FILE: &str = "confined";
+/// How long a probe waits for that, and how often it looks.
+const CONFINED_WITHIN: Duration = Duration::from_secs(10);
+const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+
 pub(super) fn start(dir: &Path, spec: &ShimSpec, process: &ProcessSpec, cgroup: &Cgroup) -> Result<Child, Failure> {
-    let user = process.user.as_deref().map(find_user).transpose()?;
-    let home = user.as_ref().map(|user| user.dir.to_string_lossy().into_owned());
-    let defaults = match (&user, &home) {
-        (Some(user), Some(home)) => vec![("HOME", home.as_str()), ("USER", user.name.as_str()), ("LOGNAME", user.name.as_str())],
-        _ => vec![],
-    };
-    let env = child::environment(spec, &defaults);
-    child::start(dir, spec, &env, || {
-        cgroup.join().map_err(|error| error.to_string())?;
-        child::limit_open_files(spec.limits.nofile)?;
-        if let Some(user) = &user {
-            become_user(user)?;
-        }
-        prctl::set_no_new_privs().map_err(|errno| format!("giving up new privileges: {errno}"))
-    })
-}
-
-fn find_user(name: &str) -> Result<User, Failure> {
-    let failure = |why: String| Failure {
-        what: format!("look up the user `{name}`"),
+    let credentials = Credentials::of(process).map_err(|why| Failure {
+        what: "look up its user and groups".to_owned(),
         why,
-        way_out: format!("create it (`useradd --system {name}`), or name another in `user`"),
-    };
-    match User::from_name(name) {
-        Ok(Some(user)) => Ok(user),
-        Ok(None) => Err(failure("this machine has no such user".to_owned())),
-        Err(errno) => Err(failure(errno.to_string())),
-    }
+        way_out: "create what is missing on this target, or correct `user` and the agent's `[policy]`".to_owned(),
+    })?;
+    let child = child::start(dir, spec, &child::environment(spec, &credentials.variables()), || {
+        cgroup.join().map_err(|error| error.to_string())?;
+        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC).map_err(|errno| format!("making namespaces: {errno}"))?;
+        private_root::enter(dir, process).map_err(|error| error.to_string())?;
+        confine(spec, process, &credentials, Binding::Ports(&process.ports))
+    })?;
+    File::create(dir.join(CONFINED_FILE)).map_err(|error| Failure {
+        what: "record that it runs".to_owned(),
+        why: error.to_string(),
+        way_out: "check that the disk is not full".to_owned(),
+    })?;
+    Ok(child)
 }
 
-fn become_user(user: &User) -> Result<(), String> {
-    if user.uid == unistd::geteuid() && !user.uid.is_root() {
-        return Ok(());
+/// Turns this process into `spec.command`, in the control group and the namespaces of the instance that runs in `dir`.
+pub(super) fn join(dir: &Path, spec: &ShimSpec, process: &ProcessSpec) -> Result<Infallible, String> {
+    const GONE: &str = "the instance does not run";
+    let credentials = Credentials::of(process)?;
+    let began = Instant::now();
+    while !dir.join(CONFINED_FILE).exists() {
+        if began.elapsed() > CONFINED_WITHIN {
+            return Err(GONE.to_owned());
+        }
+        std::thread::sleep(LOOK_INTERVAL);
     }
-    let failed = |what: &str, errno: nix::Error| format!("{what} {} ({}): {errno}; only root may", user.name, user.uid);
-    let name = CString::new(user.name.as_str()).map_err(|_| "the user's name contains a zero byte".to_owned())?;
-    unistd::initgroups(&name, user.gid).map_err(|errno| failed("taking on the groups of", errno))?;
-    unistd::setgid(user.gid).map_err(|errno| failed("taking on the main group of", errno))?;
-    unistd::setuid(user.uid).map_err(|errno| failed("becoming", errno))
+    let instance = read_process(dir, CHILD_PID_FILE).map_err(|error| error.to_string())?.ok_or(GONE)?;
+    let open = |kind| File::open(format!("/proc/{}/ns/{kind}", instance.pid)).map_err(|error| format!("{GONE}: {error}"));
+    let namespaces = [(open("ipc")?, CloneFlags::CLONE_NEWIPC), (open("mnt")?, CloneFlags::CLONE_NEWNS)];
+    Cgroup::new(&spec.cgroup).and_then(|cgroup| cgroup.join()).map_err(|error| error.to_string())?;
+    // Asked last: then the namespaces are the instance's, and its end will kill this process too.
+    if !instance.is_alive() {
+        return Err(GONE.to_owned());
+    }
+    for (namespace, kind) in namespaces {
+        setns(namespace, kind).map_err(|errno| format!("joining the instance: {errno}"))?;
+    }
+    confine(spec, process, &credentials, Binding::Nothing)?;
+    child::execute(spec, &child::environment(spec, &credentials.variables()))
+}
+
+/// Gives up everything that was not granted. The user comes last: from then on its other processes can reach this one.
+fn confine(spec: &ShimSpec, process: &ProcessSpec, credentials: &Credentials, binding: Binding<'_>) -> Result<(), String> {
+    child::limit_open_files(spec.limits.nofile)?;
+    filters::install(&process.syscalls, binding)?;
+    credentials.assume()
 }

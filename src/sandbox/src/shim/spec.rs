@@ -49,7 +49,7 @@ pub struct ShimSpec {
 pub enum Isolation {
     /// An OCI container: own user, mount, pid, IPC, UTS, cgroup and network namespaces, no capabilities, seccomp. For builds.
     Container(ContainerSpec),
-    /// A plain process in its own control group, as its own user. For instances of services.
+    /// A process with its own control group, user and view of the files, and with seccomp. For instances of services.
     Process(ProcessSpec),
     /// A plain process in its own session and nothing else, for `swell dev` where a machine forbids the rest.
     Bare,
@@ -107,12 +107,35 @@ pub struct Bind {
     pub owned_by_container: bool,
 }
 
-/// The surroundings of a plain process.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+/// Everything that an instance of a service may do beyond reading the system and using the network.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ProcessSpec {
-    /// The user to become, with that user's groups; none: who the shim is.
-    pub user: Option<String>,
+    pub account: Account,
+    /// Names of groups beside those of the account.
+    pub groups: Vec<String>,
+    /// Names of its only capabilities, also where it is root.
+    pub capabilities: Vec<String>,
+    /// Names of system calls beyond those of builds.
+    pub syscalls: Vec<String>,
+    /// The ports that it may bind.
+    pub ports: Vec<u16>,
+    /// Files and folders of the machine that it sees beside the system.
+    pub read_only: Vec<PathBuf>,
+    /// Files and folders that are empty to it, but for longer paths among the others.
+    pub hidden: Vec<PathBuf>,
+    /// Folders that it may change, each with its path on the machine, in which no link is followed.
+    pub writable: BTreeMap<PathBuf, PathBuf>,
+}
+
+/// The user that an instance runs as.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Account {
+    /// A user of the machine, with its groups.
+    Named(String),
+    /// An id of user and group that has its name only in the instance's own view.
+    Dynamic { name: String, id: u32 },
 }
 
 /// How a command is asked to end.

@@ -1,0 +1,146 @@
+//! Applies the policy to an instance: its user, its data folders, and what it sees and may do. Blocking. Must not know how the sandbox
+//! enforces that.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+};
+
+use nix::unistd::User;
+
+use super::{
+    data_dirs::{self, Owner},
+    id_claims::IdClaims,
+    journal::Instance,
+    options::{AgentError, AgentOptions},
+    policy::Policy,
+    refusal::Refusal,
+};
+use swell_model::{
+    ids::{PipelineName, ServiceName},
+    pipeline_file::Service,
+    rollout::assignment::DesiredRelease,
+    units::ByteSize,
+};
+use swell_sandbox::shim::{Account, Isolation, ProcessSpec};
+use swell_system::{files::failed, memory::memory_bytes};
+
+/// The policy of this target, with the places that it is about.
+#[derive(Debug, Clone)]
+pub(super) struct Confinement {
+    pub policy: Policy,
+    service_data: PathBuf,
+    /// Kept from instances also where they lie in a folder that instances see.
+    hidden: Vec<PathBuf>,
+    /// `None` where instances are not isolated, and run as the agent.
+    ids: Option<IdClaims>,
+}
+
+impl Confinement {
+    /// Checks the policy in `options`.
+    pub fn new(options: &AgentOptions, is_isolated: bool) -> Result<Self, AgentError> {
+        let real = |path: &PathBuf| real_path(path).map_err(failed("resolve", path));
+        let private = [&options.data_dir, &options.id_claims].into_iter().chain(&options.private_paths);
+        let mut hidden = private.map(real).collect::<Result<Vec<_>, _>>()?;
+        let service_data = real(&options.service_data)?;
+        let mut policy = options.policy.clone();
+        policy.check(&service_data, &hidden)?;
+        policy.memory_max = policy.memory_max.map(|most| most.0).into_iter().chain(memory_bytes()).min().map(ByteSize);
+        hidden.extend(policy.data_roots().chain([&service_data]).cloned());
+        let ids = is_isolated.then(|| IdClaims { folder: options.id_claims.clone(), range: policy.ids });
+        Ok(Self { policy, service_data, hidden, ids })
+    }
+
+    /// The folder that `${data}` stands for.
+    pub fn data_of(&self, pipeline: &PipelineName) -> PathBuf {
+        self.service_data.join(pipeline.as_str())
+    }
+
+    /// The first service of `release` that the policy refuses. Does not block.
+    pub fn refusal_of(&self, pipeline: &PipelineName, release: &DesiredRelease) -> Option<(ServiceName, Refusal)> {
+        let mut services = release.services.iter();
+        services.find_map(|(name, service)| Some((name.clone(), self.admit(pipeline, name, &service.settings).err()?)))
+    }
+
+    fn admit(&self, pipeline: &PipelineName, name: &ServiceName, service: &Service) -> Result<(), Refusal> {
+        self.policy.admit(pipeline, name, service, &self.data_of(pipeline))
+    }
+
+    /// Claims the id and makes the data folders of `instance`. The agent keeps its pipeline in `folder` and its files in `release`.
+    pub fn prepare(
+        &self,
+        pipeline: &PipelineName,
+        folder: &Path,
+        release: PathBuf,
+        instance: &Instance,
+    ) -> Result<Isolation, Refusal> {
+        let service = &instance.settings.settings;
+        // Again for each start: a grant may have been withdrawn since the release came.
+        self.admit(pipeline, &instance.service, service)?;
+        let Some(ids) = &self.ids else { return self.make_data(pipeline, service, None).map(|_| Isolation::Bare) };
+        let (account, owner) = match &service.user {
+            Some(name) => (Account::Named(name.clone()), named_user(name)?),
+            None => {
+                let id = ids.claim(folder, !service.data.is_empty()).map_err(|error| {
+                    let reason = format!("failed to claim a user id for {pipeline} in {}: {error}", ids.folder.display());
+                    Refusal::new(reason, "check that folder, and `policy.ids` in the agent's file")
+                })?;
+                (Account::Dynamic { name: format!("swell-{pipeline}"), id }, Owner { uid: id.into(), gid: id.into() })
+            }
+        };
+        let grant = self.policy.grant_of(pipeline);
+        Ok(Isolation::Process(ProcessSpec {
+            account,
+            groups: grant.groups,
+            capabilities: grant.capabilities,
+            syscalls: grant.syscalls,
+            ports: instance.ports.values().copied().collect(),
+            read_only: grant.read_only.into_iter().chain([release]).collect(),
+            hidden: self.hidden.clone(),
+            writable: self.make_data(pipeline, service, Some(owner))?,
+        }))
+    }
+
+    /// Makes the data folders of `service`; returns the outermost, each with its real path.
+    fn make_data(
+        &self,
+        pipeline: &PipelineName,
+        service: &Service,
+        owner: Option<Owner>,
+    ) -> Result<BTreeMap<PathBuf, PathBuf>, Refusal> {
+        let own = self.data_of(pipeline);
+        let parents_first: BTreeSet<PathBuf> =
+            service.data.iter().map(|folder| own.join(folder).components().collect()).collect();
+        let mut made = BTreeMap::new();
+        for folder in parents_first {
+            let real = data_dirs::make_folder(&folder, owner)?;
+            // Nothing is mounted where the service could put a link.
+            if !made.keys().any(|outer| folder.starts_with(outer)) {
+                made.insert(folder, real);
+            }
+        }
+        Ok(made)
+    }
+
+    /// Gives up the id of the pipeline in `folder`, unless it may own data.
+    pub fn release_id(&self, folder: &Path) -> io::Result<()> {
+        self.ids.as_ref().map_or(Ok(()), |ids| ids.release(folder))
+    }
+}
+
+fn named_user(name: &str) -> Result<Owner, Refusal> {
+    let hint = "create it (`useradd --system`), or name another in `user`";
+    match User::from_name(name) {
+        Ok(Some(user)) => Ok(Owner { uid: user.uid, gid: user.gid }),
+        Ok(None) => Err(Refusal::new(format!("this target has no user `{name}`"), hint)),
+        Err(errno) => Err(Refusal::new(format!("failed to look up the user `{name}`: {errno}"), hint)),
+    }
+}
+
+/// The absolute form of `path`, without links as far as it exists.
+fn real_path(path: &Path) -> io::Result<PathBuf> {
+    let path = std::path::absolute(path)?;
+    let real = path.ancestors().find_map(|part| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?)));
+    Ok(real.unwrap_or(path).components().collect())
+}

@@ -1,0 +1,80 @@
+//! The user, groups and capabilities of an instance. Must not know what else confines it.
+
+use std::{ffi::CString, io};
+
+use caps::{CapSet, CapsHashSet, errors::CapsError};
+use nix::{
+    sys::prctl,
+    unistd::{self, Gid, Group, Uid, User},
+};
+
+use super::spec::{Account, ProcessSpec};
+
+/// An identity as numbers, looked up while the machine's name services are in reach.
+pub(super) struct Credentials {
+    name: String,
+    uid: Uid,
+    gid: Gid,
+    groups: Vec<Gid>,
+    capabilities: CapsHashSet,
+}
+
+impl Credentials {
+    /// Looks up the names in `process`. The error says which one is unknown.
+    pub fn of(process: &ProcessSpec) -> Result<Self, String> {
+        let (name, uid, gid, mut groups) = match &process.account {
+            Account::Dynamic { name, id } => (name, Uid::from_raw(*id), Gid::from_raw(*id), Vec::new()),
+            Account::Named(name) => {
+                let user = found("user", name, User::from_name(name))?;
+                let text = CString::new(name.as_str()).map_err(|error| error.to_string())?;
+                (name, user.uid, user.gid, found("user", name, unistd::getgrouplist(&text, user.gid).map(Some))?)
+            }
+        };
+        for group in &process.groups {
+            groups.push(found("group", group, Group::from_name(group))?.gid);
+        }
+        let capabilities = process.capabilities.iter().map(|name| name.parse()).collect::<Result<_, CapsError>>();
+        Ok(Self { name: name.clone(), uid, gid, groups, capabilities: capabilities.map_err(|error| error.to_string())? })
+    }
+
+    /// Defaults of the environment. No home of the machine is in an instance's view.
+    pub fn variables(&self) -> [(&str, &str); 3] {
+        [("HOME", "/tmp"), ("USER", &self.name), ("LOGNAME", &self.name)]
+    }
+
+    /// Becomes this identity for good. Root too keeps only the capabilities that are named.
+    pub fn assume(&self) -> Result<(), String> {
+        let of_capabilities = |error: CapsError| format!("setting capabilities: {error}");
+        let bounding = caps::read(None, CapSet::Bounding).map_err(of_capabilities)?;
+        if let Some(missing) = self.capabilities.difference(&bounding).next() {
+            return Err(format!("{missing} is granted, but the agent lacks it; see `CapabilityBoundingSet` in its unit"));
+        }
+        for capability in bounding.difference(&self.capabilities) {
+            caps::drop(None, CapSet::Bounding, *capability).map_err(of_capabilities)?;
+        }
+        self.switch_user().map_err(|errno| format!("becoming {} ({}): {errno}", self.name, self.uid))?;
+        // Ambient ones outlast the execution of the command; they must be in the other sets first.
+        let sets = [CapSet::Effective, CapSet::Inheritable, CapSet::Permitted, CapSet::Ambient];
+        sets.into_iter().try_for_each(|set| caps::set(None, set, &self.capabilities)).map_err(of_capabilities)
+    }
+
+    fn switch_user(&self) -> nix::Result<()> {
+        // Programs that log to /dev/stdout open their pipes anew.
+        unistd::fchown(io::stdout(), Some(self.uid), None)?;
+        unistd::fchown(io::stderr(), Some(self.uid), None)?;
+        prctl::set_keepcaps(true)?;
+        unistd::setgroups(&self.groups)?;
+        unistd::setgid(self.gid)?;
+        unistd::setuid(self.uid)
+    }
+}
+
+fn found<T>(kind: &str, name: &str, answer: nix::Result<Option<T>>) -> Result<T, String> {
+    let answer = answer.map_err(|errno| format!("looking up the {kind} `{name}`: {errno}"))?;
+    answer.ok_or_else(|| format!("this machine has no such {kind}: `{name}`"))
+}
+
+/// Whether `name` is that of a capability, such as `CAP_NET_BIND_SERVICE`.
+pub fn is_capability(name: &str) -> bool {
+    name.parse::<caps::Capability>().is_ok()
+}

@@ -1,0 +1,164 @@
+//! The files that an instance sees: an empty root, into which the system and what its spec names are mounted. Whatever nobody thought
+//! of is therefore absent. Must not know what the folders are for.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::{
+        fd::{AsRawFd, FromRawFd, OwnedFd},
+        unix::fs::symlink,
+    },
+    path::Path,
+};
+
+use nix::{
+    NixPath,
+    errno::Errno,
+    fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2},
+    mount::{MntFlags, MsFlags, mount, umount2},
+    sys::stat::{Mode, umask},
+    unistd::{chdir, pivot_root},
+};
+
+use super::spec::{Account, ProcessSpec};
+use swell_system::files::{FileError, failed};
+
+/// Seen read-only by every instance, where the machine has them.
+#[rustfmt::skip]
+const SYSTEM: &[&str] = &[
+    "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc", "/opt", "/sys",
+    "/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom",
+    // Links in /etc lead to these.
+    "/run/systemd/resolve", "/run/resolvconf", "/run/NetworkManager", "/var/lib/ca-certificates",
+    // Root may write to these without any capability.
+    "/proc/sys", "/proc/sysrq-trigger",
+];
+/// Empty and writable. They are memory, and count toward the instance's limit.
+const TEMPORARY: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
+const LINKS: [(&str, &str); 5] = [
+    ("/dev/fd", "/proc/self/fd"),
+    ("/dev/stdin", "/proc/self/fd/0"),
+    ("/dev/stdout", "/proc/self/fd/1"),
+    ("/dev/stderr", "/proc/self/fd/2"),
+    ("/var/run", "/run"),
+];
+const NONE: Option<&str> = None;
+
+/// The content of one path in the new root.
+enum Content {
+    /// A copy of mounts of the machine that is attached nowhere yet.
+    Tree(File),
+    Temporary,
+    Hidden,
+}
+
+/// Replaces the root of this process, which has a mount namespace of its own. `scratch` is any folder; it is not changed.
+pub(super) fn enter(scratch: &Path, process: &ProcessSpec) -> Result<(), FileError> {
+    let root = Path::new("/");
+    umask(Mode::from_bits_truncate(0o022));
+    let private = mount(NONE, root, NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE);
+    private.map_err(io::Error::from).map_err(failed("make private", root))?;
+    let contents = contents(process)?;
+    switch_root(scratch).map_err(failed("replace", root))?;
+    for (path, content) in contents {
+        place(path, &content).map_err(failed("mount", path))?;
+    }
+    if let Account::Dynamic { name, id } = &process.account {
+        let lines = [("passwd", format!("{name}:x:{id}:{id}::/tmp:/usr/sbin/nologin")), ("group", format!("{name}:x:{id}:"))];
+        for (file, line) in lines {
+            let (path, copy) = (Path::new("/etc").join(file), Path::new("/run").join(file));
+            add_line(&path, &copy, &line).map_err(failed("name the user in", &path))?;
+        }
+    }
+    let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+    mount(NONE, root, NONE, flags, NONE).map_err(io::Error::from).map_err(failed("make read-only", root))
+}
+
+/// Everything that the new root holds, parents first: the longer path decides.
+fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
+    let mut contents = Vec::from(TEMPORARY.map(|path| (Path::new(path), Content::Temporary)));
+    let system = SYSTEM.iter().map(Path::new).filter(|path| path.exists());
+    for path in system.chain(process.read_only.iter().map(|path| path.as_path())) {
+        contents.push((path, Content::Tree(read_only(path).map_err(failed("open", path))?)));
+    }
+    contents.extend(process.hidden.iter().map(|path| (path.as_path(), Content::Hidden)));
+    for (path, source) in &process.writable {
+        // The service may have put a link on the way since the agent looked.
+        let tree = copy_mounts(source, ResolveFlag::RESOLVE_NO_SYMLINKS, libc::MOUNT_ATTR_NODEV);
+        contents.push((path, Content::Tree(tree.map_err(failed("open", source))?)));
+    }
+    contents.sort_by_key(|(path, _)| *path);
+    Ok(contents)
+}
+
+/// Leaves the machine's files behind. From here on no path, and no link in one, leads to them.
+fn switch_root(scratch: &Path) -> io::Result<()> {
+    mount_new("tmpfs", scratch, "mode=755")?;
+    chdir(scratch)?;
+    mount_new("proc", Path::new("proc"), "hidepid=invisible")?;
+    pivot_root(".", ".")?;
+    umount2(".", MntFlags::MNT_DETACH)?;
+    chdir("/")?;
+    ["/dev", "/run", "/var"].into_iter().try_for_each(fs::create_dir)?;
+    LINKS.into_iter().try_for_each(|(link, target)| symlink(target, link))
+}
+
+fn place(path: &Path, content: &Content) -> io::Result<()> {
+    match content {
+        Content::Tree(tree) => attach(tree, path),
+        Content::Temporary => mount_new("tmpfs", path, "mode=1777"),
+        Content::Hidden if path.is_dir() => mount_new("tmpfs", path, "mode=755"),
+        Content::Hidden if path.exists() => {
+            File::create("/run/empty")?;
+            attach(&read_only(Path::new("/run/empty"))?, path)
+        }
+        Content::Hidden => Ok(()),
+    }
+}
+
+/// Shows the file at `path` with one more line. Many programs refuse to run as a user without a name.
+fn add_line(path: &Path, copy: &Path, line: &str) -> io::Result<()> {
+    fs::write(copy, [line.as_bytes(), b"\n", &fs::read(path)?].concat())?;
+    attach(&read_only(copy)?, path)
+}
+
+fn mount_new(kind: &str, path: &Path, options: &str) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    Ok(mount(Some(kind), path, Some(kind), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some(options))?)
+}
+
+fn read_only(path: &Path) -> io::Result<File> {
+    copy_mounts(path, ResolveFlag::empty(), libc::MOUNT_ATTR_RDONLY)
+}
+
+/// Copies the mounts at and below `path`, and sets `attributes` on all of them.
+fn copy_mounts(path: &Path, resolve: ResolveFlag, attributes: u64) -> io::Result<File> {
+    let source = openat2(AT_FDCWD, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve))?;
+    let whole = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE) as u32;
+    let flags = whole | libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
+    // SAFETY: an open descriptor and a constant string, as open_tree(2) documents.
+    let tree = Errno::result(unsafe { libc::syscall(libc::SYS_open_tree, source.as_raw_fd(), c"".as_ptr(), flags) })?;
+    // SAFETY: the kernel just gave us this descriptor, and nobody else has it.
+    let tree = unsafe { OwnedFd::from_raw_fd(tree as i32) };
+    let change = libc::mount_attr { attr_set: attributes | libc::MOUNT_ATTR_NOSUID, attr_clr: 0, propagation: 0, userns_fd: 0 };
+    // SAFETY: the structure outlives the call and comes with its size, as mount_setattr(2) documents.
+    Errno::result(unsafe {
+        libc::syscall(libc::SYS_mount_setattr, tree.as_raw_fd(), c"".as_ptr(), whole, &raw const change, size_of_val(&change))
+    })?;
+    Ok(tree.into())
+}
+
+fn attach(tree: &File, path: &Path) -> io::Result<()> {
+    if tree.metadata()?.is_dir() {
+        fs::create_dir_all(path)?;
+    } else if !path.exists() {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        File::create(path)?;
+    }
+    let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_SYMLINKS;
+    // SAFETY: an open descriptor and strings that outlive the call, as move_mount(2) documents.
+    let moved = path.with_nix_path(|path| unsafe {
+        libc::syscall(libc::SYS_move_mount, tree.as_raw_fd(), c"".as_ptr(), libc::AT_FDCWD, path.as_ptr(), flags)
+    })?;
+    Ok(Errno::result(moved).map(drop)?)
+}
