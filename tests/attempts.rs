@@ -237,7 +237,7 @@ impl Place {
 
     async fn log(&self, build: &Build) -> Vec<LogChunk> {
         let digest = build.attempts.last().unwrap().log.expect("a log");
-        read_log(self.content.clone(), digest, 0).await.unwrap().try_collect().await.unwrap()
+        read_log(self.content.clone(), digest, 0, None).await.unwrap().try_collect().await.unwrap()
     }
 
     async fn log_text(&self, build: &Build) -> String {

@@ -12,6 +12,7 @@ mod fleet;
 mod gateway;
 mod goal;
 mod history;
+mod logs;
 mod process;
 mod report;
 mod sample;
@@ -35,12 +36,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// What each benchmark is called and measures.
-const BENCHES: [(&str, &str); 8] = [
+const BENCHES: [(&str, &str); 9] = [
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
     ("fleet", "a server with 17,000 agents: memory, processor time, rollouts, rollback, restart"),
     ("gateway", "requests a second through the gateway, beside HAProxy and nginx"),
     ("history", "a server after 30 days beside its first day: start, requests, memory, snapshot"),
+    ("logs", "a build's log of 256 MiB: its last lines and all of it, as text and JSON"),
     ("soak", "an hour of rollouts to 17,000 agents: its end beside its beginning"),
     ("start", "from a push to the first command of its build, beside git and runc"),
     ("writes", "durable commands a second, beside etcd"),
@@ -124,6 +126,7 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "fleet" => fleet::run(setup, Report::new("fleet")).await,
         "gateway" => gateway::run(setup, Report::new("gateway")).await,
         "history" => history::run(setup, Report::new("history")).await,
+        "logs" => logs::run(setup, Report::new("logs")).await,
         "soak" => soak::run(setup, Report::new("soak")).await,
         "start" => start::run(setup, Report::new("start")).await,
         "writes" => writes::run(setup, Report::new("writes")).await,

@@ -97,7 +97,7 @@ impl Server {
         Ok(self.api()?.connect().await?.create_token(&request).await?)
     }
 
-    fn admin_token(&self) -> Result<String> {
+    pub fn admin_token(&self) -> Result<String> {
         let path = self.data().join("tokens/admin");
         Ok(fs::read_to_string(&path).with_context(|| format!("failed to read {}", path.display()))?.trim().to_owned())
     }
@@ -105,6 +105,14 @@ impl Server {
     /// The API, as an admin.
     pub fn api(&self) -> Result<Api> {
         Ok(Api { server: self.listen, token: self.admin_token()? })
+    }
+
+    /// The client `swell`, as an admin of this server.
+    pub fn client(&self) -> Result<Command> {
+        let mut command = swell(&self.program);
+        command.env("SWELL_ADDR", format!("http://{}", self.listen)).env("SWELL_TOKEN", self.admin_token()?);
+        command.env("HOME", self.folder.path()).kill_on_drop(true);
+        Ok(command)
     }
 
     /// Memory and processor time of the server.
@@ -142,10 +150,8 @@ impl Server {
         fs::write(dir.join("content"), content)?;
         // Each release is said to be built from a commit of its own.
         let commit = format!("{:040x}", self.pushes.fetch_add(1, Ordering::Relaxed) + 1);
-        let mut command = swell(&self.program);
+        let mut command = self.client()?;
         command.args(["artifact", "push", pipeline]).arg(&dir).args(["--commit", &commit, "--file"]).arg(&toml);
-        command.env("SWELL_ADDR", format!("http://{}", self.listen)).env("SWELL_TOKEN", self.admin_token()?);
-        command.env("HOME", source.path()).kill_on_drop(true);
         let output = command.output().await.context("failed to run swell artifact push")?;
         ensure!(output.status.success(), "swell artifact push failed: {}", String::from_utf8_lossy(&output.stderr).trim());
         let releases = self.api()?.get(&format!("/v1/releases?pipeline={pipeline}&limit=500")).await?;

@@ -93,7 +93,7 @@ async fn create_repository(git: &Path, repository: &Path) -> Result<()> {
 }
 
 /// git without the user's own settings.
-async fn run_git(git: &Path, folder: &Path, arguments: &[&str]) -> Result<()> {
+pub async fn run_git(git: &Path, folder: &Path, arguments: &[&str]) -> Result<()> {
     let mut command = Command::new(git);
     command.args(["-c", "user.name=Bench", "-c", "user.email=bench@example.org", "-c", "commit.gpgsign=false"]).args(arguments);
     command

@@ -49,6 +49,7 @@ struct connection {
 static volatile sig_atomic_t stopping;
 static struct connection *connections[CONNECTIONS_MAX];
 static int connection_count;
+static int unwell;                    /* after /break, until it is restarted: to see health go bad */
 static char host_name[256];
 
 static void on_stop(int signal_number) {
@@ -131,6 +132,12 @@ static void handle(struct connection *c, size_t head_len) {
         char body[512];
         snprintf(body, sizeof body, "hello %s from %.200s/%d\n", VERSION, instance && *instance ? instance : host_name, (int)getpid());
         answer(c, 200, "OK", body, head_only);
+    } else if (strcmp(path, "/break") == 0) {
+        unwell = 1;
+        fprintf(stderr, "error: lost the connection to the ledger\n");
+        answer(c, 200, "OK", "unwell until the next restart\n", head_only);
+    } else if (strcmp(path, "/healthz") == 0 && unwell) {
+        answer(c, 503, "Service Unavailable", "no connection to the ledger\n", head_only);
     } else if (strcmp(path, "/healthz") == 0) {
 #ifdef BROKEN
         fprintf(stderr, "error: cannot open the ledger: schema 7 is newer than this program understands (6)\n");

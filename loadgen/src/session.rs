@@ -89,6 +89,8 @@ pub async fn run(shared: &Shared, number: u32, target: &mut SimulatedTarget) -> 
                 target.follow_change(&change, shared.now());
             }
             ServerToAgent::Acknowledged { sequence } => target.acknowledged(sequence),
+            // Simulated instances print nothing.
+            ServerToAgent::ReadLogs(_) => {}
             ServerToAgent::Routed { sequence } => target.routed(sequence),
             ServerToAgent::Heartbeat => session.send(&AgentToServer::Heartbeat).await?,
             ServerToAgent::Refused(refusal) => return Ok(End::Refused(refusal)),

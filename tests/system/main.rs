@@ -8,6 +8,7 @@ mod conditions;
 mod crash_points;
 mod faults;
 mod harness;
+mod health;
 mod outage;
 mod policy;
 mod push;

@@ -176,14 +176,14 @@ async fn restart(setup: &Setup, server: &mut Server, fleet: &Fleet) -> Result<[f
     Ok([ms(back), (written as u64 + sent) as f64])
 }
 
-/// Events after `cursor` that say that targets joined or reported.
+/// Events after `cursor` that say that targets joined.
 async fn target_events(server: &Server, mut cursor: String) -> Result<usize> {
     let mut connection = server.api()?.connect().await?;
     let mut found = 0;
     loop {
         let page = connection.json(hyper::Method::GET, &format!("/v1/events?after={cursor}&limit=500"), None).await?;
         let items = page["items"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let is_write = |event: &&Value| matches!(event["kind"].as_str(), Some("fleet.reported" | "target.joined"));
+        let is_write = |event: &&Value| event["kind"] == "target.joined";
         found += items.iter().filter(is_write).count();
         match page["next"].as_str() {
             Some(next) => cursor = next.to_owned(),

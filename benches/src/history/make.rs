@@ -461,7 +461,7 @@ fn report(seed: u64, seq: EventSeq, previous: Digest, at: Timestamp) -> Event {
         at: Timestamp(at.0 + 60),
         principal: Principal::system("agent"),
         subject: format!("target-{number}").parse().map_or(Subject::Cluster, Subject::Target),
-        kind: EventKind::FleetReported,
+        kind: EventKind::InstanceRecovered,
         from: Some("starting".to_owned()),
         to: Some("healthy".to_owned()),
         why: None,

@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use swell_model::{
+    cluster::Cluster,
     interfaces::Link,
     rollout::assignment::StateVersion,
     routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
@@ -233,7 +234,7 @@ impl Session {
     ) -> Result<Infallible, DisconnectReason> {
         let mut pace = UpdatePace::new(self.shared.published.subscribe());
         // Departures up to here did not wait for this gateway: older routes may lead to instances that are gone.
-        let index_min = node.last_event().borrow().index;
+        let index_min = Cluster::load(&node.view()).map_or_else(|_| node.view().applied(), |cluster| cluster.revision);
         let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
         let mut silent_at = Instant::now() + SILENCE_MAX.as_duration();
         loop {

@@ -42,6 +42,7 @@ use swell_artifacts::store::ContentStore;
 use swell_model::{
     interfaces::{Link, Proposer, SessionSink},
     routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
+    service_logs::LogRequest,
     wire::{AgentToServer, ServerToAgent},
 };
 use swell_raft::Node;
@@ -137,6 +138,10 @@ impl Sessions {
 impl SessionSink for Sessions {
     fn agent<'s>(&'s self, link: &'s mut Link<AgentToServer, ServerToAgent>) -> BoxFuture<'s, ()> {
         Box::pin(agent::serve(&self.agents, link))
+    }
+
+    fn request_logs(&self, target: u32, request: LogRequest) -> bool {
+        self.agents.sessions.outbox(target).is_some_and(|outbox| outbox.request_logs(request))
     }
 
     fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()> {

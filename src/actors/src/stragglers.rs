@@ -1,5 +1,5 @@
-//! Targets that missed a rollout of one pipeline: how long they have waited, and their next steps. How many may follow at once is for
-//! `model::rollout::stragglers` to say.
+//! Targets that missed a rollout of one pipeline, or that are to restart: how long they have waited, and their next steps. How many may
+//! change at once is for `model::rollout::stragglers` and `model::rollout::restart_steps` to say.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use swell_model::{
     fleet::connected_of,
     ids::{EnvironmentName, PipelineName},
     rollout::{
-        Deployment, DeploymentByPipeline, deployment_key,
+        Deployment, DeploymentByPipeline, deployment_key, restart_steps,
         stragglers::{self, StepClock},
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
@@ -21,11 +21,13 @@ use swell_model::{
 pub(super) struct Stragglers {
     /// Steps by environment, by [`awake_clock`].
     steps: BTreeMap<EnvironmentName, StepClock>,
+    /// The same for batches of restarts.
+    batches: BTreeMap<EnvironmentName, StepClock>,
 }
 
 /// What stragglers are to do now.
 pub(super) struct NextSteps {
-    /// At most one for each environment.
+    /// At most two for each environment.
     pub actions: Vec<EnvironmentAction>,
     /// Whether time alone may make a further step due: some of them or of the last step are connected, and no rollout is under way. The end of
     /// one changes the deployment, which wakes the pipeline.
@@ -40,16 +42,29 @@ impl Stragglers {
     pub fn next<T: ReadTables>(&mut self, tables: &T, pipeline: &PipelineName) -> Result<NextSteps, TablesError> {
         let now = Millis(awake_clock::now().as_millis() as u64);
         let (mut steps, mut next) = (BTreeMap::new(), NextSteps { actions: Vec::new(), is_more_expected: false });
+        let (mut batches, mut restarts) = (BTreeMap::new(), Vec::new());
         for there in tables.scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)? {
             let deployment: Option<Deployment> = tables.get(&deployment_key(&there.environment, pipeline))?;
-            let Some(deployment) = deployment.filter(Deployment::is_catching_up) else { continue };
+            let Some(deployment) = deployment else { continue };
+            if let Some(restart) = deployment.open_restart() {
+                let mut clock = self.batches.remove(&there.environment).unwrap_or_default();
+                let step = restart_steps::next(tables, &deployment, clock.elapsed(&restart.batch, now))?;
+                restarts.extend(step);
+                next.is_more_expected = true;
+                batches.insert(there.environment.clone(), clock);
+            }
+            if !deployment.is_catching_up() {
+                continue;
+            }
             next.is_more_expected |= deployment.rollout_under_way().is_none()
                 && !connected_of(tables, &(&deployment.stragglers | &deployment.catching_up))?.is_empty();
             let mut clock = self.steps.remove(&there.environment).unwrap_or_default();
-            next.actions.extend(stragglers::next(tables, &deployment, clock.elapsed(&deployment, now))?);
+            next.actions.extend(stragglers::next(tables, &deployment, clock.elapsed(&deployment.catching_up, now))?);
             steps.insert(there.environment, clock);
         }
-        self.steps = steps;
+        // Last, since they take what stragglers leave of the limit when they are applied.
+        next.actions.extend(restarts);
+        (self.steps, self.batches) = (steps, batches);
         Ok(next)
     }
 }

@@ -28,6 +28,8 @@ pub(super) struct Journal {
     pub activated: Vec<Digest>,
     /// How the desired release failed.
     pub attempt: Option<Attempt>,
+    /// Number of the last restart that a person asked for and that was begun here.
+    pub restart: Option<u64>,
 }
 
 /// The release that was switched to last.
@@ -75,6 +77,8 @@ pub(super) struct Instance {
     pub served: bool,
     /// How often it was started again.
     pub restarts: u32,
+    /// Whether a restart was asked for since it was added: it is then replaced as one of another release is.
+    pub is_outdated: bool,
 }
 
 /// Part that an instance plays.
@@ -122,7 +126,7 @@ impl Attempt {
 
 impl Instance {
     pub fn is_of(&self, release: &DesiredRelease) -> bool {
-        is_release(&self.release, &self.environment, self.artifact, release)
+        !self.is_outdated && is_release(&self.release, &self.environment, self.artifact, release)
     }
 
     /// The name of its present process on this target, below its pipeline.
@@ -167,8 +171,15 @@ impl Journal {
             departure: Departure::Immediate,
             served: false,
             restarts: 0,
+            is_outdated: false,
         });
         self.last_number
+    }
+
+    /// Begins the restart `number`, which outdates every instance.
+    pub fn begin_restart(&mut self, number: u64) {
+        (self.restart, self.attempt) = (Some(number), None);
+        self.instances.iter_mut().for_each(|instance| instance.is_outdated = true);
     }
 
     /// Gives an instance a new run.

@@ -22,6 +22,7 @@
 //! - `refusal`: why an instance is not started
 //! - `watch`: the task beside each running instance: probes it and waits for its end
 //! - `probe`: asks an instance whether it works
+//! - `logs`, `log_answers`: the output of services as lines, and sending it to a server that asks
 //! - `failure_details`: what is kept of a failure
 //!
 //! The data folder:
@@ -34,6 +35,7 @@
 //! | `current/PIPELINE` | link to the folder of the release that is active |
 //! | `pipelines/PIPELINE/journal` | which instances there are and why |
 //! | `pipelines/PIPELINE/releases/HEX` | releases by the digest of their artifact |
+//! | `pipelines/PIPELINE/logs/SERVICE-RUN` | output of the last processes that ended |
 //! | `pipelines/PIPELINE/fetch/` | archives on their way |
 //! | `pipelines/PIPELINE/instances/SERVICE-RUN` | the folders of the shims |
 //!
@@ -53,6 +55,8 @@ mod host;
 mod id_claims;
 mod journal;
 mod launch;
+mod log_answers;
+mod logs;
 mod options;
 mod pipeline;
 mod policy;

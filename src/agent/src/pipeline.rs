@@ -200,6 +200,14 @@ impl Pipeline {
     /// Takes steps until there is none; returns when there may be one again.
     async fn reconcile(&mut self, stop: &CancellationToken) -> Option<u64> {
         let soon = |pipeline: &Self| Some(pipeline.context.now() + FAILED_STEP_PAUSE.as_millis() as u64);
+        // Before any report answers it: the present instances must not pass for new ones.
+        if let Some(AssignedBy::Restart(number)) = self.assigned_by
+            && self.journal.restart != Some(number)
+        {
+            let mut journal = self.journal.clone();
+            journal.begin_restart(number);
+            self.commit_best_effort(journal).await;
+        }
         for _ in 0..STEPS_MAX {
             // Before the report: whoever hears that the pipeline has stopped finds nothing of it.
             let folder = self.reconcile_folder().await;
@@ -271,11 +279,17 @@ impl Pipeline {
         match event {
             ProbeEvent::Changed(probe_state) => {
                 self.unprobed.remove(&id);
+                let mut turns_unhealthy = false;
                 if let Process::Up { passing_since, failures, passed, .. } = &mut observed.process {
+                    turns_unhealthy =
+                        *passed && *failures < probe_state.failures && probe_state.failures == decide::UNHEALTHY_AFTER_FAILURES;
                     (*passing_since, *failures, *passed) = (probe_state.passing_since, probe_state.failures, probe_state.passed);
                 }
                 if probe_state.answer.is_some() {
                     self.last.entry(id).or_default().probe = probe_state.answer;
+                }
+                if turns_unhealthy {
+                    self.stopped_answering(id).await;
                 }
             }
             ProbeEvent::Ended(record) => self.ended(id, record).await,
@@ -372,7 +386,7 @@ impl Pipeline {
     }
 
     /// Records what went wrong with the desired release.
-    async fn record_failure(&mut self, run: Option<u64>, failed: bool, mut failure: TargetFailure) {
+    pub(super) async fn record_failure(&mut self, run: Option<u64>, failed: bool, mut failure: TargetFailure) {
         let Some(release) = self.desired.release() else { return };
         failure.output_blob = run.and_then(|_| self.uploaded_output_of(&release.release));
         let mut journal = self.journal.clone();

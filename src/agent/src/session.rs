@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     context::Context,
+    log_answers::LogAnswers,
     options::{Timing, backoff_ms},
     session_error::SessionEnd,
 };
@@ -89,7 +90,7 @@ fn wait_after(error: &SessionEnd, failures: u32, timing: &Timing, random: f64) -
 /// A session from connecting to its end, which is always an error. `welcomed` is set when the server opened it.
 async fn one_session(
     server: &str,
-    context: &Context,
+    context: &Arc<Context>,
     following: &watch::Receiver<Option<Following>>,
     offers: &mpsc::Sender<DesiredTarget>,
     welcomed: &mut bool,
@@ -97,6 +98,7 @@ async fn one_session(
     let mut session = Session::<ServerToAgent, AgentToServer>::connect(&Client::AGENT, server, &context.token).await?;
     let following = following.borrow().clone();
     session.send(&AgentToServer::Hello(hello(context, following.as_ref()))).await?;
+    let logs = LogAnswers::start(Arc::clone(context), server.to_owned());
     let mut report_at = Instant::now();
     let mut desired = following.map(|following| following.desired);
     loop {
@@ -107,7 +109,7 @@ async fn one_session(
             }
             frame = session.receive() => match session.decode(&frame?)? {
                 ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),
-                message => obey(message, server, context, offers, welcomed, &mut desired).await?,
+                message => obey(message, server, context, offers, &logs, welcomed, &mut desired).await?,
             },
         }
     }
@@ -134,6 +136,7 @@ async fn obey(
     server: &str,
     context: &Context,
     offers: &mpsc::Sender<DesiredTarget>,
+    logs: &LogAnswers,
     welcomed: &mut bool,
     desired: &mut Option<DesiredTarget>,
 ) -> Result<(), SessionEnd> {
@@ -161,6 +164,7 @@ async fn obey(
             let unknown = || SessionError::message(server, "it changes another desired state than the last one".to_owned());
             offer(whole.ok_or_else(unknown)?, offers, desired).await?;
         }
+        ServerToAgent::ReadLogs(request) => logs.queue(*request),
         ServerToAgent::Acknowledged { sequence } => context.reports.acknowledged(sequence),
         ServerToAgent::Routed { sequence } => context.reports.routed(sequence),
     }

@@ -9,6 +9,7 @@ use super::{
     failure_details::{self, LastSeen},
     journal::{Instance, Journal},
     launch::Launch,
+    logs,
     pipeline::{Pipeline, StepError},
     port_conflicts::{is_taken, port_holder},
     probe::Question,
@@ -43,6 +44,7 @@ impl Pipeline {
 
     pub(super) async fn restart(&mut self, id: u64) -> Result<(), StepError> {
         let Some(instance) = self.journal.instance(id) else { return Ok(()) };
+        logs::keep(&self.folder, instance.name()).await;
         remove_shim(&self.dir_of(instance)).await?;
         let mut journal = self.journal.clone();
         journal.rerun(id);

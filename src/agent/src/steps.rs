@@ -14,6 +14,7 @@ use super::{
     disk::{blocking, ignore_missing, remove_shim},
     failure_details::{self, LastSeen},
     journal::{Departure, Instance, Journal, Role},
+    logs,
     options::backoff_ms,
     pipeline::{Event, Pipeline, StepError},
 };
@@ -91,6 +92,19 @@ impl Pipeline {
         })
         .await;
         self.upload_output(instance.release, last.output);
+    }
+
+    /// Records why a current instance counts as unhealthy although it runs.
+    pub(super) async fn stopped_answering(&mut self, id: u64) {
+        let is_current = |instance: &&Instance| {
+            instance.role == Role::Current && self.desired.release().is_some_and(|release| instance.is_of(release))
+        };
+        let Some(instance) = self.journal.instance(id).filter(is_current).cloned() else { return };
+        let dir = self.dir_of(&instance);
+        let output = tokio::task::spawn_blocking(move || failure_details::output_tail(&dir)).await.unwrap_or_default();
+        let last = LastSeen { output, ..self.last.get(&id).cloned().unwrap_or_default() };
+        self.record_failure(Some(instance.run), false, failure_details::failure_of(&instance, Fault::StoppedAnswering, &last))
+            .await;
     }
 
     /// The output in the content store that stands for failures of `release`.
@@ -193,6 +207,7 @@ impl Pipeline {
 
     async fn forget(&mut self, id: u64) -> Result<(), StepError> {
         let Some(instance) = self.journal.instance(id) else { return Ok(()) };
+        logs::keep(&self.folder, instance.name()).await;
         remove_shim(&self.dir_of(instance)).await?;
         swell_system::crash::point("agent::cleared");
         let mut journal = self.journal.clone();

@@ -146,7 +146,12 @@ impl Watch {
                     return;
                 }
             }
-            let period = if eager && !self.probe_state.passed { interval.min(EAGER_INTERVAL) } else { interval };
+            let period = match (self.probe_state.passed, self.probe_state.failures) {
+                (false, _) if eager => interval.min(EAGER_INTERVAL),
+                // A doubt is settled sooner, so that an outage is known within two intervals.
+                (true, 1..UNHEALTHY_AFTER_FAILURES) => interval / 2,
+                _ => interval,
+            };
             sleep(period.saturating_sub(began.elapsed())).await;
         }
     }

@@ -1,20 +1,25 @@
 //! The log of an ended attempt as one object of the content store: writing and reading it.
 //! Knows nothing of where logs come from or who reads them.
 //!
-//! Form: one zstd frame (level 3, with checksum) of NDJSON: each line is a [`LogChunk`], as
+//! Form: blocks and their index. A block is a zstd frame (level 3, with checksum) of NDJSON: each line is a [`LogChunk`], as
 //! `{"start":0,"end":6,"at":1700000000000,"stderr":false,"phase":"build","text":"hello\n"}`. `start` and `end` count the raw bytes of the
 //! log; the `start` of each line is the `end` of the one before, and the first begins at 0. A line holds at most [`CHUNK_BYTES_MAX`] raw bytes.
+//! The index is a skippable frame, so that `zstd -d` reads the whole. For each block it has, little-endian, its size (u32), its lines of
+//! output (u32) and the `end` of its last chunk (u64); then the number of blocks (u32).
 
 use std::{
-    collections::VecDeque,
     io::{self, Write},
+    ops::Range,
     sync::Arc,
 };
 
-use bytes::Bytes;
-use futures::{StreamExt, stream::BoxStream};
+use bytes::{Buf as _, BufMut as _};
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 
-use super::store::{ByteStream, ContentStore, StoreError};
+use super::store::{ContentStore, StoreError};
 use swell_model::{digest::Digest, interfaces::LogChunk};
 
 /// The most raw bytes of one chunk; a longer line of output is cut.
@@ -25,8 +30,17 @@ const LINE_BYTES_MAX: usize = 8 * CHUNK_BYTES_MAX;
 
 const ZSTD_LEVEL: i32 = 3;
 
-/// Compressed bytes that are unpacked at once, so that an async task is not blocked for long.
-const STEP_BYTES: usize = 4 << 10;
+/// A block ends once it has so many bytes of JSON.
+const BLOCK_BYTES: usize = 256 << 10;
+
+/// The largest block that is read, packed or not. A runner may send anything as a log.
+const BLOCK_BYTES_MAX: usize = BLOCK_BYTES + LINE_BYTES_MAX;
+
+/// The most blocks: 4 GiB of JSON, more than the longest log takes in chunks of one byte.
+const BLOCKS_MAX: u64 = 16 << 10;
+
+const INDEX_ENTRY_BYTES: u64 = 16;
+const SKIPPABLE_FRAME: u32 = 0x184d_2a50;
 
 /// Why a stored log was not read.
 #[derive(Debug, thiserror::Error)]
@@ -44,32 +58,74 @@ pub enum LogError {
 
 /// Writes a log to `out`.
 pub struct LogEncoder<W: Write> {
-    out: zstd::Encoder<'static, W>,
-    line: Vec<u8>,
+    out: W,
+    packer: zstd::bulk::Compressor<'static>,
+    /// JSON of the present block, its lines of output, and where they end.
+    block: Vec<u8>,
+    lines: u64,
+    end: u64,
+    index: Vec<u8>,
 }
 
 impl<W: Write> LogEncoder<W> {
     /// Begins a log. Errors: those of `out`.
     pub fn new(out: W) -> io::Result<Self> {
-        let mut out = zstd::Encoder::new(out, ZSTD_LEVEL)?;
-        out.include_checksum(true)?;
-        Ok(Self { out, line: Vec::new() })
+        let mut packer = zstd::bulk::Compressor::new(ZSTD_LEVEL)?;
+        packer.include_checksum(true)?;
+        Ok(Self { out, packer, block: Vec::new(), lines: 0, end: 0, index: Vec::new() })
     }
 
     /// Adds the next chunk, which begins where the last one ended. Errors: those of `out`.
     pub fn push(&mut self, chunk: &LogChunk) -> io::Result<()> {
-        self.line.clear();
-        serde_json::to_writer(&mut self.line, chunk)?;
-        self.line.push(b'\n');
-        self.out.write_all(&self.line)
+        if self.block.len() >= BLOCK_BYTES {
+            self.end_block()?;
+        }
+        serde_json::to_writer(&mut self.block, chunk)?;
+        self.block.push(b'\n');
+        (self.lines, self.end) = (self.lines + line_count(chunk), chunk.end);
+        Ok(())
     }
 
     /// Ends the log. Errors: those of `out`.
-    pub fn finish(self) -> io::Result<W> {
-        let mut out = self.out.finish()?;
-        out.flush()?;
-        Ok(out)
+    pub fn finish(mut self) -> io::Result<W> {
+        self.end_block()?;
+        self.index.put_u32_le((self.index.len() as u64 / INDEX_ENTRY_BYTES) as u32);
+        self.out.write_all([SKIPPABLE_FRAME, self.index.len() as u32].map(u32::to_le_bytes).as_flattened())?;
+        self.out.write_all(&self.index)?;
+        self.out.flush()?;
+        Ok(self.out)
     }
+
+    fn end_block(&mut self) -> io::Result<()> {
+        let packed = self.packer.compress(&self.block)?;
+        self.block.clear();
+        self.index.put_u32_le(packed.len() as u32);
+        self.index.put_u32_le(std::mem::take(&mut self.lines) as u32);
+        self.index.put_u64_le(self.end);
+        self.out.write_all(&packed)
+    }
+}
+
+/// Number of the lines in `chunk`. The last one counts also where it has not ended.
+pub fn line_count(chunk: &LogChunk) -> u64 {
+    let Some((_, before_last)) = chunk.text.as_bytes().split_last() else { return 0 };
+    before_last.iter().filter(|byte| **byte == b'\n').count() as u64 + 1
+}
+
+/// `chunk` without up to `surplus` lines at its beginning, which are subtracted from `surplus`; `None` when no line is left.
+pub fn without_lines(mut chunk: LogChunk, surplus: &mut u64) -> Option<LogChunk> {
+    let skipped = chunk.text.split_inclusive('\n').take(*surplus as usize);
+    let bytes: usize = skipped.inspect(|_| *surplus -= 1).map(str::len).sum();
+    if is_exact(&chunk) {
+        chunk.start += bytes as u64;
+    }
+    chunk.text.drain(..bytes);
+    (!chunk.text.is_empty()).then_some(chunk)
+}
+
+/// Whether offsets in the text are those in the raw log.
+fn is_exact(chunk: &LogChunk) -> bool {
+    chunk.end.checked_sub(chunk.start) == Some(chunk.text.len() as u64)
 }
 
 /// The part of `chunk` from raw byte `start` on; `None` when it ends before. A chunk whose text differs from its bytes (they were not
@@ -79,103 +135,82 @@ pub fn from_byte(mut chunk: LogChunk, start: u64) -> Option<LogChunk> {
         return None;
     }
     let skipped = start.saturating_sub(chunk.start) as usize;
-    let is_exact = chunk.text.len() as u64 == chunk.end - chunk.start;
-    if skipped > 0 && is_exact && chunk.text.is_char_boundary(skipped) {
+    if skipped > 0 && is_exact(&chunk) && chunk.text.is_char_boundary(skipped) {
         chunk.text.drain(..skipped);
         chunk.start = start;
     }
     Some(chunk)
 }
 
-/// The log `digest` from raw byte `start` on. The stream ends after an error. Memory: about 100 KiB.
+/// The log `digest` from raw byte `start` on, and with `tail` no more than so many lines at its end. Reads only the blocks that have them,
+/// one at a time.
 pub async fn read_log(
     store: Arc<dyn ContentStore>,
     digest: Digest,
     start: u64,
+    tail: Option<u32>,
 ) -> Result<BoxStream<'static, Result<LogChunk, LogError>>, LogError> {
-    let stored = store.stat(digest).await?.ok_or(StoreError::NotFound(digest))?;
-    let content = store.get_range(digest, 0..stored.size).await?;
-    let decoder = Decoder::new(digest, content).map_err(|error| LogError::Read(digest, error))?;
-    let chunks = futures::stream::unfold(Some(decoder), |decoder| async move {
-        let mut decoder = decoder?;
-        match decoder.next().await {
-            Ok(Some(chunk)) => Some((Ok(chunk), Some(decoder))),
-            Ok(None) => None,
-            Err(error) => Some((Err(error), None)),
+    let blocks = read_index(&*store, digest).await?;
+    let lines: u64 = blocks.iter().map(|block| block.lines).sum();
+    let mut surplus = tail.map_or(0, |tail| lines.saturating_sub(tail.into()));
+    let wanted = blocks.into_iter().filter_map(move |block| {
+        let skipped = surplus.min(block.lines);
+        surplus -= skipped;
+        (skipped < block.lines && block.end > start).then_some((block.packed, skipped))
+    });
+    let blocks = stream::iter(wanted).then(move |(packed, mut skipped)| {
+        let store = Arc::clone(&store);
+        async move {
+            let packed = read_range(&*store, digest, packed).await?;
+            let unpacked = tokio::task::spawn_blocking(move || unpack(&packed)).await;
+            let chunks = unpacked.map_err(|error| LogError::Read(digest, error.into()))?;
+            let chunks = chunks.map_err(|error| LogError::Damaged(digest, error.to_string()))?;
+            let wanted = chunks.into_iter().filter_map(move |chunk| from_byte(without_lines(chunk, &mut skipped)?, start));
+            Ok::<_, LogError>(stream::iter(wanted.map(Ok)))
         }
     });
-    let wanted = chunks.filter_map(move |chunk| async move {
-        match chunk {
-            Ok(chunk) => from_byte(chunk, start).map(Ok),
-            Err(error) => Some(Err(error)),
-        }
-    });
-    Ok(wanted.boxed())
+    Ok(blocks.try_flatten().boxed())
 }
 
-struct Decoder {
-    digest: Digest,
-    content: ByteStream,
-    /// Compressed bytes received and not yet unpacked.
-    packed: Bytes,
-    unpacker: zstd::stream::write::Decoder<'static, Vec<u8>>,
-    line: Vec<u8>,
-    chunks: VecDeque<LogChunk>,
+/// A block, as the index describes it.
+struct Block {
+    packed: Range<u64>,
+    lines: u64,
+    end: u64,
 }
 
-impl Decoder {
-    fn new(digest: Digest, content: ByteStream) -> io::Result<Self> {
-        let unpacker = zstd::stream::write::Decoder::new(Vec::new())?;
-        Ok(Self { digest, content, packed: Bytes::new(), unpacker, line: Vec::new(), chunks: VecDeque::new() })
-    }
+async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Vec<Block>, LogError> {
+    let damaged = || LogError::Damaged(digest, "it has no valid index".to_owned());
+    let size = store.stat(digest).await?.ok_or(StoreError::NotFound(digest))?.size;
+    let index_end = size.checked_sub(4).ok_or_else(damaged)?;
+    let count = read_range(store, digest, index_end..size).await?.try_into().map_err(|_| damaged())?;
+    let count = u64::from(u32::from_le_bytes(count));
+    let index_start =
+        index_end.checked_sub(count * INDEX_ENTRY_BYTES).filter(|_| (1..=BLOCKS_MAX).contains(&count)).ok_or_else(damaged)?;
+    let (index, mut offset) = (read_range(store, digest, index_start..index_end).await?, 0);
+    let block = |mut entry: &[u8]| {
+        let (bytes, lines, end) = (u64::from(entry.get_u32_le()), entry.get_u32_le().into(), entry.get_u64_le());
+        offset += bytes;
+        let is_valid = bytes <= BLOCK_BYTES_MAX as u64 && offset <= index_start;
+        is_valid.then_some(Block { packed: offset - bytes..offset, lines, end }).ok_or_else(damaged)
+    };
+    index.chunks_exact(INDEX_ENTRY_BYTES as usize).map(block).collect()
+}
 
-    async fn next(&mut self) -> Result<Option<LogChunk>, LogError> {
-        loop {
-            if let Some(chunk) = self.chunks.pop_front() {
-                return Ok(Some(chunk));
-            }
-            if self.packed.is_empty() {
-                match self.content.next().await {
-                    Some(Ok(bytes)) => self.packed = bytes,
-                    Some(Err(error)) => return Err(LogError::Read(self.digest, error)),
-                    None if self.line.is_empty() => return Ok(None),
-                    None => return Err(self.damaged("it breaks off within a line")),
-                }
-                continue;
-            }
-            let step = self.packed.split_to(self.packed.len().min(STEP_BYTES));
-            self.unpack(&step)?;
-        }
-    }
+async fn read_range(store: &dyn ContentStore, digest: Digest, range: Range<u64>) -> Result<Vec<u8>, LogError> {
+    let parts: Vec<_> =
+        store.get_range(digest, range).await?.try_collect().await.map_err(|error| LogError::Read(digest, error))?;
+    Ok(parts.concat())
+}
 
-    fn unpack(&mut self, packed: &[u8]) -> Result<(), LogError> {
-        let written = self.unpacker.write_all(packed).and_then(|()| self.unpacker.flush());
-        written.map_err(|error| self.damaged(error))?;
-        let bytes = std::mem::take(self.unpacker.get_mut());
-        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            if self.line.len() + part.len() > LINE_BYTES_MAX {
-                return Err(self.damaged("it has a line that is too long"));
-            }
-            self.line.extend_from_slice(part);
-            if part.ends_with(b"\n") {
-                let chunk = serde_json::from_slice(&self.line).map_err(|error| self.damaged(error))?;
-                self.chunks.push_back(chunk);
-                self.line.clear();
-            }
-        }
-        Ok(())
-    }
-
-    fn damaged(&self, why: impl ToString) -> LogError {
-        LogError::Damaged(self.digest, why.to_string())
-    }
+fn unpack(packed: &[u8]) -> io::Result<Vec<LogChunk>> {
+    let json = zstd::bulk::decompress(packed, BLOCK_BYTES_MAX)?;
+    Ok(serde_json::Deserializer::from_slice(&json).into_iter().collect::<Result<_, _>>()?)
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use futures::TryStreamExt;
-
     use super::*;
     use crate::store::{Embedded, EmbeddedOptions, stream_of};
     use swell_model::units::Timestamp;
@@ -201,13 +236,28 @@ mod tests {
         chunks.iter().for_each(|chunk| encoder.push(chunk).unwrap());
         let bytes = encoder.finish().unwrap();
         let digest = store.put(stream_of(bytes), None).await.unwrap().digest;
-        let all: Vec<_> = read_log(store.clone(), digest, 0).await.unwrap().try_collect().await.unwrap();
+        let all: Vec<_> = read_log(store.clone(), digest, 0, None).await.unwrap().try_collect().await.unwrap();
         assert_eq!(all, chunks);
         let from = chunks[15_000].start + 3;
-        let tail: Vec<_> = read_log(store.clone(), digest, from).await.unwrap().try_collect().await.unwrap();
+        let tail: Vec<_> = read_log(store.clone(), digest, from, None).await.unwrap().try_collect().await.unwrap();
         assert_eq!((tail.len(), tail[0].start, &tail[0].text[..3]), (5000, from, &chunks[15_000].text[3..6]));
-        let past: Vec<_> = read_log(store, digest, start).await.unwrap().try_collect().await.unwrap();
+        let past: Vec<_> = read_log(store, digest, start, None).await.unwrap().try_collect().await.unwrap();
         assert_eq!(past, []);
+    }
+
+    #[tokio::test]
+    async fn tail_is_read_without_the_blocks_before_it_and_no_block_unpacks_without_bound() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
+        let (mut encoder, bomb) = (LogEncoder::new(Vec::new()).unwrap(), chunk(0, &"x".repeat(BLOCK_BYTES_MAX)));
+        let (first, last) = (chunk(bomb.end, "a\nb\n\n"), chunk(bomb.end + 5, "c\nd"));
+        [&bomb, &first, &last].into_iter().for_each(|chunk| encoder.push(chunk).unwrap());
+        let digest = store.put(stream_of(encoder.finish().unwrap()), None).await.unwrap().digest;
+        let tail = async |lines| read_log(store.clone(), digest, 0, Some(lines)).await.unwrap().try_collect::<Vec<_>>().await;
+        assert_eq!(tail(0).await.unwrap(), []);
+        assert_eq!(tail(4).await.unwrap(), [chunk(bomb.end + 2, "b\n\n"), last.clone()]);
+        assert_eq!(tail(5).await.unwrap(), [first, last]);
+        assert!(matches!(tail(6).await, Err(LogError::Damaged(..))));
     }
 
     #[tokio::test]
@@ -215,7 +265,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
         let digest = store.put(stream_of("not a log at all"), None).await.unwrap().digest;
-        let read: Result<Vec<_>, _> = read_log(store, digest, 0).await.unwrap().try_collect().await;
+        let read = read_log(store, digest, 0, None).await.map(drop);
         assert!(matches!(read, Err(LogError::Damaged(..))), "{read:?}");
         let replaced = LogChunk { end: 3, text: "a\u{fffd}b".into(), ..chunk(0, "") };
         assert_eq!(from_byte(replaced.clone(), 2), Some(replaced));

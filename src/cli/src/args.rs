@@ -5,7 +5,7 @@ use clap::{Parser, Subcommand};
 use super::{
     commands::{
         act, artifact, audit, build, cluster, completion, config, deploy, diff, env, events, fleet, history, init, login, logs,
-        pipeline, plan, reconfigure, repo, rollback, status, token, validate, why,
+        pipeline, plan, reconfigure, repo, restart, rollback, status, token, validate, why,
     },
     globals::Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, ServerArgs},
@@ -78,14 +78,16 @@ pub enum Command {
     Abort(act::AbortArgs),
     /// Queues a failed build again and follows it
     Retry(act::RetryArgs),
+    /// Replaces a pipeline's instances by new ones, a few targets at a time
+    Restart(restart::RestartArgs),
 
     /// Shows what runs where, or one build, rollout, release or pipeline
     Status(status::StatusArgs),
-    /// Prints the log of a build, or the last output of a rollout's failed targets
+    /// Prints the output of a pipeline's services, a build, or a rollout's failed targets
     Logs(logs::LogsArgs),
     /// Lists builds and rollouts, newest first
     History(history::HistoryArgs),
-    /// Explains the state of a build or rollout
+    /// Explains the state of a build or rollout, or the health of a pipeline
     Why(why::WhyArgs),
     /// Compares two releases
     Diff(diff::DiffArgs),

@@ -94,9 +94,11 @@ pub fn printable(text: &str) -> String {
 
 /// Skips a control sequence (`ESC [ … letter`) or an operating system command (`ESC ] … BEL`).
 fn skip_escape(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) {
-    match chars.next() {
-        Some('[') => while chars.next().is_some_and(|c| !('\u{40}'..='\u{7e}').contains(&c)) {},
-        Some(']') => while chars.next().is_some_and(|c| c != '\u{7}' && c != '\u{9c}') {},
+    // One that does not end hides no more than the rest of its line.
+    let mut next = || chars.next_if(|c| *c != '\n');
+    match next() {
+        Some('[') => while next().is_some_and(|c| !('\u{40}'..='\u{7e}').contains(&c)) {},
+        Some(']') => while next().is_some_and(|c| c != '\u{7}' && c != '\u{9c}') {},
         _ => {}
     }
 }
@@ -116,6 +118,7 @@ mod tests {
     #[test]
     fn escape_sequences_in_output_are_removed() {
         assert_eq!(printable("\u{1b}[31mred\u{1b}[0m\r\nx\u{7}\u{1b}]0;title\u{7}y\rz"), "red\nx\u{fffd}y\nz");
+        assert_eq!(printable("a\u{1b}]0;no end\nb\u{1b}\nc"), "a\nb\nc");
         assert_eq!(one_line("a\n  b\u{1b}[2J c", 6), "a b[2…");
     }
 

@@ -188,6 +188,7 @@ pub fn tone_of(state: &str) -> Tone {
     match state {
         "deployed" | "ready-to-deploy" | "healthy" | "passed" | "connected" | "pass" => Tone::Good,
         "rolled-back" | "failed" | "build-failed" | "test-failed" | "timed-out" | "exhausted" | "fail" | "lost" => Tone::Bad,
+        "degraded" | "down" | "unhealthy" | "unreachable" => Tone::Bad,
         "canceled" | "superseded" | "preempted" => Tone::Faint,
         _ => Tone::Notice,
     }

@@ -8,7 +8,7 @@ use super::{
     args::{Cli, Command},
     commands::{
         act, artifact, audit, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, history, init, login,
-        logs, pipeline, plan, reconfigure, repo, rollback, schema, status, token, validate, version, whoami, why,
+        logs, pipeline, plan, reconfigure, repo, restart, rollback, schema, status, token, validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -151,6 +151,7 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Abort(args) => act::abort(context, args).await,
         Command::Retry(args) => act::retry(context, args).await,
         Command::Status(args) => status::run(context, args).await,
+        Command::Restart(args) => restart::run(context, args).await,
         Command::Logs(args) => logs::run(context, args).await,
         Command::History(args) => history::run(context, args).await,
         Command::Why(args) => why::run(context, args).await,

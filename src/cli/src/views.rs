@@ -12,7 +12,8 @@ use serde_json::Value;
 use super::failure::{Exit, Failure, Result};
 use swell_model::{
     build::BuildState,
-    rollout::{Purpose, RolloutState, Verdict},
+    health::HealthState,
+    rollout::{Purpose, RestartState, RolloutState, Verdict},
 };
 
 /// Parses an answer of the server.
@@ -100,6 +101,7 @@ views! {
 
     /// A rollout of one release to an environment, with its waves.
     Rollout {
+        health: Option<Health>,
         id: String, pipeline: String, environment: String, release: String, stable: Option<String>, purpose: Named<Purpose>,
         state: Named<RolloutState>, ended: bool, waits_for: Option<String>, paused: Option<Pause>, total: u64, counts: Counts, wave: u32,
         gate: Option<Gate>, waves: Vec<Wave>, verdicts: Vec<VerdictRecord>, failures: Vec<FailedTarget>, timing: Option<Timing>,
@@ -184,8 +186,19 @@ views! {
     /// A pipeline's releases in an environment.
     Deployment {
         environment: String, pipeline: String, stable: Option<String>, rollout: Option<String>, next: Option<String>,
-        former: Option<String>, history: Vec<Past>, quarantined: Vec<Quarantined>,
+        former: Option<String>, history: Vec<Past>, quarantined: Vec<Quarantined>, health: Health, restart: Option<Restart>,
     }
+    /// The present health of a deployment.
+    Health {
+        state: Named<HealthState>, summary: String, total: u64, healthy: u64, restarts: u64, versions: Vec<Version>,
+        failure: Option<FailedTarget>,
+    }
+    /// The targets that a release has reached.
+    Version { release: String, targets: u64, healthy: u64, }
+    /// A restart that a person asked for.
+    Restart { number: u64, state: Named<RestartState>, summary: String, }
+    /// A release on a target.
+    Running { release: String, health: String, restarts: u64, }
     /// A rollout that ended.
     Past { release: String, rollout: String, end: String, at: u64, }
     /// A release that was rolled back.
@@ -194,6 +207,7 @@ views! {
     Target {
         name: String, region: String, zone: String, labels: BTreeMap<String, String>, address: String, state: String,
         cordoned: Option<String>, agent_version: String, joined_at: u64, observations: Vec<Observation>,
+        lost_at: Option<u64>, running: Vec<Running>,
     }
     /// A target's last report about a pipeline.
     Observation {
@@ -213,8 +227,17 @@ views! {
     Ready { ready: bool, checks: Vec<ReadyCheck>, }
     /// One of its checks.
     ReadyCheck { name: String, ok: bool, detail: String, }
-    /// A line of a log.
+    /// A line that a service printed.
+    ServiceLine { at: u64, target: String, service: String, text: String, }
+    /// Lines of a build's log.
     LogLine { start: u64, end: u64, at: u64, stderr: bool, phase: String, text: String, }
+}
+
+impl Health {
+    /// Whether a person should look after it.
+    pub fn is_broken(&self) -> bool {
+        self.state.get().is_some_and(HealthState::is_broken)
+    }
 }
 
 impl Pause {

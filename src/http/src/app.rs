@@ -19,6 +19,7 @@ use super::{
     caller::Caller,
     denials::Denials,
     input::Guards,
+    log_relay::LogRelay,
     meters::Meters,
     problem::Problem,
     request_classes::{Limits, RequestSlots},
@@ -109,6 +110,7 @@ pub struct App {
     pub(super) events: SharedEventTail,
     pub(super) request_slots: Arc<RequestSlots>,
     pub(super) waits: Arc<Waits>,
+    pub(super) log_relay: Arc<LogRelay>,
     /// Bounds how many requests read the archive at a time.
     pub(super) archive_reads: Arc<Semaphore>,
 }
@@ -137,6 +139,7 @@ impl App {
             events,
             request_slots,
             waits,
+            log_relay: Arc::default(),
             archive_reads,
         }
     }

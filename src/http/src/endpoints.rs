@@ -14,7 +14,8 @@ use super::{
     request_classes::RequestClass,
     resources::{
         artifact_imports, artifacts, audit, blobs, builds, cluster, environments, events, git, health, logs, pipelines, plans,
-        reconfigurations, releases, repositories, rollbacks, rollouts, runners, sessions, targets, tokens, why,
+        reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners, service_logs, sessions, targets,
+        tokens, why,
     },
 };
 use swell_model::principal::Role;
@@ -87,6 +88,8 @@ pub fn documented() -> Vec<Documented> {
         of(WORK, routes!(builds::cancel)),
         of(WORK, routes!(builds::retry)),
         on(RequestClass::Watch, READ, routes!(logs::log)),
+        // Services print what their users entrust to them.
+        on(RequestClass::Watch, WORK, routes!(service_logs::read)),
         of(READ, routes!(artifacts::list)),
         of(READ, routes!(artifacts::get)),
         on(RequestClass::Content, CONTENT, routes!(artifacts::content)),
@@ -118,6 +121,7 @@ pub fn documented() -> Vec<Documented> {
         of(WORK, routes!(rollouts::abort)),
         of(WORK, routes!(rollouts::promote)),
         of(WORK, routes!(rollbacks::create)),
+        of(WORK, routes!(restarts::create)),
         // A dry run changes nothing.
         of(READ, routes!(plans::create)),
     ]
@@ -127,6 +131,13 @@ pub fn documented() -> Vec<Documented> {
 pub fn undocumented() -> Vec<Undocumented> {
     let git = routing::get(git::serve).post(git::serve).layer(DefaultBodyLimit::disable());
     vec![
+        Undocumented {
+            methods: &[Method::POST],
+            path: "/v1/agents/logs/{ticket}",
+            needs: Needs::OneOf(&[Role::Agent]),
+            class: RequestClass::Watch,
+            routes: routing::post(service_logs::answer),
+        },
         Undocumented {
             methods: GET,
             path: "/v1/agents/session",

@@ -12,6 +12,7 @@
 //! - `peer`, `token_uses`, `denials`: connections that end with their token, and the record of refused requests
 //! - `connections`, `request_classes`: limits of connections, and of requests by what they are for
 //! - `event_reads`, `event_stream`, `shared_event_tail`: pages and live streams of events
+//! - `log_relay`, `log_merge`: asks agents for the output of services, and merges it by time
 //! - `archive`: reads what left state
 //! - `waits`: what builds and rollouts wait for, and `memo`, which keeps expensive answers
 //! - `meters`, `metrics`, `metrics_text`: what this server measures of itself, and metrics for Prometheus
@@ -30,6 +31,8 @@ mod endpoints;
 mod event_reads;
 mod event_stream;
 mod input;
+mod log_merge;
+mod log_relay;
 mod memo;
 mod meters;
 mod metrics;

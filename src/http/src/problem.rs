@@ -162,6 +162,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::StaleAttempt(..)
         | Rejection::RefMoved { .. }
         | Rejection::Held { .. }
+        | Rejection::Restarting { .. }
         | Rejection::NewerRelease { .. }
         | Rejection::Quarantined { .. }
         | Rejection::NoFormerRelease(_)

@@ -37,6 +37,8 @@ pub struct Cluster {
     pub event_head: Digest,
     /// Sequence number of the newest event.
     pub last_event: EventSeq,
+    /// The log index of the last command that was not rejected, with or without an event.
+    pub revision: u64,
     /// Sequence number of the last event that left the event log for the archive.
     #[serde(default)]
     pub events_archived_to: EventSeq,
@@ -66,6 +68,7 @@ impl Default for Cluster {
             clock: ClusterClock::default(),
             event_head: Digest::default(),
             last_event: EventSeq::default(),
+            revision: 0,
             events_archived_to: EventSeq::default(),
             events_archived_head: Digest::default(),
             event_count: 0,

@@ -59,6 +59,8 @@ pub struct Outcome {
     pub subject: Subject,
     /// Resources that the command created, such as a release and its automatic rollouts.
     pub created: Vec<Subject>,
+    /// The log index of the command, which may have appended no event.
+    pub index: u64,
     /// The last event of the event log after the command.
     pub last_event: EventSeq,
     /// Whether this is the answer to an earlier command with the same idempotency key.
@@ -293,6 +295,17 @@ pub enum EnvironmentAction {
     Unfreeze { name: EnvironmentName },
     /// Allows a release that was rolled back here to be deployed again. Rejected where it is not quarantined.
     ClearQuarantine { name: EnvironmentName, release: ReleaseId },
+    /// Asks for new instances of a pipeline on one target, or on all that are not cordoned: `environment.restart-requested`. Proposed by
+    /// people. Rejected while a rollout or another restart is under way there.
+    Restart { name: EnvironmentName, pipeline: PipelineName, target: Option<TargetName>, why: Option<String> },
+    /// Takes the next step of a restart, if one is due: `environment.restart-advanced`, `environment.restart-ended`. Proposed by the
+    /// pipeline's actor.
+    AdvanceRestart {
+        name: EnvironmentName,
+        pipeline: PipelineName,
+        /// Targets of the present batch that missed the deadline.
+        overdue: RoaringBitmap,
+    },
     /// Assigns the stable release to targets that missed a rollout in place: `environment.targets-caught-up`. Proposed by the pipeline's
     /// actor. Rejected while a rollout is at work there, and where more targets would be unavailable than allowed.
     CatchUp {
@@ -310,7 +323,7 @@ pub enum FleetAction {
     /// Adds a target to the fleet and to every environment that selects it, or updates what is known of it: `target.joined`. Proposed for
     /// an agent that connects. Rejected when another target has its address and ports.
     Join { info: TargetInfo },
-    /// Excludes a target from rollouts. Proposed by people.
+    /// Excludes a target from rollouts, and from routes while others serve. Proposed by people.
     Cordon { name: TargetName, why: String },
     /// Includes a cordoned target in rollouts again. Proposed by people.
     Uncordon { name: TargetName },
@@ -329,8 +342,8 @@ pub enum FleetAction {
         /// Targets whose agents disconnected.
         disconnected: RoaringBitmap,
     },
-    /// Records reports of targets, and counts them in their rollouts: `fleet.reported`, `rollout.progressed`. Proposed by each server at
-    /// most every 100 ms.
+    /// Records reports of targets, and counts them in their rollouts: `instance.failed`, `instance.restarted`, `instance.recovered`,
+    /// `fleet.instances-changed`, `rollout.progressed`, or no event at all. Proposed by each server at most every 100 ms.
     RecordReports {
         /// A target appears once for each message that its reports came with.
         targets: Vec<TargetReports>,

@@ -124,6 +124,11 @@ names! {
     EnvironmentQuarantineCleared => "environment.quarantine-cleared",
     /// Targets that had missed a rollout were assigned the stable release.
     EnvironmentTargetsCaughtUp => "environment.targets-caught-up",
+    /// A person asked for new instances of the release that runs.
+    EnvironmentRestartRequested => "environment.restart-requested",
+    /// The next targets of a restart replace their instances.
+    EnvironmentRestartAdvanced => "environment.restart-advanced",
+    EnvironmentRestartEnded => "environment.restart-ended",
     TargetJoined => "target.joined",
     TargetCordoned => "target.cordoned",
     TargetUncordoned => "target.uncordoned",
@@ -134,8 +139,13 @@ names! {
     FleetPresenceChanged => "fleet.presence-changed",
     /// Targets were declared lost, or connected again after they were.
     FleetLostTargetsChanged => "fleet.lost-targets-changed",
-    /// Targets reported what they run.
-    FleetReported => "fleet.reported",
+    /// More instances failed, were restarted or recovered at once than have events of their own.
+    FleetInstancesChanged => "fleet.instances-changed",
+    /// A service on a target crashed, fails its probes or does not start.
+    InstanceFailed => "instance.failed",
+    /// The agent started an instance again whose process had ended.
+    InstanceRestarted => "instance.restarted",
+    InstanceRecovered => "instance.recovered",
     RolloutCreated => "rollout.created",
     RolloutBlocked => "rollout.blocked",
     RolloutStarted => "rollout.started",
@@ -197,15 +207,17 @@ names! {
     Ref => "ref",
     Region => "region",
     Release => "release",
-    Reports => "reports",
     Request => "request",
+    Restarts => "restarts",
     Restored => "restored",
     Rollout => "rollout",
     Runner => "runner",
     Segment => "segment",
     Server => "server",
+    Service => "service",
     SizeBytes => "size_bytes",
     Skipped => "skipped",
+    Target => "target",
     Targets => "targets",
     Unavailable => "unavailable",
     Unchanged => "unchanged",

@@ -12,6 +12,7 @@ use crate::{
     principal::Principal,
     rejection::Rejection,
     routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
+    service_logs::LogRequest,
     tables::TablesError,
     units::Timestamp,
     wire::{AgentToServer, ServerToAgent},
@@ -107,23 +108,26 @@ pub trait SessionSink: Send + Sync {
     /// Serves an agent's session until it ends.
     fn agent<'s>(&'s self, link: &'s mut Link<AgentToServer, ServerToAgent>) -> BoxFuture<'s, ()>;
 
+    /// Sends `request` to the agent of `target`. Returns false where it has no session here, or has not taken earlier requests.
+    fn request_logs(&self, target: u32, request: LogRequest) -> bool;
+
     /// Serves a gateway's session until it ends.
     fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()>;
 }
 
-/// A line of a build's log.
+/// Lines of a build's log that were written together.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LogChunk {
     /// Byte offset in the attempt's raw log.
     pub start: u64,
-    /// Byte offset of the next line.
+    /// Byte offset of the next chunk.
     pub end: u64,
     /// Time at which the phase wrote it.
     pub at: Timestamp,
     /// Whether it was written to standard error.
     pub stderr: bool,
     pub phase: String,
-    /// The line, with replacement characters for bytes that are not UTF-8.
+    /// The lines, with replacement characters for bytes that are not UTF-8.
     pub text: String,
 }
 

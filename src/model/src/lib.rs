@@ -2,6 +2,7 @@
 //!
 //! One folder an entity, each with its state, its part of `apply` and the decisions about it:
 //! - `build`, `rollout`, `fleet`, `pipeline`, `release`, `repository`, `routing`, `token`
+//! - `health`: how a deployment is now, by the last reports of its targets
 //! - `pipeline_file`: the sections and keys of `swell.toml`
 //!
 //! What all of them share:
@@ -10,7 +11,7 @@
 //! - `check`: safety checks that the simulation removes
 //! - `archive`: records that leave state some time after their end
 //! - `cluster`, `clock`, `actor_failure`: records of the cluster as a whole
-//! - `interfaces`, `wire`: traits between crates, and messages between processes
+//! - `interfaces`, `wire`, `service_logs`: traits between crates, and messages between processes
 
 pub mod actor_failure;
 pub mod apply;
@@ -26,6 +27,7 @@ pub mod event;
 mod event_kind;
 mod event_seq;
 pub mod fleet;
+pub mod health;
 pub mod ids;
 pub mod interfaces;
 pub mod pipeline;
@@ -36,6 +38,7 @@ pub mod release;
 pub mod repository;
 pub mod rollout;
 pub mod routing;
+pub mod service_logs;
 mod subject;
 pub mod tables;
 pub mod token;

@@ -114,6 +114,9 @@ pub enum Rejection {
     /// Another rollout is at work in the environment.
     #[error("{subject} is held by {holder}")]
     Held { subject: Subject, holder: Subject },
+    /// Another restart has not ended.
+    #[error("{pipeline} is restarting in {environment} already")]
+    Restarting { environment: Subject, pipeline: Subject },
     /// The environment runs or moves to a newer release, which an automatic rollout does not replace.
     #[error("{environment} runs or moves to {release}, which is newer")]
     NewerRelease { environment: Subject, release: ReleaseId },
@@ -231,6 +234,7 @@ impl Rejection {
             Rejection::IdempotencyKeyReused => "idempotency_key_reused",
             Rejection::RefMoved { .. } => "ref_moved",
             Rejection::Held { .. } => "held",
+            Rejection::Restarting { .. } => "restarting",
             Rejection::NewerRelease { .. } => "newer_release",
             Rejection::Quarantined { .. } => "quarantined",
             Rejection::Frozen(_) => "frozen",
@@ -283,6 +287,7 @@ impl Rejection {
                 format!("nothing, or deploy the older one: `swell deploy {} --release RELEASE`", release.pipeline)
             }
             Rejection::Held { holder, .. } => format!("wait for {} or stop it: `swell abort {}`", id_of(holder), id_of(holder)),
+            Rejection::Restarting { .. } => "wait for its end: `swell status --watch`".into(),
             Rejection::Quarantined { release, environment, .. } => {
                 format!("deploy another release, or allow it again: `swell env unquarantine {} {release}`", id_of(environment))
             }

@@ -13,6 +13,7 @@ use crate::{
     },
     ids::{PipelineName, TargetName},
     rollout::assignment::{DesiredChange, DesiredTarget, StateVersion},
+    service_logs::LogRequest,
     units::Millis,
 };
 
@@ -99,6 +100,8 @@ pub enum ServerToAgent {
         /// Sequence number of the agent's own incarnation.
         sequence: u64,
     },
+    /// Somebody wants to read the output of services.
+    ReadLogs(Box<LogRequest>),
     /// The server is alive and the desired state has not changed.
     Heartbeat,
     /// The server refuses this agent. Trying again without a change is of no use.

@@ -181,7 +181,7 @@ impl Assignments {
         for environment in self.environments.values().filter(|environment| environment.members.contains(target)) {
             for (pipeline, deployment) in &environment.deployments {
                 let rollout = deployment.record.rollout.and_then(|id| self.rollouts.get(&id));
-                if let Some(step) = rollout.and_then(|rollout| assigned_by(rollout, target)) {
+                if let Some(step) = assigned_by(&deployment.record, rollout, target) {
                     steps.entry(pipeline.clone()).or_insert(step);
                 }
             }
@@ -242,6 +242,7 @@ impl Assignments {
             }
             Change::Deployment(record) => {
                 stale.insert((record.environment.clone(), record.pipeline.clone()));
+                record.restart.iter().for_each(|restart| *changed |= &restart.batch);
                 self.put_deployment(Arc::clone(record));
             }
             Change::Rollout(head) => self.set_head(head, stale),

@@ -92,7 +92,11 @@ impl LogWriter {
     }
 }
 
-/// Cuts frames into lines. What a line is shown with is the time of its first byte.
+/// Lines that follow each other within so many milliseconds may share a chunk, and its time.
+const TOGETHER_MS: u64 = 10;
+
+/// Cuts frames into chunks of whole lines, so that the cost of a log follows its bytes and not its lines. A chunk has the time of its first
+/// byte.
 struct Cutter {
     /// Where `line` begins in the raw log.
     start: u64,
@@ -107,20 +111,24 @@ impl Cutter {
         if self.of.is_some_and(|(_, was_stderr, was_phase)| (was_stderr, was_phase) != (stderr, phase)) {
             self.flush(chunks);
         }
-        for part in frame.bytes.split_inclusive(|byte| *byte == b'\n') {
-            let mut rest = part;
-            while !rest.is_empty() {
-                if self.line.is_empty() {
-                    self.of = Some((frame.at, stderr, phase));
-                }
-                let (now, later) = rest.split_at(rest.len().min(CHUNK_BYTES_MAX - self.line.len()));
-                self.line.extend_from_slice(now);
-                rest = later;
-                if self.line.ends_with(b"\n") {
-                    self.flush(chunks);
-                } else if self.line.len() >= CHUNK_BYTES_MAX {
-                    self.cut(whole_characters(&self.line), chunks);
-                }
+        let mut rest = frame.bytes.as_slice();
+        while !rest.is_empty() {
+            let mut fitting = rest.iter().take(CHUNK_BYTES_MAX - self.line.len());
+            let capacity = fitting.len();
+            let line_break = if self.line.is_empty() {
+                self.of = Some((frame.at, stderr, phase));
+                fitting.rposition(|byte| *byte == b'\n')
+            } else {
+                // The lines after it did not begin at its time.
+                fitting.position(|byte| *byte == b'\n')
+            };
+            let (now, later) = rest.split_at(line_break.map_or(capacity, |at| at + 1));
+            self.line.extend_from_slice(now);
+            rest = later;
+            if line_break.is_some() {
+                self.flush(chunks);
+            } else if self.line.len() >= CHUNK_BYTES_MAX {
+                self.cut(whole_characters(&self.line), chunks);
             }
         }
     }
@@ -133,7 +141,19 @@ impl Cutter {
         let Some((at, stderr, phase)) = self.of.filter(|_| len > 0) else { return };
         let end = self.start + len as u64;
         let text = String::from_utf8_lossy(&self.line[..len]).into_owned();
-        chunks.push(LogChunk { start: self.start, end, at, stderr, phase: phase.name().to_owned(), text });
+        let goes_on = |last: &&mut LogChunk| {
+            (last.end, last.stderr, last.phase.as_str()) == (self.start, stderr, phase.name())
+                && at.0.abs_diff(last.at.0) < TOGETHER_MS
+                && end - last.start <= CHUNK_BYTES_MAX as u64
+                && text.ends_with('\n')
+        };
+        match chunks.last_mut().filter(goes_on) {
+            Some(last) => {
+                last.text += &text;
+                last.end = end;
+            }
+            None => chunks.push(LogChunk { start: self.start, end, at, stderr, phase: phase.name().to_owned(), text }),
+        }
         self.line.drain(..len);
         self.start = end;
         if self.line.is_empty() {
@@ -399,6 +419,23 @@ pub(super) mod tests {
         let said = last_output(dir.path(), 4096);
         assert!(said.starts_with("error ") && said.ends_with("error 4999\n"), "{said}");
         assert!(said.len() <= 4096 && said.len() > 4000, "{}", said.len());
+    }
+
+    #[test]
+    fn short_lines_share_chunks_however_they_were_written() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = folder(root.path());
+        let shim = folder.log().join(LogWriter::open(folder.log()).add_shim(Phase::Build));
+        make_dir(&shim).unwrap();
+        let (mut spool, at) = (SpoolWriter::create(&shim, OutputPolicy::BUILD).unwrap(), now());
+        spool.append(at, Stream::Stdout, &b"no\n".repeat(1_000_000));
+        (0..1000).for_each(|_| spool.append(at, Stream::Stdout, b"no\n"));
+        end(&folder);
+        let chunks = read_all(&folder, 0);
+        assert!(
+            chunks.len() < 300 && chunks.iter().all(|chunk| chunk.text.ends_with('\n') && chunk.text.len() <= CHUNK_BYTES_MAX)
+        );
+        assert!(chunks.iter().map(|chunk| chunk.text.as_str()).collect::<String>() == "no\n".repeat(1_001_000));
     }
 
     #[test]

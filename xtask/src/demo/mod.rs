@@ -117,6 +117,7 @@ fn show(options: &Options) -> Result<()> {
         ensure!(bytes_served(&cluster)? == served, "the rollback moved bytes");
         Ok(())
     })?;
+    story.scene("an instance breaks after its rollout: seen, read, restarted", || break_and_restart(&mut cluster))?;
     let met = users.stop();
     story.tell(&met);
     let first_page = format!("hello {}", std::fs::read_to_string(root.join("examples/hello/VERSION"))?.trim());
@@ -137,6 +138,27 @@ fn show(options: &Options) -> Result<()> {
         "Everything is stopped; `cargo xtask demo --keep` lets it run on. The log: {}",
         folder.join("swell-dev.log").display()
     );
+    Ok(())
+}
+
+/// Lets the instance on one target fail its health check, and mends it as the person on call would.
+fn break_and_restart(cluster: &mut Cluster) -> Result<()> {
+    const TARGET: &str = "web-2";
+    let target = cluster.json(&["fleet", "show", TARGET])?;
+    let mut instances = target["observations"][0]["instances"].as_array().into_iter().flatten();
+    let serving = instances.find(|instance| instance["state"] == "serving").context("no instance serves")?;
+    ask(format!("127.0.0.1:{}", serving["ports"]["http"]).parse()?, HOST, "/break", "")?;
+    let is = |state| move |cluster: &Cluster| Ok(cluster.get("/v1/deployments")?["items"][0]["health"]["state"] == state);
+    cluster.wait_until("production is said to be degraded", is("degraded"))?;
+    for arguments in [
+        &["status"][..],
+        &["logs", "hello", "--target", TARGET, "--tail", "3"],
+        &["restart", "hello", "--target", TARGET, "--quiet"],
+    ] {
+        println!("{}\n", indent(&cluster.ok(arguments)?, 4));
+    }
+    cluster.wait_until("production is healthy again", is("healthy"))?;
+    println!("{}", indent(&cluster.ok(&["status"])?, 4));
     Ok(())
 }
 

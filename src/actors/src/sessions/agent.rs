@@ -221,7 +221,7 @@ impl Session<'_> {
             return DisconnectReason::NotReading;
         }
         loop {
-            let Pending { desired, acknowledged, routed, heartbeat, end } = self.outbox.take().await;
+            let Pending { desired, acknowledged, routed, heartbeat, logs, end } = self.outbox.take().await;
             let looks = desired || heartbeat && self.is_behind;
             if looks && !self.is_of_target() {
                 return DisconnectReason::TargetGone;
@@ -239,7 +239,8 @@ impl Session<'_> {
             let acknowledged = acknowledged.map(|sequence| ServerToAgent::Acknowledged { sequence });
             let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
             let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
-            let frames = [acknowledged, routed, desired, heartbeat].into_iter().flatten().collect();
+            let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
+            let frames = [acknowledged, routed, desired, heartbeat].into_iter().flatten().chain(logs).collect();
             if !send(outgoing, frames).await {
                 return DisconnectReason::NotReading;
             }

@@ -8,7 +8,10 @@ use std::sync::{
 use tokio::sync::Notify;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use swell_model::{units::Millis, wire::Refusal};
+use swell_model::{service_logs::LogRequest, units::Millis, wire::Refusal};
+
+/// The most requests for logs that wait for an agent to read them.
+const LOG_REQUESTS_MAX: usize = 64;
 
 /// Why a server ends a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +34,8 @@ pub(super) struct Pending {
     pub acknowledged: Option<u64>,
     pub routed: Option<u64>,
     pub heartbeat: bool,
+    /// The one kind of which several wait, at most [`LOG_REQUESTS_MAX`].
+    pub logs: Vec<LogRequest>,
     pub end: Option<End>,
 }
 
@@ -151,6 +156,16 @@ impl Outbox {
             self.filled.notify_one();
         }
         slots.first_unrouted.map(|first| first.index)
+    }
+
+    /// Returns whether there was room for the request.
+    pub fn request_logs(&self, request: LogRequest) -> bool {
+        let mut has_capacity = false;
+        self.fill(|pending| {
+            has_capacity = pending.logs.len() < LOG_REQUESTS_MAX;
+            pending.logs.extend(has_capacity.then_some(request));
+        });
+        has_capacity
     }
 
     pub fn heartbeat(&self) {

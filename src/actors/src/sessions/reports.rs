@@ -252,7 +252,7 @@ impl Reports {
         let proposal = Proposal::new(action, Principal::system("reports"));
         let proposed = self.proposer.propose(proposal).await;
         swell_system::crash::panic_point("fleet");
-        proposed.map(|outcome| outcome.last_event.index)
+        proposed.map(|outcome| outcome.index)
     }
 }
 
@@ -347,8 +347,8 @@ mod tests {
             Box::pin(async move {
                 let (answer, answered) = oneshot::channel();
                 self.0.send(answer).await.unwrap();
-                let last_event = EventSeq { index: answered.await.unwrap(), ordinal: 0 };
-                Ok(Outcome { subject: Subject::Cluster, created: Vec::new(), last_event, replayed: false })
+                let (index, last_event) = (answered.await.unwrap(), EventSeq::default());
+                Ok(Outcome { subject: Subject::Cluster, created: Vec::new(), index, last_event, replayed: false })
             })
         }
     }

@@ -152,6 +152,11 @@ impl SessionTable {
         self.shards.iter().fold(RoaringBitmap::new(), |targets, shard| targets | lock(shard).reported())
     }
 
+    /// The outbox of a target's session, if it has one.
+    pub fn outbox(&self, target: u32) -> Option<Arc<Outbox>> {
+        self.shard(target).slots[slot(target)].get(&target).map(|session| Arc::clone(&session.outbox))
+    }
+
     /// Does something with every session.
     pub fn for_each(&self, mut each: impl FnMut(&Outbox)) {
         for shard in &self.shards {

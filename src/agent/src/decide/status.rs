@@ -116,7 +116,7 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
     };
     let mut alarm = Alarm::new(view);
     let is_switched = view.journal.active.as_ref().is_some_and(|active| active.is_of(release))
-        && view.staying().all(|instance| instance.role == Role::Current)
+        && view.staying().all(|instance| instance.role == Role::Current && !instance.is_outdated)
         && release.services.keys().all(|service| view.staying().any(|instance| instance.service == *service));
     if is_switched {
         let unhealthy: Vec<&Instance> = view.staying().filter(|instance| !is_healthy(view, instance, &mut alarm)).collect();

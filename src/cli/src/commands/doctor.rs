@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::whoami::Who;
+use super::{choose, health, whoami::Who};
 use crate::{
     check::Check,
     client::Client,
@@ -73,6 +73,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         } else {
             Check::passed("targets", seen)
         });
+        checks.extend(services(client).await);
         let runners = cluster.runners;
         checks.push(if runners == 0 {
             Check::failed("runners", "none registered, so builds stay queued", "start a server with --runner")
@@ -81,6 +82,22 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         });
     }
     checks
+}
+
+/// A failed check for each deployment that is broken, or one that passed.
+async fn services(client: &Client) -> Vec<Check> {
+    let deployments = match choose::deployments(client, None).await {
+        Ok(deployments) => deployments,
+        Err(failure) => return vec![Check::from_failure("services", &failure)],
+    };
+    let broken = deployments.iter().map(|(deployment, _)| deployment).filter(|deployment| deployment.health.is_broken());
+    let failed: Vec<Check> =
+        broken.map(|one| Check::failed("services", health::sentence(one), format!("run `swell why {}`", one.pipeline))).collect();
+    if failed.is_empty() {
+        vec![Check::passed("services", format!("{} deployed, none broken", deployments.len()))]
+    } else {
+        failed
+    }
 }
 
 async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {

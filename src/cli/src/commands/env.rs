@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{LIST_MAX, body, labels, or_dash};
+use super::{LIST_MAX, body, health, labels, or_dash};
 use crate::{
     client::Client,
     context::Context,
@@ -125,18 +125,22 @@ async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
         fields.insert("deployments".to_owned(), Value::Array(items));
     }
     context.output.result(&value, || {
+        let alerts = health::alerts(&deployments);
         let row = |deployment: Deployment| {
+            let [releases, state, restarts] = health::columns(context, &deployment);
             let quarantined: Vec<String> = deployment.quarantined.into_iter().map(|kept| kept.release).collect();
             [
                 deployment.pipeline,
-                or_dash(deployment.stable),
+                releases,
+                state,
+                restarts,
                 or_dash(deployment.former),
-                or_dash(deployment.rollout),
+                or_dash(deployment.rollout.or(deployment.next)),
                 or_dash(Some(quarantined.join(" "))),
             ]
         };
-        let header = ["PIPELINE", "RELEASE", "ROLLBACK TO", "ROLLOUT", "QUARANTINED"];
-        text(&environment) + "\n" + &table(header, deployments.into_iter().map(row), "nothing is deployed here")
+        let header = ["PIPELINE", "RELEASE", "HEALTH", "RESTARTS", "ROLLBACK TO", "ROLLOUT", "QUARANTINED"];
+        text(&environment) + "\n" + &table(header, deployments.into_iter().map(row), "nothing is deployed here") + &alerts
     })?;
     Ok(Exit::Done)
 }

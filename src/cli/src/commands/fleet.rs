@@ -12,6 +12,7 @@ use crate::{
     output::{info, table},
     views::{self, Target},
 };
+use swell_model::health::TargetHealth;
 
 /// Subcommands of `swell fleet`
 #[derive(Debug, clap::Subcommand)]
@@ -23,7 +24,7 @@ pub enum FleetCommand {
         /// Name of the target
         name: String,
     },
-    /// Excludes a target from rollouts
+    /// Excludes a target from rollouts, and from traffic while others serve
     Cordon {
         /// Name of the target
         name: String,
@@ -31,7 +32,7 @@ pub enum FleetCommand {
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         why: String,
     },
-    /// Includes a cordoned target in rollouts again
+    /// Includes a cordoned target in rollouts and traffic again
     Uncordon {
         /// Name of the target
         name: String,
@@ -96,17 +97,31 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
     let row = |target: Target| {
         let state = state(context, &target);
         let place = format!("{}/{}", target.region, target.zone);
-        [target.name, place, state, labels(&target.labels), target.address, target.agent_version]
+        let runs: Vec<String> = target.running.iter().map(|running| runs(context, running)).collect();
+        [target.name, place, state, or_dash(Some(runs.join(", "))), labels(&target.labels), target.address, target.agent_version]
     };
-    let header = ["TARGET", "REGION/ZONE", "STATE", "LABELS", "ADDRESS", "AGENT"];
+    let header = ["TARGET", "REGION/ZONE", "STATE", "RUNS", "LABELS", "ADDRESS", "AGENT"];
     context.output.result(&json!({ "items": items }), || {
         table(header, targets.into_iter().map(row), "no targets; run `swell agent` on a machine to add it")
     })?;
     Ok(Exit::Done)
 }
 
+/// `shop@12`, or `shop@12 unhealthy (3 restarts)`.
+fn runs(context: &Context, running: &views::Running) -> String {
+    let mut text = running.release.clone();
+    if running.health != TargetHealth::Healthy.name() {
+        text += &format!(" {}", context.output.state(&running.health));
+    }
+    if running.restarts > 0 {
+        text += &format!(" ({})", human::count(running.restarts, "restart"));
+    }
+    text
+}
+
 fn state(context: &Context, target: &Target) -> String {
-    let state = context.output.state(&target.state);
+    let since = target.lost_at.map(|at| format!(" {}", human::ago(at, context.now_ms())));
+    let state = context.output.state(&target.state) + &since.unwrap_or_default();
     if target.cordoned.is_some() { format!("{state}, cordoned") } else { state }
 }
 

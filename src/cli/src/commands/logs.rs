@@ -1,30 +1,43 @@
-//! `swell logs`: the log of a build, also while it runs; or the last output of a rollout's failed targets.
+//! `swell logs`: the output of running services; the log of a build, also while it runs; or the last output of a rollout's failed targets.
 
 use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::log_stream;
 use crate::{
     client::Client,
     context::Context,
-    failure::{Exit, Result},
+    failure::{Exit, Failure, Result},
     follow::{FollowedResource, ResourceKind, failed_targets},
     human,
-    views::{self, LogLine},
+    output::Tone,
+    views::{self, LogLine, ServiceLine},
 };
+use swell_model::units::Millis;
 
-/// The longest line of the API's log stream, in bytes.
-const LINE_BYTES_MAX: usize = 8 << 20;
-
-/// `swell logs ID`
+/// `swell logs WHAT`
 #[derive(Debug, clap::Args)]
 pub struct LogsArgs {
-    /// Id of the build (b42) or rollout (r7)
+    /// Pipeline (shop), one of its services (shop/web), build (b42) or rollout (r7)
+    #[arg(value_name = "WHAT")]
     pub id: String,
-    /// Print new output until the build ends
+    /// Print new output as it is written
     #[arg(long, short)]
     pub follow: bool,
-    /// Number of the attempt [default: the last]
+    /// Begin with the last N lines, of each target [default: 100 of services, all of a build]
+    #[arg(long, short = 'n', value_name = "N")]
+    pub tail: Option<u32>,
+    /// Begin with what services wrote in this time, such as 10m (up to 10,000 lines of each target)
+    #[arg(long, value_name = "TIME")]
+    pub since: Option<Millis>,
+    /// Environment of the services [default: the only one that the pipeline runs in]
+    #[arg(long, short = 'e', value_name = "NAME")]
+    pub env: Option<String>,
+    /// Print only the output on this target [default: up to 50 targets, the unhealthy ones first]
+    #[arg(long, value_name = "NAME")]
+    pub target: Option<String>,
+    /// Number of the build's attempt [default: the last]
     #[arg(long, value_name = "N")]
     pub attempt: Option<u32>,
 }
@@ -32,7 +45,13 @@ pub struct LogsArgs {
 /// Runs `swell logs`.
 pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
     let client = context.client()?;
-    if ResourceKind::named(&args.id)? == ResourceKind::Rollout {
+    let Some(kind) = ResourceKind::of(&args.id) else { return of_services(context, &client, args).await };
+    if args.env.is_some() || args.target.is_some() || args.since.is_some() {
+        let failure =
+            Failure::usage(format!("--env, --target and --since are for services, and {} is a {}", args.id, kind.name()));
+        return Err(failure.hint(format!("leave them out; for a pipeline of this name write {}/", args.id)));
+    }
+    if kind == ResourceKind::Rollout {
         let value = client.get(&["v1", "rollouts", &args.id], &[]).await?;
         let rollout: views::Rollout = views::read(&value)?;
         let failures = value.get("failures").cloned().unwrap_or_else(|| json!([]));
@@ -45,18 +64,53 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
     if args.follow {
         return followed(context, &client, &args).await;
     }
-    let mut reader = Reader { context, start: 0, lines: Vec::new(), collect: context.output.json };
-    reader.read(&client, &args.id, args.attempt, false).await?;
-    if context.output.json {
-        context.output.json(&json!({ "lines": reader.lines }))?;
+    Reader { context, start: 0, tail: args.tail }.read(&client, &args.id, args.attempt, false).await?;
+    Ok(Exit::Done)
+}
+
+async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Result<Exit> {
+    if args.attempt.is_some() {
+        return Err(Failure::usage(format!("--attempt is for builds, and `{}` is none", args.id)).hint("write an id such as b42"));
+    }
+    let (pipeline, service) = args.id.split_once('/').unwrap_or((&args.id, ""));
+    let query = [
+        ("environment", args.env.or_else(|| context.settings.value("environment").map(str::to_owned))),
+        ("service", (!service.is_empty()).then(|| service.to_owned())),
+        ("target", args.target),
+        ("tail", args.tail.map(|lines| lines.to_string())),
+        ("since_ms", args.since.map(|age| age.0.to_string())),
+        ("follow", Some(args.follow.to_string())),
+    ];
+    let query: Vec<_> = query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let response = client.stream(&["v1", "pipelines", pipeline, "logs"], &query, HeaderMap::new()).await?;
+    tokio::select! {
+        printed = log_stream::print(&context.output, response, args.follow, |entry| service_text(context, entry)) => printed?,
+        () = context.interrupt.pressed(), if args.follow => {}
+    }
+    if args.follow && context.output.json {
+        context.output.json_line("result", json!({ "exit": Exit::Done.code() }))?;
     }
     Ok(Exit::Done)
+}
+
+/// Every line begins with its origin, also after a carriage return, so that no service can speak for another.
+fn service_text(context: &Context, entry: &mut Value) -> Result<String> {
+    let ServiceLine { at, target, service, text } = views::read(entry)?;
+    let text = human::printable(text.trim_end_matches('\r'));
+    if entry["type"] == "notice" {
+        context.output.error_line(text);
+        return Ok(String::new());
+    }
+    let origin = context.output.paint(Tone::Faint, &format!("{} {target} {service} |", human::date_time(at, &context.zone)));
+    let lines = text.split('\n').map(|line| format!("{origin} {line}\n")).collect();
+    entry["text"] = text.into();
+    Ok(lines)
 }
 
 /// Prints the logs of the requested attempt and later ones until the build ends. A broken connection is resumed.
 async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result<Exit> {
     let mut attempt = args.attempt;
-    let mut reader = Reader { context, start: 0, lines: Vec::new(), collect: false };
+    let mut reader = Reader { context, start: 0, tail: args.tail };
     let mut away_since: Option<Instant> = None;
     let path = ["v1", "builds", &args.id];
     loop {
@@ -80,7 +134,7 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
                 if nothing_yet || read.is_ok() {
                     if attempt_ended && args.attempt.is_none() && build.attempt_count > number {
                         attempt = Some(number + 1);
-                        reader.start = 0;
+                        (reader.start, reader.tail) = (0, None);
                         continue;
                     }
                     if resource.ended() || (attempt_ended && args.attempt.is_some()) {
@@ -131,50 +185,23 @@ fn over(context: &Context, resource: &FollowedResource, value: &Value) -> Result
 struct Reader<'a> {
     context: &'a Context,
     start: u64,
-    lines: Vec<Value>,
-    collect: bool,
+    tail: Option<u32>,
 }
 
 impl Reader<'_> {
     async fn read(&mut self, client: &Client, id: &str, attempt: Option<u32>, follow: bool) -> Result<()> {
         let mut query = vec![("start", self.start.to_string()), ("follow", follow.to_string())];
         query.extend(attempt.map(|attempt| ("attempt", attempt.to_string())));
-        let mut response = client.stream(&["v1", "builds", id, "log"], &query, HeaderMap::new()).await?;
-        let mut rest: Vec<u8> = Vec::new();
-        loop {
-            let chunk = response.chunk().await.map_err(|error| {
-                let detail = format!("the log of {id} was cut off: {error}");
-                crate::Failure::new(Exit::Unreachable, "unreachable", detail).hint(format!("resume with `swell logs {id} -f`"))
-            })?;
-            let Some(chunk) = chunk else { return Ok(()) };
-            rest.extend_from_slice(&chunk);
-            while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = rest.drain(..=end).collect();
-                self.line(&line)?;
-            }
-            if rest.len() > LINE_BYTES_MAX {
-                return Err(crate::Failure::new(
-                    Exit::Failed,
-                    "not_understood",
-                    format!("a line of the log of {id} exceeds {LINE_BYTES_MAX} bytes"),
-                ));
-            }
-        }
-    }
-
-    fn line(&mut self, line: &[u8]) -> Result<()> {
-        let Ok(value) = serde_json::from_slice::<Value>(line) else { return Ok(()) };
-        let parsed: LogLine = views::read(&value)?;
-        self.start = self.start.max(parsed.end);
-        if self.collect {
-            self.lines.push(value);
-            return Ok(());
-        }
-        if self.context.output.json {
-            return self.context.output.json_line("log", value);
-        }
-        let text = human::printable(&parsed.text);
-        let break_at_end = if text.ends_with('\n') { "" } else { "\n" };
-        self.context.output.print(&format!("{text}{break_at_end}"))
+        query.extend(self.tail.filter(|_| self.start == 0).map(|lines| ("tail", lines.to_string())));
+        let response = client.stream(&["v1", "builds", id, "log"], &query, HeaderMap::new()).await?;
+        let output = &self.context.output;
+        let text_of = |entry: &mut Value| {
+            let parsed: LogLine = views::read(entry)?;
+            self.start = self.start.max(parsed.end);
+            entry["type"] = "log".into();
+            let text = if output.json { String::new() } else { human::printable(&parsed.text) };
+            Ok(if text.ends_with('\n') { text } else { text + "\n" })
+        };
+        log_stream::print(output, response, follow, text_of).await
     }
 }

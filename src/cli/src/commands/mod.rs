@@ -7,6 +7,7 @@ pub mod deploy;
 pub mod init;
 pub mod plan;
 pub mod reconfigure;
+pub mod restart;
 pub mod rollback;
 pub mod schema;
 pub mod validate;
@@ -39,6 +40,8 @@ pub mod whoami;
 
 mod choose;
 mod finish;
+mod health;
+mod log_stream;
 mod overview;
 
 /// How many items a list shows by default.

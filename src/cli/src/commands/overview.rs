@@ -1,10 +1,10 @@
-//! `swell status` without an id: what runs in each environment, open rollouts and open builds.
+//! `swell status` without an id: what runs in each environment and how healthy it is, open rollouts and open builds.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{choose, or_dash};
+use super::{choose, health, or_dash};
 use crate::{
     client::Client,
     context::Context,
@@ -13,7 +13,10 @@ use crate::{
     output::table,
     views::{self, Build, Deployment, Rollout},
 };
-use swell_model::{rollout::RolloutState, units::Millis};
+use swell_model::{
+    rollout::{RestartState, RolloutState},
+    units::Millis,
+};
 
 /// How many open builds and rollouts are shown.
 const OPEN_MAX: usize = 50;
@@ -23,7 +26,7 @@ pub async fn run(context: &Context, watch: bool, timeout: Option<Millis>) -> Res
     let client = context.client()?;
     let time_is_up = timeout.map(|timeout| tokio::time::Instant::now() + timeout.as_duration());
     if !watch {
-        let value = overview(&client).await?;
+        let value = overview(&client, None).await?;
         context.output.result(&value, || text(context, &value))?;
         return Ok(Exit::Done);
     }
@@ -49,7 +52,7 @@ pub async fn run(context: &Context, watch: bool, timeout: Option<Millis>) -> Res
 async fn watched(context: &Context, client: &Client) -> Result<std::convert::Infallible> {
     let mut shown = None;
     loop {
-        let value = overview(client).await?;
+        let value = overview(client, None).await?;
         if shown.as_ref() != Some(&value) {
             match context.output.json {
                 true => context.output.json_line("status", value.clone())?,
@@ -65,12 +68,13 @@ async fn watched(context: &Context, client: &Client) -> Result<std::convert::Inf
     }
 }
 
-/// The overview as one object.
-async fn overview(client: &Client) -> Result<Value> {
-    let open = [("state", "open".to_owned())];
+/// The overview of one pipeline or all, as one object.
+pub async fn overview(client: &Client, pipeline: Option<&str>) -> Result<Value> {
+    let mut open = vec![("state", "open".to_owned())];
+    open.extend(pipeline.map(|name| ("pipeline", name.to_owned())));
     let rollouts = client.list(&["v1", "rollouts"], &open, OPEN_MAX).await?;
     let builds = client.list(&["v1", "builds"], &open, OPEN_MAX).await?;
-    let deployments: Vec<Value> = choose::deployments(client, None).await?.into_iter().map(|(_, value)| value).collect();
+    let deployments: Vec<Value> = choose::deployments(client, pipeline).await?.into_iter().map(|(_, value)| value).collect();
     Ok(json!({ "deployments": deployments, "rollouts": rollouts, "builds": builds }))
 }
 
@@ -78,12 +82,13 @@ fn part<T: serde::de::DeserializeOwned>(value: &Value, name: &str) -> Vec<T> {
     value.get(name).and_then(Value::as_array).into_iter().flatten().filter_map(|item| views::read(item).ok()).collect()
 }
 
-fn text(context: &Context, value: &Value) -> String {
+/// The overview as tables.
+pub fn text(context: &Context, value: &Value) -> String {
     let now = context.now_ms();
     let rollouts: Vec<Rollout> = part(value, "rollouts");
     let by_id: BTreeMap<&str, &Rollout> = rollouts.iter().map(|rollout| (rollout.id.as_str(), rollout)).collect();
-    let row = |deployment: Deployment| {
-        let open = deployment.rollout.as_deref().map(|id| match by_id.get(id) {
+    let row = |deployment: &Deployment| {
+        let open = deployment.rollout.iter().chain(&deployment.next).map(|id| match by_id.get(id.as_str()) {
             Some(rollout) => {
                 let is_blocked = rollout.state.get() == Some(RolloutState::Blocked);
                 let waiting = rollout.waits_for.as_ref().map(|reason| match is_blocked {
@@ -95,22 +100,26 @@ fn text(context: &Context, value: &Value) -> String {
             None => id.to_owned(),
         });
         let last = deployment.history.first().map(|past| format!("{} {}", past.end, human::ago(past.at, now)));
-        let quarantined: Vec<String> = deployment.quarantined.into_iter().map(|kept| kept.release).collect();
+        let restart = deployment.restart.iter().filter(|restart| restart.state.get() == Some(RestartState::Restarting));
+        let open: Vec<String> = restart.map(|restart| restart.summary.clone()).chain(open).collect();
+        let quarantined: Vec<&str> = deployment.quarantined.iter().map(|kept| kept.release.as_str()).collect();
+        let [releases, state, restarts] = health::columns(context, deployment);
         [
-            deployment.environment,
-            deployment.pipeline,
-            or_dash(deployment.stable),
-            or_dash(open),
+            deployment.environment.clone(),
+            deployment.pipeline.clone(),
+            releases,
+            state,
+            restarts,
+            or_dash(Some(open.join("; then "))),
             or_dash(last),
             or_dash(Some(quarantined.join(" "))),
         ]
     };
-    let header = ["ENVIRONMENT", "PIPELINE", "RELEASE", "ROLLOUT", "LAST ROLLOUT", "QUARANTINED"];
-    let mut out = table(
-        header,
-        part::<Deployment>(value, "deployments").into_iter().map(row),
-        "nothing is deployed; run `swell deploy PIPELINE --env ENVIRONMENT`",
-    );
+    let header = ["ENVIRONMENT", "PIPELINE", "RELEASE", "HEALTH", "RESTARTS", "IN PROGRESS", "LAST ROLLOUT", "QUARANTINED"];
+    let deployments: Vec<Deployment> = part(value, "deployments");
+    let mut out =
+        table(header, deployments.iter().map(row), "nothing is deployed; run `swell deploy PIPELINE --env ENVIRONMENT`");
+    out += &health::alerts(&deployments);
     let builds: Vec<Build> = part(value, "builds");
     if !builds.is_empty() {
         let row = |build: Build| {

@@ -157,7 +157,7 @@ async fn list(context: &Context) -> Result<Exit> {
 }
 
 /// Shows a pipeline: `swell pipeline show NAME` and `swell status NAME`.
-pub async fn show(context: &Context, name: &str) -> Result<Exit> {
+async fn show(context: &Context, name: &str) -> Result<Exit> {
     let client = context.client()?;
     let value = client.get(&["v1", "pipelines", name], &[]).await?;
     let pipeline: Pipeline = views::read(&value)?;

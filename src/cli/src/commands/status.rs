@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{overview, pipeline};
+use super::overview;
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -39,7 +39,11 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         if id.parse::<ReleaseId>().is_ok() {
             return release(context, &id).await;
         }
-        return pipeline::show(context, &id).await;
+        let pipeline = client.get(&["v1", "pipelines", &id], &[]).await?;
+        let mut value = overview::overview(&client, Some(&id)).await?;
+        value["pipeline"] = pipeline;
+        context.output.result(&value, || overview::text(context, &value))?;
+        return Ok(Exit::Done);
     };
     let first = client.get(&["v1", kind.collection(), &id], &[]).await?;
     if args.watch {
@@ -97,6 +101,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
             out += &info([
                 ("requested", format!("{} by {}", human::ago(rollout.created_at, now), rollout.by)),
                 ("why", rollout.why.clone().unwrap_or_default()),
+                ("now", rollout.health.as_ref().map(|now| format!("{}: {}", now.state, now.summary)).unwrap_or_default()),
                 ("stable", rollout.stable.clone().unwrap_or_default()),
                 ("paused", rollout.paused.as_ref().map(Pause::sentence).unwrap_or_default()),
                 ("waiting for", rollout.waits_for.clone().unwrap_or_default()),

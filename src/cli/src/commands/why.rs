@@ -1,26 +1,42 @@
-//! `swell why`: explains the state of a build or rollout.
+//! `swell why`: explains the state of a build or rollout, or the health of a pipeline.
 
-use super::events;
+use serde_json::json;
+
+use super::{choose, events, health};
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    follow::{FollowedResource, ResourceKind, failure_details},
+    follow::{FollowedResource, ResourceKind, failed_targets, failure_details},
     views::{self, Why},
 };
 
 /// `swell why ID`
 #[derive(Debug, clap::Args)]
 pub struct WhyArgs {
-    /// Id of the build or rollout, such as b42 or r7
+    /// Id of the build or rollout, such as b42 or r7, or name of the pipeline
     pub id: String,
 }
 
 /// Runs `swell why`.
 pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
-    ResourceKind::named(&args.id)?;
+    if ResourceKind::of(&args.id).is_none() {
+        return of_pipeline(context, &args.id).await;
+    }
     let value = context.client()?.get(&["v1", "why", &args.id], &[]).await?;
     let why: Why = views::read(&value)?;
     context.output.result(&value, || text(context, why))?;
+    Ok(Exit::Done)
+}
+
+async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
+    let client = context.client()?;
+    // A mistyped name is an error, not a pipeline that runs nowhere.
+    client.get(&["v1", "pipelines", name], &[]).await?;
+    let (deployments, values): (Vec<_>, Vec<_>) = choose::deployments(&client, Some(name)).await?.into_iter().unzip();
+    context.output.result(&json!({ "deployments": values }), || match deployments.as_slice() {
+        [] => format!("{name} is not deployed; `swell history {name}` lists its builds\n"),
+        deployments => deployments.iter().map(health::explanation).collect::<Vec<_>>().join("\n"),
+    })?;
     Ok(Exit::Done)
 }
 
@@ -35,6 +51,7 @@ fn text(context: &Context, why: Why) -> String {
         .or(why.rollout.map(|rollout| FollowedResource::Rollout(Box::new(rollout))));
     if let Some(resource) = &resource {
         if let FollowedResource::Rollout(rollout) = resource {
+            out += &failed_targets(rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()));
             for record in &rollout.verdicts {
                 out += &format!("wave {} {}: {}: {}\n", record.wave, record.gate, record.verdict, record.evidence);
             }

@@ -187,10 +187,7 @@ fn rollout_sentence(rollout: &Rollout) -> String {
     let (id, release, environment) = (&rollout.id, &rollout.release, &rollout.environment);
     let targets = human::count(rollout.total, "target");
     let end = match rollout.state.get() {
-        Some(RolloutState::Deployed) if rollout.counts.healthy < rollout.total => {
-            format!("{environment} is on {release}: {} of {targets} are healthy", rollout.counts.healthy)
-        }
-        Some(RolloutState::Deployed) => format!("{environment} runs {release} on {targets}"),
+        Some(RolloutState::Deployed) => deployed_sentence(rollout),
         Some(RolloutState::RolledBack) => match &rollout.stable {
             Some(stable) => format!("{environment} is back on {stable}; {release} is quarantined there"),
             None => format!("{release} was stopped in {environment}; there was no earlier release to return to"),
@@ -206,6 +203,24 @@ fn rollout_sentence(rollout: &Rollout) -> String {
         _ => return format!("{id}: {release} to {environment}, {targets}: {}", rollout.state),
     };
     format!("{id}: {}: {end}{}", rollout.state, took(rollout.created_at, rollout.ended_at))
+}
+
+/// Counts only the targets that the release has reached: now, or at the rollout's end where another release has followed.
+fn deployed_sentence(rollout: &Rollout) -> String {
+    let Rollout { release, environment, counts, .. } = rollout;
+    let (total, reached, healthy) = match &rollout.health {
+        Some(now) => {
+            let version = now.versions.iter().find(|version| version.release == *release);
+            version.map_or((now.total, 0, 0), |version| (now.total, version.targets, version.healthy))
+        }
+        None => (rollout.total, rollout.total.saturating_sub(counts.waiting), counts.healthy),
+    };
+    let targets = human::count(reached, "target");
+    let missed = if reached < total { format!("; {} not reached", total - reached) } else { String::new() };
+    if healthy < total {
+        return format!("{environment} is on {release}: {healthy} of {targets} are healthy{missed}");
+    }
+    format!("{environment} runs {release} on {targets}{}", if rollout.health.is_some() { ", all healthy" } else { "" })
 }
 
 fn took(from_ms: u64, to_ms: Option<u64>) -> String {

@@ -51,7 +51,7 @@ pub fn fine(seen: &Seen) -> Reply {
             return Reply::Stream(vec![format!("id: 4.0\nevent: event\ndata: {event}\n\n")], true);
         }
         ("GET", ["v1", "events"]) => json!({ "items": [event], "next": null }),
-        ("GET", ["v1", "builds", _, "log"]) => {
+        ("GET", ["v1", "builds", _, "log"] | ["v1", "pipelines", _, "logs"]) => {
             let line =
                 |n: u64| json!({ "start": n, "end": n + 1, "phase": "build", "text": format!("line {n}\n") }).to_string() + "\n";
             return Reply::Stream(vec![line(0), line(1)], false);
@@ -61,6 +61,7 @@ pub fn fine(seen: &Seen) -> Reply {
         (_, ["v1", "builds", ..] | ["v1", "pipelines", _, "artifacts"]) => build(),
         (_, ["v1", "rollouts" | "rollbacks" | "reconfigurations", ..]) => rollout(),
         (_, ["v1", "plans"]) => json!({ "release": "shop@12", "stable": "shop@12", "environment": "production" }),
+        (_, ["v1", "restarts"]) => json!({ "environment": "production", "restart": { "state": "restarted" } }),
         (_, ["v1", "why", _]) => json!({ "id": "r7", "summary": "r7 is deployed", "rollout": rollout(), "events": [event] }),
         (_, ["v1", "releases", id]) => json!({ "id": id, "commit": id, "file": {} }),
         ("GET", ["v1", "artifacts"]) => json!({ "items": [{ "digest": DIGEST }], "next": null }),
@@ -99,6 +100,9 @@ const RUNS: &[&[&str]] = &[
     &["status", "shop"],
     &["logs", "b3"],
     &["logs", "r7"],
+    &["logs", "shop/web", "--since", "5m"],
+    &["restart", "shop"],
+    &["why", "shop"],
     &["history"],
     &["why", "r7"],
     &["diff", "shop@11", "12"],

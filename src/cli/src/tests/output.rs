@@ -22,8 +22,18 @@ async fn overview_shows_releases_open_rollouts_and_builds() {
                     "environment": "production", "pipeline": "shop", "stable": "shop@11", "rollout": "r7",
                     "history": [{ "release": "shop@11", "rollout": "r6", "end": "deployed", "at": ago }],
                     "quarantined": [{ "release": "shop@10" }],
+                    "health": {
+                        "state": "healthy", "healthy": 6, "total": 6,
+                        "versions": [{ "release": "shop@12", "targets": 1 }, { "release": "shop@11", "targets": 5 }],
+                    },
                 },
-                { "environment": "production", "pipeline": "billing", "stable": "billing@3" },
+                {
+                    "environment": "production", "pipeline": "billing", "stable": "billing@3", "next": "r8",
+                    "health": {
+                        "state": "down", "total": 6, "restarts": 37, "summary": "0 of 6 targets healthy",
+                        "failure": { "target": "web-1", "reason": "it ended" },
+                    },
+                },
             ] }),
             "/v1/rollouts" => json!({ "items": [
                 { "id": "r7", "release": "shop@12", "state": "canary-check", "waits_for": "the bake: 40s of 5m" },
@@ -36,15 +46,32 @@ async fn overview_shows_releases_open_rollouts_and_builds() {
     .await;
     let said = typed(&server.addr, &["status"]).run().await;
     insta::assert_snapshot!(said.out, @r"
-    ENVIRONMENT  PIPELINE  RELEASE    ROLLOUT                                                      LAST ROLLOUT     QUARANTINED
-    production   shop      shop@11    r7 canary-check to shop@12, waiting for the bake: 40s of 5m  deployed 2h ago  shop@10
-    production   billing   billing@3  -                                                            -                -
+    ENVIRONMENT  PIPELINE  RELEASE                   HEALTH       RESTARTS  IN PROGRESS                                                  LAST ROLLOUT     QUARANTINED
+    production   shop      shop@12 (1), shop@11 (5)  healthy 6/6  0         r7 canary-check to shop@12, waiting for the bake: 40s of 5m  deployed 2h ago  shop@10
+    production   billing   billing@3                 down 0/6     37        r8                                                           -                -
+
+    billing in production is down: 0 of 6 targets healthy
+      web-1: it ended
+      details: swell why billing
 
     BUILD  PIPELINE  COMMIT        STATE   WAITING FOR  REQUESTED
     b9     shop      012345678901  queued  a runner     2h ago
     ");
     assert_eq!(server.seen_at("GET", "/v1/builds")[0].query, "state=open&limit=50");
     assert_eq!(server.seen().len(), 3, "however many environments there are");
+}
+
+#[tokio::test]
+async fn log_as_json_is_printed_before_it_ends() {
+    let server = Fake::start(|_| Reply::Stream(vec!["{\"text\":\"fir".into(), "st\"}\n{\"te".into()], true)).await;
+    for what in ["b3", "shop"] {
+        let running = typed(&server.addr, &["logs", what, "--json"]);
+        let out = running.out();
+        tokio::select! {
+            said = running.run() => panic!("the log has not ended: {said:?}"),
+            () = super::fake::until("its first line is printed", || out.text().contains("first")) => {}
+        }
+    }
 }
 
 #[tokio::test]

@@ -85,10 +85,11 @@ fn top_level_help_matches_snapshot() {
       resume       Resumes a paused rollout
       abort        Cancels a build, or stops a rollout and reverts what it changed
       retry        Queues a failed build again and follows it
+      restart      Replaces a pipeline's instances by new ones, a few targets at a time
       status       Shows what runs where, or one build, rollout, release or pipeline
-      logs         Prints the log of a build, or the last output of a rollout's failed targets
+      logs         Prints the output of a pipeline's services, a build, or a rollout's failed targets
       history      Lists builds and rollouts, newest first
-      why          Explains the state of a build or rollout
+      why          Explains the state of a build or rollout, or the health of a pipeline
       diff         Compares two releases
       events       Lists events, and follows them
       audit        Lists who changed what, from where and why, and who was refused

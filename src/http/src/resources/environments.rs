@@ -63,7 +63,7 @@ fn shown(app: &App, name: EnvironmentName) -> Result<Answer<EnvironmentView>, Pr
     })
 }
 
-/// Lists the deployments of an environment, by pipeline: stable release, open rollout, history and quarantined releases.
+/// Lists the deployments of an environment, by pipeline: health, stable release, open rollout, history and quarantined releases.
 #[utoipa::path(
     get, path = "/v1/environments/{name}/deployments", operation_id = "listEnvironmentDeployments", tag = "environments",
     params(("name" = String, Path), Listing),
@@ -80,7 +80,7 @@ pub async fn deployments(
         let _: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
         let scan = page::scan(key(name.as_str()), after.map(|pipeline| deployment_key(&name, &pipeline)));
         let (deployments, last) = page::collect::<_, Deployment>(view, scan, limit, |_| true)?;
-        let items = deployments.into_iter().map(DeploymentView::from).collect();
+        let items = DeploymentView::all(view, deployments)?;
         Ok(Json(Page { items, next: last.map(|last| last.pipeline.to_string()), as_of: view.applied() }))
     })
     .await
@@ -130,7 +130,7 @@ pub async fn all_deployments(
         let wanted = |deployment: &Deployment| query.pipeline.as_ref().is_none_or(|pipeline| deployment.pipeline == *pipeline);
         let (deployments, last) = page::collect(view, scan, limit, wanted)?;
         let next = last.map(|last: Deployment| format!("{}/{}", last.environment, last.pipeline));
-        Ok(Json(Page { items: deployments.into_iter().map(DeploymentView::from).collect(), next, as_of: view.applied() }))
+        Ok(Json(Page { items: DeploymentView::all(view, deployments)?, next, as_of: view.applied() }))
     })
     .await
 }

@@ -1,6 +1,6 @@
 //! `/v1/builds/{id}/log`: the log of an attempt as NDJSON, from its runner while it runs, from the content store afterwards.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
 use axum::{
     body::Body,
@@ -8,7 +8,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::{
+    Stream, StreamExt,
+    stream::{self, BoxStream},
+};
 use hyper::{StatusCode, header::CONTENT_TYPE};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -20,13 +23,17 @@ use crate::{
     problem::Problem,
 };
 use swell_artifacts::{
-    log::{LogError, read_log},
+    log::{LogError, line_count, read_log, without_lines},
     store::StoreError,
 };
-use swell_model::{build::Attempt, digest::Digest, ids::BuildId, interfaces::LogChunk};
+use swell_model::{build::Attempt, digest::Digest, ids::BuildId, interfaces::LogChunk, service_logs::LOG_TAIL_MAX};
+use swell_system::clock::unix_ms;
 
 /// Without `follow`, the log of a running attempt ends after this long without output.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
+
+/// The most bytes of the last lines of a running attempt, which are held while it is read to its end.
+const LIVE_TAIL_BYTES_MAX: usize = 2 << 20;
 
 /// Part of a log to return.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -41,9 +48,12 @@ pub struct LogQuery {
     /// Byte of the raw log to start from: `end` of the last line received.
     #[serde(default)]
     start: u64,
+    /// Begins with this many lines before the present end.
+    #[param(maximum = 10000)]
+    tail: Option<u32>,
 }
 
-/// A piece of a log.
+/// A piece of a log: lines that were written together.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct LogLine {
     /// Offset in the attempt's raw log, in bytes.
@@ -74,10 +84,10 @@ impl From<LogChunk> for LogLine {
     responses((status = OK, body = LogLine, content_type = "application/x-ndjson")),
 )]
 pub async fn log(State(app): State<App>, At(id): At<BuildId>, Params(query): Params<LogQuery>) -> Result<Response, Problem> {
-    let asked = query.attempt;
+    let (asked, tail) = (query.attempt, checked_tail(query.tail)?);
     let attempt = attempt(builds::live_or_archived(&app, id).await?.attempts, id, asked)?;
     if let Some(digest) = attempt.log {
-        return Ok(ndjson(kept(&app, digest, query.start).await?));
+        return Ok(ndjson(kept(&app, digest, query.start, tail).await?));
     }
     if attempt.end.is_some() {
         return Err(no_log(format!("the log of {id}, attempt {}, was not stored", attempt.number), "run the build again"));
@@ -87,12 +97,56 @@ pub async fn log(State(app): State<App>, At(id): At<BuildId>, Params(query): Par
         let hint = format!("retry in a moment, or use the server of runner {}", attempt.runner);
         return Err(no_log(detail, &hint).retryable());
     };
-    let lines = live.map(|chunk| line(&LogLine::from(chunk)));
-    if query.follow {
-        return Ok(ndjson(lines));
+    let chunks = stream::once(async move {
+        let mut live = live.fuse().boxed();
+        let last = match tail {
+            Some(lines) => last_lines(&mut live, lines.into()).await,
+            None => VecDeque::new(),
+        };
+        let rest = match (query.follow, tail) {
+            (true, _) => live,
+            (false, Some(_)) => stream::empty().boxed(),
+            (false, None) => {
+                stream::unfold(live, |mut live| async move { Some((before_silence(&mut live).await?, live)) }).boxed()
+            }
+        };
+        stream::iter(last).chain(rest)
+    });
+    Ok(ndjson(chunks.flatten().map(|chunk| line(&LogLine::from(chunk)))))
+}
+
+/// Refuses a number of last lines that is too high.
+pub fn checked_tail(tail: Option<u32>) -> Result<Option<u32>, Problem> {
+    match tail {
+        Some(lines) if lines > LOG_TAIL_MAX => {
+            Err(Problem::invalid(format!("`tail` is {lines}"), format!("use 0 to {LOG_TAIL_MAX}")))
+        }
+        tail => Ok(tail),
     }
-    let until_silence = tokio_stream::StreamExt::timeout(lines, SILENCE_MAX).take_while(|line| std::future::ready(line.is_ok()));
-    Ok(ndjson(until_silence.filter_map(|line| std::future::ready(line.ok()))))
+}
+
+async fn before_silence(live: &mut BoxStream<'static, LogChunk>) -> Option<LogChunk> {
+    tokio::time::timeout(SILENCE_MAX, live.next()).await.ok()?
+}
+
+/// Reads the log of a running attempt up to the present, and returns its last `count` lines.
+async fn last_lines(live: &mut BoxStream<'static, LogChunk>, count: u64) -> VecDeque<LogChunk> {
+    let (asked_at, mut last, mut lines, mut bytes) = (unix_ms(), VecDeque::new(), 0, 0);
+    let size = |chunk: &LogChunk| size_of::<LogChunk>() + chunk.phase.len() + chunk.text.len();
+    while let Some(chunk) = before_silence(live).await {
+        let (is_present, its_lines) = (chunk.at.0 >= asked_at, line_count(&chunk));
+        (lines, bytes) = (lines + its_lines, bytes + size(&chunk));
+        last.push_back((its_lines, chunk));
+        while let Some((gone, first)) = last.front().filter(|(first, _)| lines - first >= count || bytes > LIVE_TAIL_BYTES_MAX) {
+            (lines, bytes) = (lines - gone, bytes - size(first));
+            last.pop_front();
+        }
+        if is_present {
+            break;
+        }
+    }
+    let mut surplus = lines.saturating_sub(count);
+    last.into_iter().filter_map(|(_, chunk)| without_lines(chunk, &mut surplus)).collect()
 }
 
 fn attempt(mut attempts: Vec<Attempt>, id: BuildId, asked: Option<u32>) -> Result<Attempt, Problem> {
@@ -110,7 +164,8 @@ fn no_log(detail: String, hint: &str) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, "no_log", detail, hint)
 }
 
-fn ndjson(lines: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Response {
+/// An answer that streams a JSON object per line.
+pub fn ndjson(lines: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Response {
     ([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
 }
 
@@ -121,8 +176,13 @@ fn line(line: &LogLine) -> io::Result<Bytes> {
 }
 
 /// The stored log from byte `start` on.
-async fn kept(app: &App, digest: Digest, start: u64) -> Result<impl Stream<Item = io::Result<Bytes>> + use<>, Problem> {
-    let chunks = read_log(Arc::clone(&app.content), digest, start).await.map_err(|error| match error {
+async fn kept(
+    app: &App,
+    digest: Digest,
+    start: u64,
+    tail: Option<u32>,
+) -> Result<impl Stream<Item = io::Result<Bytes>> + use<>, Problem> {
+    let chunks = read_log(Arc::clone(&app.content), digest, start, tail).await.map_err(|error| match error {
         LogError::Store(StoreError::NotFound(_)) => {
             let detail = "the log was deleted when its build left state for the archive";
             no_log(detail.to_owned(), "`swell pipeline edit NAME --retention-history` sets how long logs are kept")

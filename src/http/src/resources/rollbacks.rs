@@ -71,6 +71,23 @@ pub fn goal(
     environment: Option<EnvironmentName>,
     to: Option<ReleaseId>,
 ) -> Result<(EnvironmentName, ReleaseId), Problem> {
+    let deployment = chosen_deployment(view, pipeline, environment)?;
+    let release = match to {
+        Some(to) => releases::chosen(view, pipeline, Some(to))?,
+        None => {
+            let goal = default_goal(view, &deployment)?;
+            goal.ok_or_else(|| Rejection::NoFormerRelease(Subject::Environment(deployment.environment.clone())))?
+        }
+    };
+    Ok((deployment.environment, release))
+}
+
+/// The deployment of `pipeline` in `environment`, or without one its only deployment.
+pub fn chosen_deployment(
+    view: &View,
+    pipeline: &PipelineName,
+    environment: Option<EnvironmentName>,
+) -> Result<Deployment, Problem> {
     let _: Pipeline = existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
     let deployment = match environment {
         Some(environment) => {
@@ -80,14 +97,7 @@ pub fn goal(
         }
         None => only_deployment(view, pipeline)?,
     };
-    let release = match to {
-        Some(to) => releases::chosen(view, pipeline, Some(to))?,
-        None => {
-            let goal = default_goal(view, &deployment)?;
-            goal.ok_or_else(|| Rejection::NoFormerRelease(Subject::Environment(deployment.environment.clone())))?
-        }
-    };
-    Ok((deployment.environment, release))
+    Ok(deployment)
 }
 
 fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, Problem> {

@@ -1,5 +1,7 @@
 //! `/v1/targets`: the machines that releases run on.
 
+use std::collections::{BTreeMap, btree_map::Entry};
+
 use axum::{Json, extract::State};
 use hyper::StatusCode;
 use roaring::RoaringBitmap;
@@ -12,7 +14,7 @@ use crate::{
     input::{At, Body, Guards, Params, Why},
     page::{self, Page},
     problem::Problem,
-    views::fleet::{ObservationView, TargetView},
+    views::fleet::{ChunkRecords, ObservationView, TargetView},
 };
 use swell_model::{
     command::FleetAction,
@@ -26,7 +28,7 @@ use swell_model::{
     },
     ids::{EnvironmentName, TargetName},
     pipeline::Pipeline,
-    tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, key},
+    tables::{Key, ReadTables, key},
 };
 use swell_raft::View;
 
@@ -51,14 +53,14 @@ pub struct TargetFilter {
     limit: Option<usize>,
 }
 
-/// Lists targets in the order in which they joined, without observations.
+/// Lists targets by name, without observations.
 #[utoipa::path(
     get, path = "/v1/targets", operation_id = "listTargets", tag = "fleet",
     params(TargetFilter), responses((status = OK, body = Page<TargetView>)),
 )]
 pub async fn list(State(app): State<App>, Params(query): Params<TargetFilter>) -> Result<Json<Page<TargetView>>, Problem> {
     let limit = page::limit(query.limit)?;
-    let after: Option<u32> = page::cursor(&query.cursor)?;
+    let after: Option<TargetName> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let (connected, lost) = (connected(view)?, lost(view)?);
         let members = members(view, query.environment.as_ref())?;
@@ -68,13 +70,19 @@ pub async fn list(State(app): State<App>, Params(query): Params<TargetFilter>) -
                 && query.zone.as_ref().is_none_or(|zone| target.info.zone == *zone)
                 && query.connected.is_none_or(|wanted| wanted == connected.contains(target.index))
         };
-        let (targets, last) = page::collect(view, page::scan(Key::all(), after.map(key)), limit, wanted)?;
-        let brief = |target: Target| {
+        let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
+        let find = |named: &TargetByName| Ok(view.get::<Target>(&key(named.index))?.filter(wanted));
+        let (targets, last) = page::collect_indexed(view, scan, limit, find)?;
+        let (mut items, mut chunks) = (Vec::new(), BTreeMap::new());
+        for target in targets {
+            let chunk = match chunks.entry(chunk_of(target.index)) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(ChunkRecords::of(view, target.index)?),
+            };
             let state = TargetState::of(target.index, &connected, &lost);
-            TargetView::brief(target, state)
-        };
-        let items = targets.into_iter().map(brief).collect();
-        Ok(Json(Page { items, next: last.map(|last: Target| last.index.to_string()), as_of: view.applied() }))
+            items.push(TargetView::brief(target, state, chunk));
+        }
+        Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
     })
     .await
 }
@@ -100,9 +108,11 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
         let by_name: TargetByName = existing(view, &key(name.as_str()), || Subject::Target(name.clone()))?;
         let target: Target = existing(view, &key(by_name.index), || Subject::Target(name.clone()))?;
         let (revision, index) = (target.revision, target.index);
-        let mut shown = TargetView::brief(target, target_state(view, index)?);
-        let in_chunk: Vec<ObservedTargets> = view.scan(&Scan::prefix(key(chunk_of(index))), SCAN_RECORDS_MAX)?;
-        for ObservedTargets { pipeline, .. } in in_chunk.into_iter().filter(|observed| observed.releases.get(index).is_some()) {
+        let chunk = ChunkRecords::of(view, index)?;
+        let mut shown = TargetView::brief(target, target_state(view, index)?, &chunk);
+        for ObservedTargets { pipeline, .. } in
+            chunk.observed.into_iter().filter(|observed| observed.releases.get(index).is_some())
+        {
             // Its observations stay when a pipeline is removed.
             if view.get::<Pipeline>(&key(pipeline.as_str()))?.is_some() {
                 let observed: Option<Observation> = view.get(&observation_key(&pipeline, index))?;
@@ -114,7 +124,7 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
     .await
 }
 
-/// Excludes a target from rollouts.
+/// Excludes a target from rollouts, and from the traffic of gateways while other targets serve.
 #[utoipa::path(
     post, path = "/v1/targets/{name}/cordon", operation_id = "cordonTarget", tag = "fleet",
     params(("name" = String, Path)),
@@ -132,7 +142,7 @@ pub async fn cordon(
     Ok(shown(&app, name).await?.after(&outcome))
 }
 
-/// Includes a cordoned target in rollouts again.
+/// Includes a cordoned target in rollouts and traffic again.
 #[utoipa::path(
     post, path = "/v1/targets/{name}/uncordon", operation_id = "uncordonTarget", tag = "fleet",
     params(("name" = String, Path)),

@@ -87,9 +87,10 @@ fn of_rollout(view: &View, waits: &Waits, newest: NewestEvents, rollout: &Rollou
     let shown = rollouts::full(view, waits, rollout)?;
     let failing = shown.verdicts.iter().rev().find(|verdict| verdict.verdict == "fail").map(|verdict| &verdict.evidence);
     let because = failing.or(shown.waits_for.as_ref()).or(shown.why.as_ref());
+    let now = shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));
     Ok(WhyView {
         id: id.to_string(),
-        summary: sentence(id, &shown.state, because),
+        summary: sentence(id, &shown.state, because) + &now.unwrap_or_default(),
         hint: shown.failures.first().map(|failed| failed.failure.hint.clone()),
         events: newest.events.into_iter().map(EventView::from).collect(),
         events_truncated: newest.is_truncated,

@@ -8,6 +8,7 @@ mod openapi;
 mod overload;
 mod resources;
 mod rollouts;
+mod service_logs;
 mod streams;
 mod tokens;
 
@@ -36,6 +37,7 @@ use swell_model::{
         messages::{GatewayHello, GatewayToServer, ServerToGateway},
         update::RouteUpdate,
     },
+    service_logs::LogRequest,
     token::{Grant, TargetGrant, TokenAction, default_lifetime},
     wire::{AgentToServer, ServerToAgent},
 };
@@ -182,6 +184,8 @@ pub struct Sessions {
     pub received: Mutex<Vec<String>>,
     /// How often tasks of agents' sessions ran.
     pub polls: AtomicUsize,
+    /// Takes the requests for logs, each with the number of its target.
+    pub log_requests: Mutex<Option<tokio::sync::mpsc::Sender<(u32, LogRequest)>>>,
     /// Routes for the next gateway.
     pub routes: Mutex<Option<RouteUpdate>>,
 }
@@ -201,6 +205,10 @@ impl SessionSink for Sessions {
             self.polls.fetch_add(1, Ordering::Relaxed);
             serving.as_mut().poll(context)
         }))
+    }
+
+    fn request_logs(&self, target: u32, request: LogRequest) -> bool {
+        self.log_requests.lock().unwrap().as_ref().is_some_and(|requests| requests.try_send((target, request)).is_ok())
     }
 
     fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()> {

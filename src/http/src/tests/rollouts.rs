@@ -70,7 +70,7 @@ async fn start_or_reject(server: &Server, id: &str) -> Value {
 }
 
 /// Drives a rollout to its end, as its actor would: every target healthy at once.
-async fn carry_out(server: &Server, id: &str) {
+pub async fn carry_out(server: &Server, id: &str) {
     let rollout: RolloutId = id.parse().unwrap();
     start_or_reject(server, id).await;
     loop {
@@ -341,6 +341,7 @@ async fn log_is_readable_during_and_after_attempt() {
     };
     assert_eq!(lines("").await, ["one", "two"]);
     assert_eq!(lines("?start=10").await, ["two"]);
+    assert_eq!(lines("?tail=1").await, ["two"]);
 
     let mut kept = swell_artifacts::log::LogEncoder::new(Vec::new()).unwrap();
     kept.push(&chunk(0, "one")).unwrap();
@@ -351,6 +352,7 @@ async fn log_is_readable_during_and_after_attempt() {
     server.apply(BuildAction::EndAttempt { build: id, attempt: 1, end, log: Some(log) }).await;
     assert_eq!(lines("").await, ["one", "three"]);
     assert_eq!(lines("?start=10").await, ["three"]);
+    assert_eq!(lines("?tail=1").await, ["three"]);
     let (_, runners) = server.get("/v1/runners").await;
     assert_eq!(runners["items"][0]["builds"], json!([]));
 }

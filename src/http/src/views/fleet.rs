@@ -2,15 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use roaring::RoaringBitmap;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{rollout::TargetFailureView, targets::TargetSet};
+use super::{
+    failure::TargetFailureView,
+    health::{HealthView, RestartView, RunningView},
+    targets::TargetSet,
+};
 use swell_model::{
     build::Runner,
-    fleet::{Environment, Target, TargetState, members, observation::Observation},
+    fleet::{
+        Environment, LostTargets, ObservedTargets, Target, TargetState, chunk::chunk_of, connected, members,
+        observation::Observation,
+    },
     rollout::Deployment,
-    tables::{ReadTables, TablesError},
+    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
 /// Set of targets and the policy for changing them.
@@ -74,6 +82,10 @@ pub struct DeploymentView {
     pub pipeline: String,
     /// Release that every target runs, except those that an open rollout has changed.
     pub stable: Option<String>,
+    /// Health of its targets, by their last reports.
+    pub health: HealthView,
+    /// The restart that is under way, or else the last one.
+    pub restart: Option<RestartView>,
     /// Id of the open rollout.
     pub rollout: Option<String>,
     /// Id of the rollout that waits for the open one.
@@ -112,8 +124,15 @@ pub struct QuarantinedView {
     pub at: u64,
 }
 
-impl From<Deployment> for DeploymentView {
-    fn from(deployment: Deployment) -> Self {
+impl DeploymentView {
+    /// The deployments with their health.
+    pub fn all<T: ReadTables>(tables: &T, deployments: Vec<Deployment>) -> Result<Vec<Self>, TablesError> {
+        let connected = connected(tables)?;
+        deployments.into_iter().map(|deployment| Self::new(tables, deployment, &connected)).collect()
+    }
+
+    /// One deployment. `connected` has all targets whose agents are connected.
+    pub fn new<T: ReadTables>(tables: &T, deployment: Deployment, connected: &RoaringBitmap) -> Result<Self, TablesError> {
         let past = |past: swell_model::rollout::PastRollout| PastView {
             release: past.release.to_string(),
             rollout: past.rollout.to_string(),
@@ -126,7 +145,9 @@ impl From<Deployment> for DeploymentView {
             why: super::reason::rollback(&kept.reason),
             at: kept.at.0,
         };
-        Self {
+        Ok(Self {
+            health: HealthView::of(tables, &deployment, connected)?,
+            restart: deployment.restart.as_ref().map(|restart| RestartView::of(tables, restart)).transpose()?,
             former: deployment.former(deployment.stable.as_ref()).map(ToString::to_string),
             environment: deployment.environment.to_string(),
             pipeline: deployment.pipeline.to_string(),
@@ -135,7 +156,7 @@ impl From<Deployment> for DeploymentView {
             next: deployment.rollback.or(deployment.next).map(|id| id.to_string()),
             history: deployment.history.into_iter().map(past).collect(),
             quarantined: deployment.quarantined.into_iter().map(quarantined).collect(),
-        }
+        })
     }
 }
 
@@ -156,7 +177,11 @@ pub struct TargetView {
     pub address: String,
     /// `connected`, `disconnected`, or `lost` once its agent has been away for a minute.
     pub state: String,
-    /// Reason for which it is excluded from rollouts, if it is.
+    /// Time at which it was declared lost, if it is.
+    pub lost_at: Option<u64>,
+    /// Releases that it runs, by pipeline.
+    pub running: Vec<RunningView>,
+    /// Reason for which it is excluded from rollouts and traffic, if it is.
     pub cordoned: Option<String>,
     /// Version of its agent.
     pub agent_version: String,
@@ -202,10 +227,27 @@ pub struct InstanceView {
     pub restarts: u32,
 }
 
+/// The records that a target shares with its neighbors in a chunk.
+pub struct ChunkRecords {
+    pub observed: Vec<ObservedTargets>,
+    lost: Option<LostTargets>,
+}
+
+impl ChunkRecords {
+    /// Reads the records of the chunk that covers `target`.
+    pub fn of<T: ReadTables>(tables: &T, target: u32) -> Result<Self, TablesError> {
+        let chunk = key(chunk_of(target));
+        Ok(Self { lost: tables.get(&chunk)?, observed: tables.scan(&Scan::prefix(chunk), SCAN_RECORDS_MAX)? })
+    }
+}
+
 impl TargetView {
     /// The target without observations.
-    pub fn brief(target: Target, state: TargetState) -> Self {
+    pub fn brief(target: Target, state: TargetState, chunk: &ChunkRecords) -> Self {
+        let running = |observed| RunningView::of(observed, target.index, state == TargetState::Connected);
         Self {
+            lost_at: chunk.lost.as_ref().and_then(|lost| lost.since.get(&target.index)).map(|at| at.0),
+            running: chunk.observed.iter().filter_map(running).collect(),
             name: target.info.name.to_string(),
             index: target.index,
             region: target.info.region,

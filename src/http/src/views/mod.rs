@@ -4,7 +4,9 @@
 pub mod build;
 pub mod build_reason;
 pub mod event;
+pub mod failure;
 pub mod fleet;
+pub mod health;
 pub mod pipeline;
 pub mod plan;
 pub mod reason;

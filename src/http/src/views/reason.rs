@@ -75,6 +75,7 @@ pub fn actor_failure(failure: &ActorFailure) -> String {
 pub fn block(reason: &BlockReason) -> String {
     match reason {
         BlockReason::Rollout(id) => format!("rollout {id} is at work in this environment"),
+        BlockReason::Restart => "targets are restarting in this environment".to_owned(),
         BlockReason::Planning => "it waits for its plan".to_owned(),
         BlockReason::Frozen(freeze) => with_text(format!("the environment is frozen by {}", freeze.by.name), Some(&freeze.why)),
     }
@@ -172,6 +173,38 @@ fn because(cause: Option<&FailureCause>) -> String {
     }
 }
 
+/// Renders what happened to instances and targets, such as `shop/web: exit 7, restart 37`.
+fn fleet_sentence(event: &Event) -> Option<String> {
+    let data = |key| event.data.get(&key).map_or("", String::as_str);
+    let (pipeline, targets, why) = (data(DataKey::Pipeline), data(DataKey::Targets), event.why.as_deref());
+    let service =
+        || event.data.get(&DataKey::Service).map_or_else(|| pipeline.to_owned(), |service| format!("{pipeline}/{service}"));
+    Some(match event.kind {
+        EventKind::InstanceFailed => format!("{}: {}", service(), why.unwrap_or("not healthy")),
+        EventKind::InstanceRestarted => format!("{}: {}, restart {}", service(), why.unwrap_or("ended"), data(DataKey::Restarts)),
+        EventKind::InstanceRecovered => format!("{}: healthy again", service()),
+        EventKind::FleetInstancesChanged => {
+            let [failed, restarted, recovered] = [DataKey::Failed, DataKey::Restarts, DataKey::Healthy].map(data);
+            format!("further instances: {failed} failed, {restarted} restarted, {recovered} recovered")
+        }
+        EventKind::FleetPresenceChanged => {
+            format!("{} connected, {} disconnected", data(DataKey::Connected), data(DataKey::Disconnected))
+        }
+        EventKind::FleetLostTargetsChanged => match data(DataKey::Lost) {
+            "0" => format!("{} no longer lost: {targets}", data(DataKey::Returned)),
+            lost => format!("{lost} lost: {targets}"),
+        },
+        EventKind::EnvironmentRestartRequested => match event.data.get(&DataKey::Target) {
+            Some(target) => with_text(format!("{pipeline} on {target}"), why),
+            None => with_text(pipeline.to_owned(), why),
+        },
+        EventKind::EnvironmentRestartAdvanced | EventKind::EnvironmentRestartEnded => {
+            format!("{pipeline}: {} of {targets} targets restarted", data(DataKey::Healthy))
+        }
+        _ => return None,
+    })
+}
+
 /// Renders the reasons of builds and pushes, which have no numbers.
 fn event_sentence(event: &Event) -> Option<String> {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
@@ -200,7 +233,7 @@ pub fn event_why(event: &Event) -> Option<String> {
     if let Some(rejection) = &event.rejection {
         return Some(format!("{rejection}: {}", rejection.hint()));
     }
-    if let Some(sentence) = event_sentence(event) {
+    if let Some(sentence) = fleet_sentence(event).or_else(|| event_sentence(event)) {
         return Some(sentence);
     }
     let Some(code) = event.data.get(&DataKey::Reason) else { return event.why.clone() };

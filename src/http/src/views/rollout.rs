@@ -6,13 +6,14 @@ use utoipa::ToSchema;
 
 use super::{
     build::millis,
+    failure::FailedTargetView,
+    health::HealthView,
     plan::TimingView,
     reason,
     targets::{TargetSet, name_of},
 };
 use crate::waits::RolloutWait;
 use swell_model::{
-    fleet::observation::TargetFailure,
     release::{Release, release_key},
     rollout::{
         FailedTarget, Rollout, RolloutCounts, RolloutState, VerdictRecord,
@@ -55,6 +56,8 @@ pub struct RolloutView {
     pub total: u32,
     /// Targets by state.
     pub counts: Counts,
+    /// Present health of the environment, while the release that it deployed is the stable one; null in lists.
+    pub health: Option<HealthView>,
     /// Number of the current wave, from 1.
     pub wave: u32,
     /// Current gate; null after the last.
@@ -203,57 +206,11 @@ pub struct VerdictView {
     pub at: u64,
 }
 
-/// Failure of a target.
-#[derive(Debug, Clone, Serialize, ToSchema)]
-pub struct FailedTargetView {
-    /// Name of the target.
-    pub target: String,
-    /// Whether it failed while being reverted.
-    pub reverting: bool,
-    /// Time of the failure.
-    pub at: u64,
-    /// Failure as the target reported it.
-    #[serde(flatten)]
-    pub failure: TargetFailureView,
-}
-
-/// Failure as a target reported it.
-#[derive(Debug, Clone, Serialize, ToSchema)]
-pub struct TargetFailureView {
-    /// Name of the service, if one failed.
-    pub service: Option<String>,
-    /// Sentence that says what failed and why.
-    pub reason: String,
-    /// What to do about it.
-    pub hint: String,
-    /// End of the process, such as `exit 3`.
-    pub exit: Option<String>,
-    /// Result of the last probe.
-    pub probe: Option<String>,
-    /// End of the output, at most 4 KiB.
-    pub output: String,
-    /// Digest of up to 64 KiB of output, for `/v1/blobs/{digest}`.
-    pub output_blob: Option<String>,
-}
-
-impl From<TargetFailure> for TargetFailureView {
-    fn from(failure: TargetFailure) -> Self {
-        Self {
-            service: failure.service.map(|name| name.to_string()),
-            reason: failure.reason,
-            hint: failure.hint,
-            exit: failure.exit,
-            probe: failure.probe,
-            output: failure.output,
-            output_blob: failure.output_blob.map(|digest| digest.to_string()),
-        }
-    }
-}
-
 impl RolloutView {
     /// The rollout with its waves, failures and timing.
     pub fn full<T: ReadTables>(tables: &T, rollout: &Rollout, wait: Option<RolloutWait>) -> Result<Self, TablesError> {
         let mut view = Self::brief(rollout, wait);
+        view.health = HealthView::after(tables, rollout)?;
         for number in 0..rollout.plan.waves.len() as u32 {
             view.waves.push(wave(tables, rollout, number)?);
         }
@@ -299,6 +256,7 @@ impl RolloutView {
             }),
             total: rollout.plan.total,
             counts: Counts::of_all(rollout),
+            health: None,
             wave: rollout.wave + 1,
             gate: at_gate.then(|| GateView {
                 gate: rollout.gate.name().to_owned(),

@@ -161,8 +161,10 @@ impl<'a, T: Tables> Context<'a, T> {
             self.next.ordinal += 1;
             events.push(event);
         }
+        self.cluster.revision = self.index;
         self.tables.put(&self.cluster)?;
-        let outcome = Outcome { subject, created: self.created, last_event: self.cluster.last_event, replayed: false };
+        let outcome =
+            Outcome { subject, created: self.created, index: self.index, last_event: self.cluster.last_event, replayed: false };
         Ok(Applied { outcome, events, changes: Vec::new() })
     }
 

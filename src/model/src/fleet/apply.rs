@@ -12,7 +12,9 @@ use crate::{
         Environment, PortLeases, Presence, Target, TargetByAddress, TargetByName, TargetState,
         attributes::{delete_target, put_target},
         chunk::{TargetChunk, change_set, chunk_of},
-        connected_of, existing_of, is_member,
+        connected_of, existing_of,
+        instance_events::InstanceEvents,
+        is_member,
         join_apply::join,
         lost_of,
         observation::{Observation, TargetReports, observation_key},
@@ -188,7 +190,7 @@ fn report<T: Tables>(context: &mut Context<'_, T>, targets: &[TargetReports]) ->
     let reporting: RoaringBitmap = targets.iter().map(|target| target.target).collect();
     let known = existing_of(context.tables, &reporting)? - displaced_of(context.tables, &reporting)?;
     let mut progress = rollout_apply::Progress::default();
-    let (mut observed, mut newer) = (ObservedBatch::default(), 0);
+    let (mut observed, mut events) = (ObservedBatch::default(), InstanceEvents::default());
     for TargetReports { target, origin, reports } in targets.iter().filter(|target| known.contains(target.target)) {
         for report in reports {
             let known: Option<Observation> = context.tables.get(&observation_key(&report.pipeline, *target))?;
@@ -200,12 +202,11 @@ fn report<T: Tables>(context: &mut Context<'_, T>, targets: &[TargetReports]) ->
             context.tables.put(&observation)?;
             observed.observe(context.tables, &observation)?;
             progress.observe(context, &observation)?;
-            newer += 1;
+            events.observe(context, known.as_ref().map(|known| &known.report), &observation)?;
         }
     }
     observed.save(context.tables)?;
     progress.save(context)?;
-    let event = context.event(Subject::Cluster, EventKind::FleetReported);
-    event.data(DataKey::Targets, targets.len()).data(DataKey::Reports, newer);
+    events.finish(context);
     Ok(Subject::Cluster)
 }

@@ -51,6 +51,20 @@ impl<V: Ord> ChunkValues<V> {
         self.0.retain(|(_, targets)| !targets.is_empty());
     }
 
+    /// Sets or removes the value of one target. Returns whether that changed anything.
+    pub(crate) fn replace(&mut self, target: u32, value: Option<&V>) -> bool
+    where
+        V: Clone,
+    {
+        let is_other = self.get(target) != value;
+        if is_other {
+            let mut only = TargetChunk::default();
+            only.insert(target);
+            self.set(only, value.cloned());
+        }
+        is_other
+    }
+
     /// The targets whose value differs from the one in `other`.
     pub fn moved(&self, other: &Self) -> TargetChunk {
         let stayed = self.0.iter().fold(TargetChunk::default(), |all, (value, targets)| all | (*targets & other.with(value)));

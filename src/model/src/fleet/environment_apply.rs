@@ -11,7 +11,10 @@ use crate::{
     fleet::{Environment, EnvironmentMembers, Freeze, LABELS_MAX, PolicyLimits, Target, chunk::change_set},
     ids::EnvironmentName,
     rejection::{Rejection, RuleError},
-    rollout::{Deployment, apply::catch_up},
+    rollout::{
+        Deployment,
+        apply::{catch_up, restart},
+    },
     tables::{Scan, Tables, key},
     units::Amount,
 };
@@ -24,6 +27,10 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Environmen
             set_frozen(context, name, Some(freeze))
         }
         EnvironmentAction::Unfreeze { name } => set_frozen(context, name, None),
+        EnvironmentAction::Restart { name, pipeline, target, why } => {
+            restart::request(context, name, pipeline, target.as_ref(), why.as_ref())
+        }
+        EnvironmentAction::AdvanceRestart { name, pipeline, overdue } => restart::advance(context, name, pipeline, overdue),
         EnvironmentAction::CatchUp { name, pipeline, targets, given_up } => catch_up(context, name, pipeline, targets, given_up),
         EnvironmentAction::ClearQuarantine { name, release } => {
             let mut environment = context.environment(name)?;

@@ -5,6 +5,7 @@ mod attributes;
 pub mod chunk;
 pub mod chunk_values;
 pub(crate) mod environment_apply;
+mod instance_events;
 pub(crate) mod join_apply;
 mod membership;
 pub mod observation;

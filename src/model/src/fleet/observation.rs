@@ -35,6 +35,11 @@ pub enum Progress {
 }
 
 impl Progress {
+    /// Whether something is wrong with the release on the target.
+    pub const fn is_failing(self) -> bool {
+        matches!(self, Progress::Unhealthy | Progress::Failed)
+    }
+
     /// The stable name.
     pub const fn name(self) -> &'static str {
         match self {
@@ -115,6 +120,8 @@ pub enum AssignedBy {
     Change(RolloutId),
     /// The rollout reverted the target to the stable release.
     Revert(RolloutId),
+    /// No rollout: the [`Restart`](crate::rollout::Restart) of this number has reached the target, which replaces its instances once.
+    Restart(u64),
 }
 
 /// Report of an agent on one pipeline.
@@ -165,6 +172,11 @@ impl Report {
         self.failure = self.failure.map(TargetFailure::bounded);
         self.instances.truncate(INSTANCES_MAX);
         self
+    }
+
+    /// The instances that are not on their way out.
+    pub(crate) fn staying(&self) -> impl Iterator<Item = &InstanceObserved> {
+        self.instances.iter().filter(|instance| instance.state != InstanceState::Draining)
     }
 
     /// SHA-256 of its MessagePack with field names.

@@ -10,7 +10,7 @@ use crate::{
     fleet::{
         chunk::{TargetChunk, chunk_of, chunks_of},
         chunk_values::ChunkValues,
-        observation::{Observation, Progress, Report},
+        observation::{AssignedBy, Observation, Progress, Report},
     },
     ids::{PipelineName, ReleaseId},
     tables::{Key, ReadTables, Record, Table, Tables, TablesError, key},
@@ -27,26 +27,44 @@ pub struct ObservedTargets {
     pub settled: TargetChunk,
     /// Targets on which every service has a healthy instance, of any release.
     pub serving: TargetChunk,
+    /// Targets on which that release is unhealthy or does not start.
+    pub failing: TargetChunk,
+    /// Restarts of the present instances after their processes ended, by target. Most targets have none, and no entry.
+    pub restarts: BTreeMap<u32, u32>,
+    /// Number of the requested restart that each report answers, if any: [`AssignedBy::Restart`].
+    pub answered_restarts: ChunkValues<u64>,
 }
 
 impl ObservedTargets {
-    fn new(chunk: u32, pipeline: PipelineName) -> Self {
-        let (settled, serving) = (TargetChunk::default(), TargetChunk::default());
-        Self { chunk, pipeline, releases: ChunkValues::default(), settled, serving }
+    /// Reads the record of a chunk, which is empty where no target has reported.
+    pub(crate) fn load<T: ReadTables>(tables: &T, chunk: u32, pipeline: &PipelineName) -> Result<Self, TablesError> {
+        Ok(tables.get(&observed_key(chunk, pipeline))?.unwrap_or_else(|| Self {
+            chunk,
+            pipeline: pipeline.clone(),
+            releases: ChunkValues::default(),
+            settled: TargetChunk::default(),
+            serving: TargetChunk::default(),
+            failing: TargetChunk::default(),
+            restarts: BTreeMap::new(),
+            answered_restarts: ChunkValues::default(),
+        }))
     }
 
     /// Replaces the report of `target`, which the chunk covers. Returns whether that changed anything.
     fn set(&mut self, target: u32, report: Option<&Report>) -> bool {
         let mut is_changed = self.settled.set(target, report.is_some_and(is_settled));
         is_changed |= self.serving.set(target, report.is_some_and(|report| report.serving));
-        let release = report.map(|report| &report.release);
-        if self.releases.get(target) != release {
-            let mut only = TargetChunk::default();
-            only.insert(target);
-            self.releases.set(only, release.cloned());
-            is_changed = true;
-        }
-        is_changed
+        is_changed |= self.failing.set(target, report.is_some_and(|report| report.progress.is_failing()));
+        is_changed |= self.releases.replace(target, report.map(|report| &report.release));
+        let answered = match report.and_then(|report| report.assigned_by) {
+            Some(AssignedBy::Restart(number)) => Some(number),
+            _ => None,
+        };
+        is_changed |= self.answered_restarts.replace(target, answered.as_ref());
+        let restarts =
+            report.into_iter().flat_map(Report::staying).map(|instance| instance.restarts).fold(0, u32::saturating_add);
+        let before = if restarts == 0 { self.restarts.remove(&target) } else { self.restarts.insert(target, restarts) };
+        is_changed || before.unwrap_or(0) != restarts
     }
 
     fn store<T: Tables>(&self, tables: &mut T) -> Result<(), TablesError> {
@@ -81,10 +99,7 @@ impl ObservedBatch {
         let chunk = chunk_of(*target);
         let (observed, is_changed) = match self.0.entry((report.pipeline.clone(), chunk)) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                let known = tables.get(&observed_key(chunk, &report.pipeline))?;
-                new.insert((known.unwrap_or_else(|| ObservedTargets::new(chunk, report.pipeline.clone())), false))
-            }
+            Entry::Vacant(new) => new.insert((ObservedTargets::load(tables, chunk, &report.pipeline)?, false)),
         };
         *is_changed |= observed.set(*target, Some(report));
         Ok(())

@@ -128,6 +128,8 @@ impl Record for TargetByAddress {
 pub struct LostTargets {
     pub chunk: u32,
     pub targets: TargetChunk,
+    /// Time at which each of them was declared lost.
+    pub since: BTreeMap<u32, Timestamp>,
 }
 
 impl Record for LostTargets {
@@ -147,7 +149,7 @@ impl ChunkRecord for LostTargets {
     type Owner = ();
 
     fn new((): &(), chunk: u32, targets: TargetChunk) -> Self {
-        Self { chunk, targets }
+        Self { chunk, targets, since: BTreeMap::new() }
     }
 
     fn chunk(&self) -> (u32, &TargetChunk) {

@@ -7,13 +7,13 @@ use crate::{
     event::{DataKey, EventKind, Subject},
     fleet::{
         self, Environment, EnvironmentMembers, LostTargets, ObservedTargets, Target, TargetByAddress,
-        chunk::{SetChange, change_set, chunk_of},
+        chunk::{ChunkRecord, TargetChunk, change_set, chunk_of, chunks_of},
         observation::{Observation, observation_key},
         observed, port_leases,
     },
     ids::EnvironmentName,
     rejection::RuleError,
-    rollout::Deployment,
+    rollout::{Deployment, TargetSample},
     tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
 };
 
@@ -23,10 +23,30 @@ pub(super) fn change_lost<T: Tables>(
     lost: &RoaringBitmap,
     found: &RoaringBitmap,
 ) -> Result<(), RuleError> {
-    let change = change_set::<LostTargets, _>(context.tables, &(), lost, found)?;
-    if change != SetChange::default() {
+    let (mut newly_lost, mut returned) = (RoaringBitmap::new(), RoaringBitmap::new());
+    for chunk in chunks_of(&(lost | found)).into_keys() {
+        let known = context.tables.get(&key(chunk))?;
+        let mut record = known.unwrap_or_else(|| LostTargets::new(&(), chunk, TargetChunk::default()));
+        let (before, after) = (record.targets, (record.targets | TargetChunk::of(lost, chunk)) - TargetChunk::of(found, chunk));
+        if before == after {
+            continue;
+        }
+        let added = (after - before).bitmap(chunk);
+        record.targets = after;
+        record.since.retain(|target, _| after.contains(*target));
+        record.since.extend(added.iter().map(|target| (target, context.at)));
+        if after.is_empty() { context.tables.delete::<LostTargets>(&key(chunk)) } else { context.tables.put(&record) }?;
+        newly_lost |= added;
+        returned |= (before - after).bitmap(chunk);
+    }
+    let moved = TargetSample::of(context.tables, &(&newly_lost | &returned))?;
+    if moved.count > 0 {
+        let names: Vec<&str> = moved.names.iter().map(|name| name.as_str()).collect();
         let event = context.event(Subject::Cluster, EventKind::FleetLostTargetsChanged);
-        event.data(DataKey::Lost, change.added).data(DataKey::Returned, change.removed);
+        event
+            .data(DataKey::Lost, newly_lost.len())
+            .data(DataKey::Returned, returned.len())
+            .data(DataKey::Targets, names.join(", "));
     }
     Ok(())
 }

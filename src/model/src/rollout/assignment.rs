@@ -222,8 +222,13 @@ pub fn assigned_release(deployment: &Deployment, rollout: Option<&Rollout>, targ
     retained.or_else(before).unwrap_or(&deployment.stable).clone()
 }
 
-/// The step of the open `rollout` that assigned `target` its release. None where the rollout has not touched it.
-pub fn assigned_by(rollout: &Rollout, target: u32) -> Option<AssignedBy> {
+/// The step of the open `rollout` that assigned `target` its release, or without one the restart that has reached it. None where neither
+/// has touched it.
+pub fn assigned_by(deployment: &Deployment, rollout: Option<&Rollout>, target: u32) -> Option<AssignedBy> {
+    let Some(rollout) = rollout else {
+        let restart = deployment.open_restart()?;
+        return restart.batch.contains(target).then_some(AssignedBy::Restart(restart.number));
+    };
     if rollout.sets.reverted.contains(target) {
         return Some(AssignedBy::Revert(rollout.id));
     }
@@ -301,7 +306,7 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                 none => none.insert(deployments_in(self.tables, name)?),
             };
             for (deployment, rollout) in there {
-                if let Some(step) = rollout.as_ref().and_then(|rollout| assigned_by(rollout, target.index)) {
+                if let Some(step) = assigned_by(deployment, rollout.as_ref(), target.index) {
                     steps.entry(deployment.pipeline.clone()).or_insert(step);
                 }
                 let Some(id) = assigned_release(deployment, rollout.as_ref(), target.index) else { continue };

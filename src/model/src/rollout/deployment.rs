@@ -9,7 +9,7 @@ use crate::{
     change::Change,
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     release::Uses,
-    rollout::{PreviousAssignments, Purpose, RollbackReason, RolloutHead, RolloutState},
+    rollout::{PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState},
     tables::{Key, ReadTables, Record, Table, TablesError, key},
     units::Timestamp,
 };
@@ -64,6 +64,9 @@ pub struct Deployment {
     /// Stragglers that were assigned the stable release and were not healthy on it at the last step.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     pub catching_up: RoaringBitmap,
+    /// The restart that is under way, or else the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<Restart>,
     /// The log index of its last change; 0 before it was first stored.
     #[serde(default)]
     pub revision: u64,
@@ -124,6 +127,7 @@ impl Deployment {
             retained: Vec::new(),
             stragglers: RoaringBitmap::new(),
             catching_up: RoaringBitmap::new(),
+            restart: None,
             revision: 0,
         }
     }
@@ -136,6 +140,11 @@ impl Deployment {
     /// The rollout at work, else the rollback that waits to begin. Stragglers take no step meanwhile.
     pub fn rollout_under_way(&self) -> Option<RolloutId> {
         self.rollout.or(self.rollback)
+    }
+
+    /// The restart that is under way. Deploys wait for its present batch; a rollback ends it at once.
+    pub fn open_restart(&self) -> Option<&Restart> {
+        self.restart.as_ref().filter(|restart| restart.state == RestartState::Restarting)
     }
 
     /// Whether it assigns a release to targets.

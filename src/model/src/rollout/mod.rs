@@ -10,6 +10,9 @@ pub mod plan;
 pub mod plan_input;
 mod reason;
 pub(crate) mod record;
+mod restart;
+mod restart_answers;
+pub mod restart_steps;
 mod stage_clock;
 mod state;
 pub mod stragglers;
@@ -29,6 +32,7 @@ pub use self::{
         ChunkSets, OpenRollout, PlacedChunks, RolloutByPipeline, RolloutCounts, RolloutEvidence, RolloutHead, RolloutPlan,
         RolloutPlanTargets, RolloutPlanWave, RolloutTargets,
     },
+    restart::{Restart, RestartState},
     stage_clock::{Stage, StageClock},
     state::{
         ELAPSED_EVERY, ELAPSED_SHARE, FAILURES_KEPT_MAX, FailedTarget, Gate, Pause, PreviousAssignments, Purpose, RolloutState,

@@ -385,7 +385,8 @@ pub fn blocked(environment: &Environment, deployment: Option<&Deployment>, purpo
     let frozen = environment.frozen.clone().map(BlockReason::Frozen);
     // A rollback that waits for its plan will take the place of the rollout at work: this one follows it.
     let holder = deployment.and_then(|deployment| deployment.rollback.or(deployment.rollout));
-    frozen.or_else(|| holder.map(BlockReason::Rollout))
+    let restart = deployment.and_then(Deployment::open_restart).map(|_| BlockReason::Restart);
+    frozen.or_else(|| holder.map(BlockReason::Rollout)).or(restart)
 }
 
 fn refused(subject: &Subject, error: PlanError) -> Rejection {

@@ -50,6 +50,8 @@ impl TargetSample {
 pub enum BlockReason {
     /// Another rollout of this pipeline in this environment has not ended.
     Rollout(RolloutId),
+    /// A batch of targets is restarting.
+    Restart,
     /// The environment is frozen.
     Frozen(Freeze),
     /// It has no plan yet, which the leader makes.
@@ -221,6 +223,7 @@ impl WaitReason {
     pub const fn code(&self) -> &'static str {
         match self {
             WaitReason::Blocked(BlockReason::Rollout(_)) => "rollout",
+            WaitReason::Blocked(BlockReason::Restart) => "restart",
             WaitReason::Blocked(BlockReason::Frozen(_)) => "frozen",
             WaitReason::Blocked(BlockReason::Planning) => "planning",
             WaitReason::NextStep => "next-step",

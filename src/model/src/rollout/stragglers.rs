@@ -25,7 +25,7 @@ pub(crate) fn is_straggler(observed: &ObservedSets, target: u32, release: Option
     observed.serving.contains(target) && release.is_some_and(runs)
 }
 
-/// Limits on how fast the stragglers of a deployment follow its stable release.
+/// Limits on how fast the stragglers of a deployment follow its stable release, and its targets restart. The two share them.
 pub(crate) struct Pace {
     /// Targets of earlier steps that are not healthy on the stable release yet, without lost ones.
     pub at_risk: RoaringBitmap,
@@ -34,9 +34,9 @@ pub(crate) struct Pace {
     /// The most targets that may be at risk at once.
     pub max_unavailable: u32,
     /// Whether the targets at risk must all be in one zone.
-    spread_zone: bool,
+    pub spread_zone: bool,
     /// Time after which the targets of a step no longer hold up the others.
-    deadline: Millis,
+    pub deadline: Millis,
 }
 
 impl Pace {
@@ -45,8 +45,12 @@ impl Pace {
         let Some(stable) = &deployment.stable else { return Ok(None) };
         let Some(release) = tables.get::<Release>(&release_key(stable))? else { return Ok(None) };
         let Some(environment) = tables.get::<Environment>(&key(deployment.environment.as_str()))? else { return Ok(None) };
-        let mut at_risk = &deployment.catching_up & &members(tables, &environment.name)?;
+        let members = members(tables, &environment.name)?;
+        let mut at_risk = &deployment.catching_up & &members;
         at_risk -= ObservedSets::of(tables, &deployment.pipeline, &at_risk)?.settled_on(Some(stable));
+        if let Some(restart) = deployment.open_restart() {
+            at_risk |= (&restart.batch & &members) - restart.answers(tables, &deployment.pipeline)?.healthy;
+        }
         let lost = lost_of(tables, &at_risk)?;
         at_risk -= &lost;
         let deploy = release.file.deploy_to(&environment.name);
@@ -74,13 +78,13 @@ pub struct StepClock {
 }
 
 impl StepClock {
-    /// Time since the last step was first seen, at `now` by the clock.
-    pub fn elapsed(&mut self, deployment: &Deployment, now: Millis) -> Millis {
+    /// Time since the step of `targets` was first seen, at `now` by the clock.
+    pub fn elapsed(&mut self, targets: &RoaringBitmap, now: Millis) -> Millis {
         let since = match &self.step {
-            Some((step, since)) if *step == deployment.catching_up => *since,
+            Some((step, since)) if step == targets => *since,
             _ => now,
         };
-        self.step = Some((deployment.catching_up.clone(), since));
+        self.step = Some((targets.clone(), since));
         Millis(now.0.saturating_sub(since.0))
     }
 }
@@ -124,7 +128,7 @@ pub fn next<T: ReadTables>(
 }
 
 /// Whether a rollout changes the stragglers, or is about to. A rollout that is blocked by a freeze does not.
-fn is_taken_along<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<bool, TablesError> {
+pub(super) fn is_taken_along<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<bool, TablesError> {
     if deployment.rollout_under_way().is_some() {
         return Ok(true);
     }

@@ -1,6 +1,6 @@
 //! Derives a whole route table from state, for tests and the simulation, which compare it with what servers keep up to date: the healthy
-//! instances of every service that has a port. Instances of lost targets are left out while other targets serve. If all are lost, their
-//! instances stay, since the network between servers and agents may have failed and not the services.
+//! instances of every service that has a port. Instances of cordoned and lost targets are left out while targets of a better
+//! [`Standing`] serve.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use crate::{
     pipeline_file::Service,
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, assignment::StateVersion},
-    routing::table::{Instance, InstanceState as Routed, RouteTable, ServiceKey, ServiceRoute, Weights},
+    routing::table::{Instance, InstanceState as Routed, RouteTable, ServiceKey, ServiceRoute, Standing, Weights},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
@@ -36,8 +36,8 @@ pub fn route_table<T: ReadTables>(tables: &T, applied: u64) -> Result<RouteTable
     Ok(RouteTable::new(StateVersion { cluster: cluster.generation, index: applied }, services))
 }
 
-/// An instance with whether its target is lost.
-type Candidate = (Instance, bool);
+/// An instance with the standing of its target.
+type Candidate = (Instance, Standing);
 
 type ByRelease = BTreeMap<ReleaseId, Vec<Candidate>>;
 
@@ -72,7 +72,10 @@ fn routes_of<T: ReadTables>(
             let release = releases.of(tables, &instance.release)?;
             if let Some(route) = route(instance, &target, release) {
                 let of_service = instances.entry(instance.service.clone()).or_default();
-                of_service.entry(instance.release.clone()).or_default().push((route, lost.contains(observation.target)));
+                of_service
+                    .entry(instance.release.clone())
+                    .or_default()
+                    .push((route, Standing::of(target.cordoned.is_some(), lost.contains(target.index))));
             }
         }
     }
@@ -107,13 +110,13 @@ fn route(instance: &InstanceObserved, target: &Target, release: Option<&Release>
     Some(Instance { target: target.info.name.clone(), zone: target.info.zone.clone(), address, state })
 }
 
-/// Leaves out the instances of lost targets while other instances of the service serve.
+/// Leaves out the instances of cordoned and lost targets while other instances of the service serve.
 fn reachable(by_release: ByRelease) -> BTreeMap<ReleaseId, Vec<Instance>> {
-    let answers = |(instance, is_lost): &Candidate| !is_lost && instance.state == Routed::Serving;
-    let without_lost = by_release.values().flatten().any(answers) || !is_enforced(Check::LastInstancesStay);
+    let serving = by_release.values().flatten().filter(|(instance, _)| instance.state == Routed::Serving);
+    let best = serving.map(|(_, standing)| *standing).min().unwrap_or(Standing::Lost);
+    let best = if is_enforced(Check::LastInstancesStay) { best } else { Standing::InService };
     let kept = |(release, candidates): (ReleaseId, Vec<Candidate>)| {
-        let kept =
-            candidates.into_iter().filter(|(_, is_lost)| !(without_lost && *is_lost && is_enforced(Check::LostInstancesLeave)));
+        let kept = candidates.into_iter().filter(|(_, standing)| *standing <= best || !is_enforced(Check::LostInstancesLeave));
         let instances: Vec<Instance> = kept.map(|(instance, _)| instance).collect();
         (!instances.is_empty()).then_some((release, instances))
     };

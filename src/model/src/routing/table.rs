@@ -200,6 +200,26 @@ pub struct Instance {
     pub state: InstanceState,
 }
 
+/// How fit a target is for traffic, the best first. A service is routed to the best standing that serves it, so that neither cordons nor
+/// a failed network between servers and agents take it away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Standing {
+    InService,
+    Cordoned,
+    Lost,
+}
+
+impl Standing {
+    /// The standing of a target.
+    pub const fn of(is_cordoned: bool, is_lost: bool) -> Self {
+        match (is_cordoned, is_lost) {
+            (_, true) => Self::Lost,
+            (true, false) => Self::Cordoned,
+            (false, false) => Self::InService,
+        }
+    }
+}
+
 /// State of an instance, as far as gateways need it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -58,7 +58,7 @@ fn assignments(tables: &MemoryTables) -> BTreeMap<u32, Assignments> {
         let own = places.iter().filter(|(deployment, _, members)| deployment.pipeline == *pipeline && members.contains(target));
         for (deployment, rollout, _) in own.rev() {
             let release = assigned_release(deployment, rollout.as_ref(), target);
-            let by = rollout.as_ref().and_then(|rollout| assigned_by(rollout, target));
+            let by = assigned_by(deployment, rollout.as_ref(), target);
             if release.is_some() || by.is_some() {
                 return Desired { release, environment: Some(deployment.environment.clone()), by, ports };
             }

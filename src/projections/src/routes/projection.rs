@@ -17,7 +17,7 @@ use swell_model::{
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
     release::{Release, release_key},
     rollout::{Deployment, OpenRollout, RolloutHead, assignment::StateVersion},
-    routing::table::{Instance, InstanceState, RouteTable, ServiceKey, ServiceRoute, Weights},
+    routing::table::{Instance, InstanceState, RouteTable, ServiceKey, ServiceRoute, Standing, Weights},
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
 
@@ -51,6 +51,7 @@ struct TargetAddress {
     name: TargetName,
     zone: String,
     address: IpAddr,
+    is_cordoned: bool,
 }
 
 /// An instance that a gateway may be sent: a service may have 50,000, of which a gateway gets few.
@@ -217,14 +218,12 @@ impl Routes {
             let list: Vec<_> = by_target.filter(is_own).filter_map(candidate).collect();
             releases.push((release, list));
         }
-        // Silence of agents alone must not take a service away: lost targets are left out only while others serve.
-        let is_present = |candidate: &Candidate<'_>| !self.lost.contains(candidate.target);
-        let serves = |candidate: &Candidate<'_>| is_present(candidate) && candidate.state == InstanceState::Serving;
-        let has_present = releases.iter().any(|(_, list)| list.iter().any(serves));
+        let standing =
+            |candidate: &Candidate<'_>| Standing::of(candidate.place.is_cordoned, self.lost.contains(candidate.target));
+        let serving = releases.iter().flat_map(|(_, list)| list).filter(|candidate| candidate.state == InstanceState::Serving);
+        let best = serving.map(standing).min().unwrap_or(Standing::Lost);
         for (release, mut list) in releases {
-            if has_present {
-                list.retain(is_present);
-            }
+            list.retain(|candidate| standing(candidate) <= best);
             choose(&mut list);
             if !list.is_empty() {
                 route.releases.insert(release.clone(), list.iter().map(Candidate::instance).collect());
@@ -261,7 +260,12 @@ impl Routes {
 
     fn set_target(&mut self, target: &Target, touched: &mut Touched) {
         let info = &target.info;
-        let address = TargetAddress { name: info.name.clone(), zone: info.zone.clone(), address: info.address };
+        let address = TargetAddress {
+            name: info.name.clone(),
+            zone: info.zone.clone(),
+            address: info.address,
+            is_cordoned: target.cordoned.is_some(),
+        };
         if self.targets.get(&target.index) != Some(&address) {
             self.targets.insert(target.index, address);
             self.touch_targets(&RoaringBitmap::from([target.index]), touched);

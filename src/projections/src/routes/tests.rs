@@ -21,7 +21,7 @@ use swell_model::{
     routing::{
         derive::route_table,
         messages::{GatewayHello, GatewayId, ServedServices},
-        table::{RouteTable, RoutesHash, ServiceKey, ServiceRoute},
+        table::{RouteTable, RoutesHash, ServiceKey},
     },
     tables::{MemoryTables, Record, Tables, key},
 };
@@ -392,20 +392,17 @@ fn gateway_is_sent_only_services_that_it_serves() {
 }
 
 #[test]
-fn cordoned_target_keeps_serving() {
-    let (templates, mut routes) = large(10);
+fn cordoned_target_is_left_out_while_another_serves() {
+    let (templates, mut routes) = large(3);
     let service: ServiceKey = "shop/production/web".parse().unwrap();
     let mut tables = MemoryTables::new();
-    let mut recording = RecordingTables::new(&mut tables);
-    let cordoned = Target { cordoned: Some("disk".into()), info: info(1), index: 1, ..templates.target.clone() };
-    recording.put(&cordoned).unwrap();
-    let before = routes.route(&service, |_| {}).unwrap();
-    let changes = recording.into_changes();
-    routes.update(&AppliedBatch { index: 102, changes, events: Vec::new() }, &tables).unwrap();
-    let after = routes.route(&service, |_| {}).unwrap();
-    let targets =
-        |route: &ServiceRoute| route.releases.values().flatten().map(|instance| instance.target.clone()).collect::<Vec<_>>();
-    assert_eq!(targets(&before), targets(&after));
+    for (index, routed) in [(0, 2), (1, 1), (2, 3)] {
+        let mut recording = RecordingTables::new(&mut tables);
+        recording.put(&Target { cordoned: Some("disk".into()), info: info(index), index, ..templates.target.clone() }).unwrap();
+        let batch = AppliedBatch { index: 102 + u64::from(index), changes: recording.into_changes(), events: Vec::new() };
+        assert!(routes.update(&batch, &tables).unwrap().contains(&service));
+        assert_eq!(routes.route(&service, |_| {}).unwrap().releases.values().flatten().count(), routed);
+    }
 }
 
 #[test]

@@ -157,7 +157,10 @@ fn print_golden() {
         last_at: Timestamp(2),
     };
     world.tables.put(&ArchiveSegment { level: 1, number: 4, summary }).unwrap();
-    world.tables.put(&LostTargets { chunk: 0, targets: TargetChunk::of(&[3].into(), 0) }).unwrap();
+    world
+        .tables
+        .put(&LostTargets { chunk: 0, targets: TargetChunk::of(&[3].into(), 0), since: [(3, world.now)].into() })
+        .unwrap();
     world.ok(ClusterAction::RecordActorFailure { subject: Subject::Cluster, why: Some("it fails".into()) });
     let with_key = RepositoryAction::Create { name: name("docs"), default_branch: "main".into() };
     let command = Command { idempotency_key: Some("again".into()), ..world.command(with_key) };

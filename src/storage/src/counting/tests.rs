@@ -161,6 +161,10 @@ fn report(world: &World, rollout: RolloutId, target: u32, progress: Progress) ->
     Report { pipeline, release, assigned_by, progress, serving: true, instances: Vec::new(), failure }
 }
 
+fn restart() -> EnvironmentAction {
+    EnvironmentAction::Restart { name: name("production"), pipeline: name("shop"), target: Some(name("web-3")), why: None }
+}
+
 fn freeze() -> EnvironmentAction {
     EnvironmentAction::Freeze { name: name("production"), why: "holidays".into() }
 }
@@ -211,6 +215,11 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("uncordon", |world, _| {
         world.ok(FleetAction::Cordon { name: name("web-3"), why: "its disk is replaced".into() });
         FleetAction::Uncordon { name: name("web-3") }.into()
+    }),
+    ("restart of one target", |_, _| restart().into()),
+    ("step of a restart", |world, _| {
+        world.ok(restart());
+        EnvironmentAction::AdvanceRestart { name: name("production"), pipeline: name("shop"), overdue: Default::default() }.into()
     }),
     ("freeze", |_, _| freeze().into()),
     ("unfreeze", |world, _| {

@@ -328,12 +328,12 @@ fn batch_of_reports_is_one_event_per_rollout() {
     let reports: Vec<_> = (0..5000).map(|number| (number % 20, report.clone())).collect();
     let action = world.reports(reports.clone());
     let events = world.ok(action).events;
-    assert_eq!(events.len(), 2, "one for the rollout, one for the batch");
-    assert_eq!(events[1].data[&DataKey::Reports], "5000");
+    assert_eq!(events.len(), 1, "one for the rollout");
+    assert_eq!(events[0].data[&DataKey::Healthy], "20");
     assert_eq!(world.rollout(id).sets.healthy.len(), 20);
     let action = world.reports(reports);
     let events = world.ok(action).events;
-    assert_eq!(events.len(), 1, "nothing new");
+    assert_eq!(events.len(), 0, "nothing new");
     let stranger = world.reports(vec![(20, report.clone())]);
     assert_eq!(world.refused(stranger), "invalid");
     let too_many = world.reports(vec![(0, report); 10_001]);

@@ -16,7 +16,7 @@ use crate::{
     fleet::{TargetInfo, observation::Progress},
     ids::{ReleaseId, RolloutId},
     rollout::{
-        Deployment, Purpose, RolloutState,
+        Purpose, RolloutState,
         stragglers::{StepClock, next},
     },
     units::Millis,
@@ -144,10 +144,7 @@ fn stragglers_on_their_way_are_at_risk_until_a_rollout_has_ended() {
 #[test]
 fn step_of_stragglers_is_timed_from_when_it_was_first_seen() {
     let mut clock = StepClock::default();
-    let mut elapsed = |step: RoaringBitmap, now| {
-        let deployment = Deployment { catching_up: step, ..Deployment::new(name("production"), name("shop")) };
-        clock.elapsed(&deployment, Millis(now)).0
-    };
+    let mut elapsed = |step: RoaringBitmap, now| clock.elapsed(&step, Millis(now)).0;
     assert_eq!(
         [elapsed(set([1]), 100), elapsed(set([1]), 500), elapsed(set([2]), 600), elapsed(set([2]), 700)],
         [0, 400, 0, 100]

@@ -59,6 +59,7 @@ impl EventReason for BlockReason {
     fn describe(&self, event: &mut Draft) {
         match self {
             BlockReason::Rollout(id) => event.data(DataKey::Reason, "rollout").data(DataKey::Rollout, id),
+            BlockReason::Restart => event.data(DataKey::Reason, "restart"),
             BlockReason::Planning => event.data(DataKey::Reason, "planning"),
             BlockReason::Frozen(freeze) => event.data(DataKey::Reason, "frozen").data(DataKey::By, &freeze.by).why(&freeze.why),
         };

@@ -7,6 +7,7 @@ mod event_reason;
 mod forward;
 mod progress;
 mod reconfigure;
+pub(crate) mod restart;
 mod start;
 mod steps;
 

@@ -188,7 +188,7 @@ fn count(head: &mut RolloutHead, targets: &mut RolloutTargets, observation: &Obs
     let step = if is_reverting { AssignedBy::Revert(head.id) } else { AssignedBy::Change(head.id) };
     // An earlier report may be on the same release, and no longer hold.
     let is_answer = report.assigned_by == Some(step);
-    let is_failed = is_answer && matches!(report.progress, Observed::Failed | Observed::Unhealthy);
+    let is_failed = is_answer && report.progress.is_failing();
     if is_reverting {
         let restored = if head.stable.is_none() { Observed::Stopped } else { Observed::Healthy };
         let restored = is_answer && report.progress == restored;

@@ -15,6 +15,7 @@ use crate::{
         BlockReason, Deployment, EndReason, PreviousAssignments, Purpose, RollbackReason, Rollout, RolloutState,
         apply::{
             create::quarantine,
+            restart,
             steps::{end, illegal, move_to, open, save},
         },
         availability,
@@ -44,6 +45,8 @@ pub(super) fn start<T: Tables>(
             return Err(Rejection::Held { subject: Subject::Rollout(id), holder: Subject::Rollout(holder) }.into());
         }
         Some(BlockReason::Frozen(_)) => return Err(Rejection::Frozen(place).into()),
+        // It was planned before the restart began.
+        Some(BlockReason::Restart) => return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into()),
         Some(BlockReason::Planning) | None => {}
     }
     let members = members(context.tables, &environment.name)?;
@@ -78,6 +81,7 @@ pub(super) fn start<T: Tables>(
     }
     if rollout.purpose == Purpose::Rollback {
         preempt(context, &mut deployment, &rollout)?;
+        restart::supersede(context, &mut deployment)?;
     }
     rollout.blocked = None;
     rollout.started_at = Some(context.at);

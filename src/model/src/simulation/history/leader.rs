@@ -71,7 +71,7 @@ impl History {
     fn catch_up(&mut self) -> Step {
         for deployment in state::deployments(&self.world.tables) {
             let place = (deployment.environment.clone(), deployment.pipeline.clone());
-            let waited = self.step_clocks.entry(place).or_default().elapsed(&deployment, Millis(self.world.now.0));
+            let waited = self.step_clocks.entry(place).or_default().elapsed(&deployment.catching_up, Millis(self.world.now.0));
             if let Some(action) = stragglers::next(&self.world.tables, &deployment, waited).unwrap() {
                 self.note("stragglers caught up");
                 self.lead(action)?;

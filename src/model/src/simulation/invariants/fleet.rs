@@ -112,7 +112,7 @@ impl Checks {
     /// Notes the targets whose desired state may change with the events of a command.
     pub(super) fn note_affected(&mut self, history: &History, applied: &Applied) {
         use EventKind::{EnvironmentCreated, EnvironmentTargetsCaughtUp, RolloutTargetsAssigned, RolloutTargetsReverted};
-        for event in &applied.events {
+        for event in applied.events.iter().filter(|event| !event.kind.as_str().starts_with("instance.")) {
             let affects_all = matches!(
                 event.kind,
                 EnvironmentCreated | EnvironmentTargetsCaughtUp | RolloutTargetsAssigned | RolloutTargetsReverted
@@ -144,7 +144,7 @@ impl Checks {
         Ok(())
     }
 
-    /// 12: a service that is served has an instance in the routes, and those of lost targets only if there is no other.
+    /// 12: a service that is served has an instance in the routes, and those of cordoned or lost targets only if there is no other.
     pub fn route_table(&self, history: &History, table: &RouteTable) -> Check {
         for deployment in state::deployments_in_use(&history.world.tables) {
             self.routes(history, deployment, table)?;
@@ -169,7 +169,8 @@ impl Checks {
         };
         let routed: RoaringBitmap = routed.into_iter().collect();
         let reachable = &serving - &self.lost;
-        let wanted = if reachable.is_empty() { serving } else { reachable };
+        let in_service = &reachable - cordoned_of(&history.world.tables, &reachable).unwrap();
+        let wanted = [in_service, reachable].into_iter().find(|targets| !targets.is_empty()).unwrap_or(serving);
         if routed == wanted { Ok(()) } else { Err(format!("12: {key} is routed to {routed:?}, and {wanted:?} serve")) }
     }
 }

@@ -1,0 +1,51 @@
+//! The present health of deployments as text, for every command that shows it. The server judges; this only words it.
+
+use super::or_dash;
+use crate::{context::Context, follow::failed_targets, human, views::Deployment};
+
+/// The columns RELEASE, HEALTH and RESTARTS. Where targets are not all on the stable release, each release has its number of them.
+pub fn columns(context: &Context, deployment: &Deployment) -> [String; 3] {
+    let health = &deployment.health;
+    let releases = if health.versions.iter().all(|version| Some(&version.release) == deployment.stable.as_ref()) {
+        or_dash(deployment.stable.clone())
+    } else {
+        health.versions.iter().map(|version| format!("{} ({})", version.release, version.targets)).collect::<Vec<_>>().join(", ")
+    };
+    let state = format!("{} {}/{}", context.output.state(health.state.name()), health.healthy, health.total);
+    [releases, state, health.restarts.to_string()]
+}
+
+/// `shop in production is down: 0 of 6 targets healthy; …`
+pub fn sentence(Deployment { pipeline, environment, health, .. }: &Deployment) -> String {
+    format!("{pipeline} in {environment} is {}: {}", health.state, health.summary)
+}
+
+/// A few lines on each deployment that is broken, to follow a table.
+pub fn alerts(deployments: &[Deployment]) -> String {
+    let mut out = String::new();
+    for deployment in deployments.iter().filter(|deployment| deployment.health.is_broken()) {
+        out += &format!("\n{}\n", sentence(deployment));
+        if let Some(failure) = &deployment.health.failure {
+            out += &format!("  {}: {}\n", failure.target, human::one_line(&failure.reason, 200));
+        }
+        out += &format!("  details: swell why {}\n", deployment.pipeline);
+    }
+    out
+}
+
+/// The health of a deployment with its releases, and the evidence of its first failure.
+pub fn explanation(deployment: &Deployment) -> String {
+    let Deployment { pipeline, environment, health, .. } = deployment;
+    let mut out = sentence(deployment) + "\n";
+    for version in &health.versions {
+        out += &format!("  {} on {}, {} healthy\n", version.release, human::count(version.targets, "target"), version.healthy);
+    }
+    for rollout in deployment.rollout.iter().chain(&deployment.next) {
+        out += &format!("  open rollout: swell why {rollout}\n");
+    }
+    if let Some(failure) = &health.failure {
+        out += &failed_targets(std::slice::from_ref(failure));
+        out += &format!("  more output: swell logs {pipeline} --env {environment} --target {}\n", failure.target);
+    }
+    out
+}

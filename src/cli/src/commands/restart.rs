@@ -1,0 +1,100 @@
+//! `swell restart`: replaces the instances of a pipeline by new ones of the same release, and follows that to its end.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::{body, choose, health};
+use crate::{
+    client::Client,
+    context::Context,
+    failure::{Exit, Failure, Result},
+    follow::FollowArgs,
+    views::{self, Deployment, Restart},
+};
+use swell_model::{rollout::RestartState, units::Millis};
+
+/// `swell restart PIPELINE`
+#[derive(Debug, clap::Args)]
+pub struct RestartArgs {
+    /// Name of the pipeline
+    pub pipeline: String,
+    /// Environment to restart it in [default: the only one that the pipeline runs in]
+    #[arg(long, short = 'e', value_name = "NAME")]
+    pub env: Option<String>,
+    /// Restart it only on this target [default: all that are not cordoned]
+    #[arg(long, value_name = "NAME")]
+    pub target: Option<String>,
+    /// Reason, recorded in the event log
+    #[arg(long, value_name = "TEXT")]
+    pub why: Option<String>,
+    #[command(flatten)]
+    pub follow: FollowArgs,
+}
+
+/// Begins the restart and follows it.
+pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
+    let (client, pipeline) = (context.client()?, &args.pipeline);
+    let environment = args.env.or_else(|| context.settings.value("environment").map(str::to_owned));
+    let request = body([
+        ("pipeline", Some(json!(pipeline))),
+        ("environment", environment.map(Into::into)),
+        ("target", args.target.map(Into::into)),
+        ("why", args.why.map(Into::into)),
+    ]);
+    let mut value = client.post(&["v1", "restarts"], &request).await?;
+    if !args.follow.detach {
+        tokio::select! {
+            ended = follow(context, &client, &mut value) => ended?,
+            () = sleep(args.follow.timeout.map_or(Duration::MAX, Millis::as_duration)) => {}
+            () = context.interrupt.pressed() => {}
+        }
+    }
+    let deployment: Deployment = views::read(&value)?;
+    let restart = restart_of(&deployment);
+    context.output.result(&value, || format!("{pipeline} in {}: {}\n", deployment.environment, restart.summary))?;
+    Ok(match restart.state.get() {
+        Some(RestartState::Restarted) => Exit::Done,
+        Some(RestartState::Restarting) => {
+            context.output.progress("the restart continues. Follow it: swell status --watch");
+            if args.follow.detach { Exit::Done } else { Exit::TimedOut }
+        }
+        Some(RestartState::Superseded) => Exit::Conflict,
+        Some(RestartState::Failed) | None => {
+            let hint = "the restart has stopped; mend or cordon the targets that failed, and restart again";
+            context.output.error_line(health::explanation(&deployment) + hint);
+            Exit::Failed
+        }
+    })
+}
+
+fn restart_of(deployment: &Deployment) -> Restart {
+    deployment.restart.clone().unwrap_or_default()
+}
+
+/// Keeps `value`, a deployment, up to date until its restart has ended.
+async fn follow(context: &Context, client: &Client, value: &mut Value) -> Result<()> {
+    let first: Deployment = views::read(value)?;
+    let (mut restart, mut seen_at) = (restart_of(&first), Instant::now());
+    let mut shown = None;
+    while restart.state.get() == Some(RestartState::Restarting) {
+        if shown.as_ref() != Some(&restart.summary) {
+            context.output.progress(shown.insert(restart.summary.clone()));
+        }
+        sleep(context.pace.retry_every).await;
+        let deployments = match choose::deployments(client, Some(&first.pipeline)).await {
+            Err(failure) if failure.exit() == Exit::Unreachable && seen_at.elapsed() < context.pace.away_max => continue,
+            deployments => deployments?,
+        };
+        let (deployment, newer) = deployments
+            .into_iter()
+            .find(|(one, _)| restart_of(one).number == restart.number && one.environment == first.environment)
+            .ok_or_else(|| {
+                Failure::new(Exit::Conflict, "superseded", "the restart has ended, and another change has taken its place")
+                    .hint("`swell events` says how it ended")
+            })?;
+        (restart, *value, seen_at) = (restart_of(&deployment), newer, Instant::now());
+    }
+    Ok(())
+}

@@ -1,0 +1,58 @@
+//! `/v1/restarts`: new instances of the release that runs.
+
+use axum::extract::State;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::rollbacks::chosen_deployment;
+use crate::{
+    app::{Answer, App},
+    caller::Caller,
+    input::{Body, Guards},
+    problem::Problem,
+    views::fleet::DeploymentView,
+};
+use swell_model::{
+    command::EnvironmentAction,
+    fleet::connected,
+    ids::{EnvironmentName, PipelineName, TargetName},
+};
+
+/// A restart to begin.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateRestart {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pipeline: PipelineName,
+    /// Environment to restart it in. Default: the only one that the pipeline runs in.
+    #[schema(value_type = Option<String>)]
+    environment: Option<EnvironmentName>,
+    /// The only target to restart it on. Default: all that are not cordoned.
+    #[schema(value_type = Option<String>)]
+    target: Option<TargetName>,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Begins to replace the instances of a pipeline by new ones, in batches of `max_unavailable`. `restart` of the deployment shows the progress.
+#[utoipa::path(
+    post, path = "/v1/restarts", operation_id = "createRestart", tag = "environments",
+    request_body = CreateRestart,
+    responses((status = OK, body = DeploymentView)),
+)]
+pub async fn create(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Body(CreateRestart { pipeline, environment, target, why }): Body<CreateRestart>,
+) -> Result<Answer<DeploymentView>, Problem> {
+    let chosen = app.read_latest(move |view| chosen_deployment(view, &pipeline, environment)).await?;
+    let (name, pipeline) = (chosen.environment.clone(), chosen.pipeline.clone());
+    let outcome = app.propose(caller, guards, EnvironmentAction::Restart { name, pipeline, target, why }).await?;
+    app.read(move |view| {
+        let deployment = chosen_deployment(view, &chosen.pipeline, Some(chosen.environment))?;
+        Ok(Answer::read(view, DeploymentView::new(view, deployment, &connected(view)?)?, None).after(&outcome))
+    })
+    .await
+}

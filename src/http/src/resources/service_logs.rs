@@ -1,0 +1,167 @@
+//! `/v1/pipelines/{name}/logs`: the output of running services as NDJSON. `/v1/agents/logs/{ticket}`: the pages that agents send for it.
+
+use std::{collections::BTreeSet, io, sync::Arc};
+
+use axum::{
+    RequestExt as _,
+    extract::{DefaultBodyLimit, Request, State},
+    response::Response,
+};
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use hyper::StatusCode;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::{
+    logs::{checked_tail, ndjson},
+    rollbacks::chosen_deployment,
+};
+use crate::{
+    app::{App, existing},
+    caller::Caller,
+    input::{At, Params},
+    log_merge::{MergedLog, ServiceLogEntry},
+    problem::Problem,
+    views::targets::name_of,
+};
+use swell_model::{
+    event::Subject,
+    fleet::{TargetByName, connected, is_member},
+    health::{DeploymentHealth, TargetHealth},
+    ids::{EnvironmentName, PipelineName, ServiceName, TargetName},
+    release::{Release, release_key},
+    rollout::Deployment,
+    service_logs::{LOG_PAGE_BYTES, LOG_TAIL_MAX, LogPage, LogStart},
+    tables::{ReadTables, key},
+    units::Millis,
+};
+use swell_raft::View;
+
+/// The most targets of one log.
+const TARGETS_MAX: usize = 50;
+
+const TAIL_DEFAULT: u32 = 100;
+
+/// The largest page as MessagePack, in bytes.
+const PAGE_BYTES_MAX: usize = 4 * LOG_PAGE_BYTES;
+
+/// Part of the services' output to return.
+#[derive(Debug, Clone, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ServiceLogQuery {
+    /// Environment to read in. Default: the only one that the pipeline runs in.
+    #[param(value_type = Option<String>)]
+    environment: Option<EnvironmentName>,
+    /// Returns only the output of this service.
+    #[param(value_type = Option<String>)]
+    service: Option<ServiceName>,
+    /// Returns only the output on this target. Default: up to 50 targets, the unhealthy ones first.
+    #[param(value_type = Option<String>)]
+    target: Option<TargetName>,
+    /// Number of earlier lines of each target. Default: 100, or 10,000 with `since_ms`.
+    #[param(maximum = 10000)]
+    tail: Option<u32>,
+    /// Leaves out lines that are older than this, in milliseconds.
+    since_ms: Option<u64>,
+    /// Waits for more output without end. Empty lines are sent while there is none.
+    #[serde(default)]
+    follow: bool,
+}
+
+/// Streams the output of a pipeline's services, a JSON object per line, merged by time.
+#[utoipa::path(
+    get, path = "/v1/pipelines/{name}/logs", operation_id = "getServiceLogs", tag = "pipelines",
+    params(("name" = String, Path), ServiceLogQuery),
+    responses((status = OK, body = ServiceLogEntry, content_type = "application/x-ndjson")),
+)]
+pub async fn read(
+    State(app): State<App>,
+    caller: Caller,
+    At(pipeline): At<PipelineName>,
+    Params(query): Params<ServiceLogQuery>,
+) -> Result<Response, Problem> {
+    let lines = checked_tail(query.tail)?.unwrap_or(if query.since_ms.is_some() { LOG_TAIL_MAX } else { TAIL_DEFAULT });
+    let (start, follow) = (LogStart::Tail { lines, age_max: query.since_ms.map(Millis) }, query.follow);
+    let reader = app.log_relay.reader(Arc::clone(&app.sessions), caller.0.to_string(), pipeline.clone(), query.service.clone());
+    let reader = reader.ok_or_else(|| {
+        let detail = "too many logs of services are being read, with this token or on this server";
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail, "end another `swell logs`, or retry later").retryable()
+    })?;
+    let (targets, total) = app.read(move |view| targets(view, &pipeline, query)).await?;
+    let notice = (total > TARGETS_MAX as u64).then(|| {
+        let text = format!("showing {TARGETS_MAX} of {total} targets, the unhealthy ones first; name another with --target");
+        vec![ServiceLogEntry::Notice { text }]
+    });
+    let log = MergedLog::new(reader, targets, &start, follow);
+    let rounds = stream::unfold(log, |mut log| async move { Some((log.next().await?, log)) });
+    let entries = stream::iter(notice).chain(rounds).filter(move |entries| std::future::ready(follow || !entries.is_empty()));
+    Ok(ndjson(entries.map(|entries| lines_of(&entries))))
+}
+
+fn lines_of(entries: &[ServiceLogEntry]) -> io::Result<Bytes> {
+    let lines: Result<Vec<String>, _> = entries.iter().map(serde_json::to_string).collect();
+    Ok((lines?.join("\n") + "\n").into())
+}
+
+/// The targets to read, as numbers with names, and how many there are in all.
+fn targets(view: &View, pipeline: &PipelineName, query: ServiceLogQuery) -> Result<(Vec<(u32, String)>, u64), Problem> {
+    let deployment = chosen_deployment(view, pipeline, query.environment)?;
+    let (health, environment) = (DeploymentHealth::of(view, &deployment, &connected(view)?)?, &deployment.environment);
+    if health.total() == 0 {
+        return Err(no_log(
+            format!("no target of {environment} runs {pipeline}"),
+            format!("`swell history {pipeline}` lists its rollouts"),
+        ));
+    }
+    if let Some(service) = &query.service {
+        check_service(view, &deployment, &health, service)?;
+    }
+    if let Some(name) = query.target {
+        let target: TargetByName = existing(view, &key(name.as_str()), || Subject::Target(name.clone()))?;
+        if !is_member(view, environment, target.index)? {
+            return Err(no_log(
+                format!("{name} is no target of {environment}"),
+                format!("`swell fleet ls --env {environment}` lists them"),
+            ));
+        }
+        return Ok((vec![(target.index, name.to_string())], 1));
+    }
+    let order = [TargetHealth::Unhealthy, TargetHealth::Starting, TargetHealth::Healthy, TargetHealth::Unreachable];
+    let first = order.into_iter().flat_map(|kind| health.targets(kind)).take(TARGETS_MAX);
+    let named: Result<_, Problem> = first.map(|target| Ok((target, name_of(view, target)?))).collect();
+    Ok((named?, health.total()))
+}
+
+fn check_service(view: &View, deployment: &Deployment, health: &DeploymentHealth, service: &ServiceName) -> Result<(), Problem> {
+    let mut known = BTreeSet::new();
+    for id in health.releases.keys().chain(&deployment.stable) {
+        known.extend(view.get::<Release>(&release_key(id))?.into_iter().flat_map(|release| release.file.service.into_keys()));
+    }
+    if known.contains(service) {
+        return Ok(());
+    }
+    let known: Vec<&str> = known.iter().map(ServiceName::as_str).collect();
+    Err(no_log(format!("{} has no service {service}", deployment.pipeline), format!("its services are: {}", known.join(", "))))
+}
+
+fn no_log(detail: String, hint: String) -> Problem {
+    Problem::new(StatusCode::NOT_FOUND, "no_log", detail, hint)
+}
+
+/// Takes the page that an agent was asked for.
+pub async fn answer(State(app): State<App>, At(ticket): At<u128>, mut request: Request) -> Result<StatusCode, Problem> {
+    let reader = app.log_relay.redeem(ticket).ok_or_else(|| {
+        Problem::new(StatusCode::NOT_FOUND, "not_asked", "nobody waits for this output", "send output only when asked, and once")
+    })?;
+    DefaultBodyLimit::max(PAGE_BYTES_MAX).apply(&mut request);
+    let bytes = request.extract::<Bytes, _>().await.ok();
+    let page = bytes.and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).filter(LogPage::is_bounded);
+    let page = page.ok_or_else(|| {
+        Problem::invalid("the body is no page of output, or too large", "run the server's version of the agent")
+    })?;
+    // The reader may have left meanwhile.
+    reader.send(page).ok();
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,89 @@
+//! The output of services on its way from agents to a reader, also from agents that answer what nobody asked.
+
+use reqwest::{Method, StatusCode};
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use super::{
+    rollouts::{carry_out, fleet_with, release},
+    *,
+};
+use swell_model::{
+    apply::testing::name,
+    service_logs::{LogPage, LogStart, ServiceLine},
+    units::Timestamp,
+};
+
+async fn deployed(targets: u32) -> (Server, mpsc::Receiver<(u32, LogRequest)>) {
+    let server = fleet_with(Options::default(), targets).await;
+    release(&server, 1).await;
+    server.done("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" })).await;
+    carry_out(&server, "r1").await;
+    let (sender, requests) = mpsc::channel(64);
+    *server.sessions.log_requests.lock().unwrap() = Some(sender);
+    (server, requests)
+}
+
+fn page(service: &str, times: impl IntoIterator<Item = u64>, has_more: bool) -> LogPage {
+    let line = |at: u64| ServiceLine { at: Timestamp(at), service: name(service), run: 1, stderr: false, text: at.to_string() };
+    LogPage { lines: times.into_iter().map(line).collect(), has_more, ..LogPage::default() }
+}
+
+async fn send(server: &Server, ticket: u128, page: &LogPage) -> StatusCode {
+    let request = server.request(Method::POST, &format!("/v1/agents/logs/{ticket}"), Role::Agent);
+    answer(request.body(rmp_serde::to_vec_named(page).unwrap())).await.0
+}
+
+async fn open(server: &Server, query: &str, role: Role) -> reqwest::Response {
+    server.request(Method::GET, &format!("/v1/pipelines/shop/logs?{query}"), role).send().await.unwrap()
+}
+
+async fn texts(response: reqwest::Response) -> Vec<String> {
+    let text = |line: &str| serde_json::from_str::<Value>(line).unwrap()["text"].as_str().unwrap().to_owned();
+    let body = response.text().await.unwrap();
+    body.lines().map(text).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_of_targets_are_merged_by_time() {
+    let (server, mut requests) = deployed(2).await;
+    let response = open(&server, "", Role::Developer).await;
+    for _ in 0..3 {
+        let (target, request) = tokio::time::timeout(SOON, requests.recv()).await.unwrap().unwrap();
+        let page = match (target, request.start) {
+            (0, LogStart::Tail { .. }) => page("web", [1, 3], true),
+            (0, LogStart::After(_)) => page("web", [4, 6], false),
+            _ => page("web", [2, 5], false),
+        };
+        assert_eq!(send(&server, request.ticket, &page).await, StatusCode::NO_CONTENT);
+    }
+    assert_eq!(texts(response).await, ["1", "2", "3", "4", "5", "6"]);
+    drop(requests);
+    assert_eq!(
+        texts(open(&server, "target=web-1", Role::Developer).await).await,
+        ["web-1 is not connected; its output is missing"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn agent_may_send_only_what_was_asked_of_it_and_only_once() {
+    let (server, mut requests) = deployed(1).await;
+    let good = page("web", [1], false);
+    for bad in [page("web", 0..1000, false), page("other", [1], false), page("web", [], true)] {
+        let response = open(&server, "service=web", Role::Developer).await;
+        let ticket = tokio::time::timeout(SOON, requests.recv()).await.unwrap().unwrap().1.ticket;
+        assert_eq!(send(&server, ticket ^ 1, &good).await, StatusCode::NOT_FOUND);
+        send(&server, ticket, &bad).await;
+        assert_eq!(send(&server, ticket, &good).await, StatusCode::NOT_FOUND);
+        assert_eq!(texts(response).await, ["web-0 did not answer; its output is missing"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logs_are_refused_to_viewers_and_to_a_token_with_too_many_readers() {
+    let (server, _requests) = deployed(1).await;
+    assert_eq!(open(&server, "", Role::Viewer).await.status(), StatusCode::FORBIDDEN);
+    let readers = futures::future::join_all((0..9).map(|_| open(&server, "follow=true", Role::Developer))).await;
+    assert_eq!(readers.iter().filter(|reader| reader.status() == StatusCode::OK).count(), 8);
+    assert_eq!(open(&server, "", Role::Admin).await.status(), StatusCode::OK);
+}

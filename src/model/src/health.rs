@@ -1,0 +1,181 @@
+//! How a deployment is now, by the last reports of its targets and the presence of their agents. Reads a record for each 1,024 targets.
+//! Knows nothing of verdicts: a rollout that passed every gate says nothing about the present.
+
+use std::collections::BTreeMap;
+
+use roaring::RoaringBitmap;
+use serde::Deserialize;
+
+use crate::{
+    fleet::{
+        ObservedTargets,
+        chunk::{TargetChunk, chunks_of},
+        members,
+    },
+    ids::ReleaseId,
+    rollout::{Deployment, Rollout, assignment::assigned_sets},
+    tables::{ReadTables, TablesError},
+};
+
+/// Health of one pipeline on one target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TargetHealth {
+    /// Every service answers, and nothing fails.
+    Healthy,
+    /// Not every service answers yet, and nothing fails.
+    Starting,
+    /// A service crashes or fails its probes, or the release does not start.
+    Unhealthy,
+    /// Its agent is not connected, so that its last report may no longer hold.
+    Unreachable,
+}
+
+impl TargetHealth {
+    /// The stable name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Starting => "starting",
+            Self::Unhealthy => "unhealthy",
+            Self::Unreachable => "unreachable",
+        }
+    }
+
+    /// The health of `target`, which `observed` covers.
+    pub fn of(observed: &ObservedTargets, target: u32, is_connected: bool) -> Self {
+        let (mut only, mut connected) = (TargetChunk::default(), TargetChunk::default());
+        only.insert(target);
+        connected.set(target, is_connected);
+        let found = Self::split(observed, only, connected).into_iter().find(|(_, targets)| !targets.is_empty());
+        found.map_or(Self::Unreachable, |(health, _)| health)
+    }
+
+    /// Gives each of `targets` exactly one health.
+    fn split(observed: &ObservedTargets, targets: TargetChunk, connected: TargetChunk) -> [(Self, TargetChunk); 4] {
+        let reachable = targets & connected;
+        let sound = reachable - observed.failing;
+        [
+            (Self::Healthy, sound & observed.serving),
+            (Self::Starting, sound - observed.serving),
+            (Self::Unhealthy, reachable - sound),
+            (Self::Unreachable, targets - reachable),
+        ]
+    }
+}
+
+/// Health of a deployment, in a word.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HealthState {
+    /// No target should run it.
+    Stopped,
+    Healthy,
+    /// Some targets are starting, and the others are healthy.
+    Starting,
+    /// Some targets are unhealthy or unreachable.
+    Degraded,
+    /// Some targets are unhealthy, and none is known to serve.
+    Down,
+    /// Every target is unreachable.
+    Unknown,
+}
+
+impl HealthState {
+    /// The stable name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Stopped => "stopped",
+            Self::Healthy => "healthy",
+            Self::Starting => "starting",
+            Self::Degraded => "degraded",
+            Self::Down => "down",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// Whether a person should look after it.
+    pub const fn is_broken(self) -> bool {
+        matches!(self, Self::Degraded | Self::Down | Self::Unknown)
+    }
+}
+
+/// The targets that one release has reached, by their own reports.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ReleaseHealth {
+    pub targets: u64,
+    /// Those of them that are reachable and have proven the release.
+    pub healthy: u64,
+}
+
+/// Health of the targets that should run a pipeline in an environment.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct DeploymentHealth {
+    targets: BTreeMap<TargetHealth, RoaringBitmap>,
+    /// Reachable targets on which every service answers, if only with the release before one that fails.
+    pub serving: u64,
+    /// Restarts of the present instances after their processes ended.
+    pub restarts: u64,
+    pub releases: BTreeMap<ReleaseId, ReleaseHealth>,
+}
+
+impl DeploymentHealth {
+    /// Reads the health of `deployment`. `connected` has all targets whose agents are connected.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment, connected: &RoaringBitmap) -> Result<Self, TablesError> {
+        let rollout = deployment.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten();
+        let assigned = assigned_sets(deployment, rollout.as_ref(), &members(tables, &deployment.environment)?);
+        let expected = assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
+        let (mut health, away) = (Self::default(), &expected - connected);
+        for (chunk, targets) in chunks_of(&expected) {
+            let observed = ObservedTargets::load(tables, chunk, &deployment.pipeline)?;
+            health.add(&observed, targets, targets - TargetChunk::of(&away, chunk));
+        }
+        Ok(health)
+    }
+
+    fn add(&mut self, observed: &ObservedTargets, targets: TargetChunk, reachable: TargetChunk) {
+        for (health, targets) in TargetHealth::split(observed, targets, reachable) {
+            *self.targets.entry(health).or_default() |= targets.bitmap(observed.chunk);
+        }
+        self.serving += u64::from((reachable & observed.serving).len());
+        let restarts = observed.restarts.iter().filter(|(target, _)| targets.contains(**target));
+        self.restarts += restarts.map(|(_, restarts)| u64::from(*restarts)).sum::<u64>();
+        for (release, reached) in observed.releases.iter() {
+            let reached = *reached & targets;
+            let Some(release) = release.as_ref().filter(|_| !reached.is_empty()) else { continue };
+            let of_release = self.releases.entry(release.clone()).or_default();
+            of_release.targets += u64::from(reached.len());
+            of_release.healthy += u64::from((reached & reachable & observed.settled).len());
+        }
+    }
+
+    /// The targets of one health.
+    pub fn targets(&self, health: TargetHealth) -> RoaringBitmap {
+        self.targets.get(&health).cloned().unwrap_or_default()
+    }
+
+    /// Number of the targets of one health.
+    pub fn count(&self, health: TargetHealth) -> u64 {
+        self.targets.get(&health).map_or(0, RoaringBitmap::len)
+    }
+
+    /// Number of the targets that should run the pipeline.
+    pub fn total(&self) -> u64 {
+        self.targets.values().map(RoaringBitmap::len).sum()
+    }
+
+    /// Sums the targets up in a word.
+    pub fn state(&self) -> HealthState {
+        let (unhealthy, unreachable) = (self.count(TargetHealth::Unhealthy), self.count(TargetHealth::Unreachable));
+        match self.total() {
+            0 => HealthState::Stopped,
+            total if unreachable == total => HealthState::Unknown,
+            _ if unhealthy > 0 && self.serving == 0 => HealthState::Down,
+            _ if unhealthy + unreachable > 0 => HealthState::Degraded,
+            _ if self.count(TargetHealth::Starting) > 0 => HealthState::Starting,
+            _ => HealthState::Healthy,
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Applies the request for a restart and its steps, which [`crate::rollout::restart_steps`] decides.
+
+use roaring::RoaringBitmap;
+
+use crate::{
+    apply::context::{Context, invalid},
+    event::{DataKey, EventKind, Subject},
+    fleet::{cordoned_of, members},
+    ids::{EnvironmentName, PipelineName, TargetName},
+    rejection::{Rejection, RuleError},
+    rollout::{
+        Deployment, Restart, RestartState,
+        assignment::assigned_sets,
+        restart_steps::{RestartStep, due_step},
+    },
+    tables::Tables,
+};
+
+/// Begins a restart. A freeze does not forbid it, since no release changes; a cordoned target is restarted only by its name.
+pub(crate) fn request<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    target: Option<&TargetName>,
+    why: Option<&String>,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Environment(context.environment(name)?.name);
+    let mut deployment = context.deployment(name, pipeline)?;
+    if let Some(holder) = deployment.rollout_under_way() {
+        return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
+    }
+    if deployment.open_restart().is_some() {
+        return Err(Rejection::Restarting { environment: subject, pipeline: Subject::Pipeline(pipeline.clone()) }.into());
+    }
+    let assigned = assigned_sets(&deployment, None, &members(context.tables, name)?);
+    let running = assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
+    let waiting = match target {
+        Some(target) => running & RoaringBitmap::from([context.target(target)?.index]),
+        None => &running - cordoned_of(context.tables, &running)?,
+    };
+    if waiting.is_empty() {
+        return Err(match target {
+            Some(target) => invalid("target", format!("{target} does not run {pipeline} in {name}")),
+            None => invalid("pipeline", format!("no target of {name} that is not cordoned runs {pipeline}")),
+        });
+    }
+    let event = context.event(subject.clone(), EventKind::EnvironmentRestartRequested);
+    event.data(DataKey::Pipeline, pipeline).data(DataKey::Targets, waiting.len()).why_given(why);
+    if let Some(target) = target {
+        event.data(DataKey::Target, target);
+    }
+    deployment.restart = Some(Restart {
+        number: context.index,
+        state: RestartState::Restarting,
+        total: waiting.len(),
+        waiting,
+        batch: RoaringBitmap::new(),
+        restarted: 0,
+        by: context.principal.clone(),
+        at: context.at,
+    });
+    context.put_deployment(&mut deployment)?;
+    Ok(subject)
+}
+
+/// Takes the step that is due. Changes nothing where none is.
+pub(crate) fn advance<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    overdue: &RoaringBitmap,
+) -> Result<Subject, RuleError> {
+    let mut deployment = context.deployment(name, pipeline)?;
+    if let Some(step) = due_step(context.tables, &deployment, overdue)? {
+        take_step(context, &mut deployment, step)?;
+        context.put_deployment(&mut deployment)?;
+    }
+    Ok(Subject::Environment(name.clone()))
+}
+
+/// Ends an open restart for a rollback, which does not wait for it.
+pub(super) fn supersede<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) -> Result<(), RuleError> {
+    take_step(context, deployment, RestartStep::End(RestartState::Superseded))
+}
+
+fn take_step<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment, step: RestartStep) -> Result<(), RuleError> {
+    let Some(mut restart) = deployment.open_restart().cloned() else { return Ok(()) };
+    let healthy = restart.answers(context.tables, &deployment.pipeline)?.healthy;
+    restart.restarted += healthy.len();
+    restart.batch -= healthy;
+    let subject = Subject::Environment(deployment.environment.clone());
+    let event = match step {
+        RestartStep::Batch(batch) => {
+            restart.waiting -= &batch;
+            restart.batch = batch;
+            context.event(subject, EventKind::EnvironmentRestartAdvanced)
+        }
+        RestartStep::End(state) => {
+            (restart.state, restart.waiting) = (state, RoaringBitmap::new());
+            context.event(subject, EventKind::EnvironmentRestartEnded).moved(RestartState::Restarting.name(), state.name())
+        }
+    };
+    event
+        .data(DataKey::Pipeline, &deployment.pipeline)
+        .data(DataKey::Healthy, restart.restarted)
+        .data(DataKey::Targets, restart.total);
+    deployment.restart = Some(restart);
+    Ok(())
+}

@@ -1,0 +1,31 @@
+//! Reads how the targets of a restart's batch have answered it. Decides nothing.
+
+use roaring::RoaringBitmap;
+
+use crate::{
+    fleet::{ObservedTargets, chunk::chunks_of},
+    ids::PipelineName,
+    rollout::Restart,
+    tables::{ReadTables, TablesError},
+};
+
+/// The targets of a batch by their answers to a restart. Reports from before it do not count, although they name the same release.
+#[derive(Default)]
+pub(crate) struct BatchAnswers {
+    pub healthy: RoaringBitmap,
+    pub failing: RoaringBitmap,
+}
+
+impl Restart {
+    /// Reads how far the present batch has come.
+    pub(crate) fn answers<T: ReadTables>(&self, tables: &T, pipeline: &PipelineName) -> Result<BatchAnswers, TablesError> {
+        let mut answers = BatchAnswers::default();
+        for (chunk, targets) in chunks_of(&self.batch) {
+            let observed = ObservedTargets::load(tables, chunk, pipeline)?;
+            let answered = targets & observed.answered_restarts.with(&self.number);
+            answers.healthy |= (answered & observed.settled).bitmap(chunk);
+            answers.failing |= (answered & observed.failing).bitmap(chunk);
+        }
+        Ok(answers)
+    }
+}

@@ -1,0 +1,76 @@
+//! Decides the steps of a restart. A batch follows only when all of the one before is healthy, and is as large as `max_unavailable` and
+//! `spread` allow. Broken targets go first, so that repeating a restart which fails breaks no further ones.
+
+use roaring::RoaringBitmap;
+
+use crate::{
+    command::EnvironmentAction,
+    fleet::{ObservedSets, connected_of, lost_of, members},
+    rollout::{
+        Deployment, RestartState,
+        plan::{BatchInput, next_batch},
+        stragglers::{Pace, is_taken_along},
+    },
+    tables::{ReadTables, TablesError},
+    units::Millis,
+};
+
+/// A step of a restart.
+pub(crate) enum RestartStep {
+    Batch(RoaringBitmap),
+    End(RestartState),
+}
+
+/// The command that the restart of `deployment` waits for, if any. `waited` is the time since its present batch began.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn next<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    waited: Millis,
+) -> Result<Option<EnvironmentAction>, TablesError> {
+    let Some(restart) = deployment.open_restart() else { return Ok(None) };
+    let is_late = Pace::of(tables, deployment)?.is_some_and(|pace| waited > pace.deadline);
+    let overdue = if is_late { restart.batch.clone() } else { RoaringBitmap::new() };
+    let (name, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
+    Ok(due_step(tables, deployment, &overdue)?.map(|_| EnvironmentAction::AdvanceRestart { name, pipeline, overdue }))
+}
+
+/// The step that is due. `apply` asks this too, so that no proposer chooses targets.
+pub(crate) fn due_step<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    overdue: &RoaringBitmap,
+) -> Result<Option<RestartStep>, TablesError> {
+    let end = |state| Ok(Some(RestartStep::End(state)));
+    let Some(restart) = deployment.open_restart() else { return Ok(None) };
+    let Some(pace) = Pace::of(tables, deployment)? else { return end(RestartState::Superseded) };
+    let members = members(tables, &deployment.environment)?;
+    let answers = restart.answers(tables, &deployment.pipeline)?;
+    let pending = (&restart.batch & &members) - &answers.healthy;
+    if !pending.is_empty() {
+        return if pending.is_disjoint(&(answers.failing | overdue)) { Ok(None) } else { end(RestartState::Failed) };
+    }
+    // A target that is only disconnected is waited for: it returns or is lost soon.
+    let waiting = (&restart.waiting & &members) - lost_of(tables, &restart.waiting)?;
+    if waiting.is_empty() {
+        return end(if restart.restarted + answers.healthy.len() > 0 { RestartState::Restarted } else { RestartState::Failed });
+    }
+    if is_taken_along(tables, deployment)? {
+        return end(RestartState::Superseded);
+    }
+    let connected = connected_of(tables, &waiting)?;
+    let observed = ObservedSets::of(tables, &deployment.pipeline, &connected)?;
+    let broken = &connected - &observed.settled;
+    let left = if broken.is_empty() { connected } else { broken };
+    let batch = next_batch(&BatchInput {
+        left: &left,
+        down: &(&left - &observed.serving),
+        at_risk: &pace.at_risk,
+        zones: &pace.zones(tables, &(&left | &pace.at_risk))?,
+        max_unavailable: pace.max_unavailable,
+        spread_zone: pace.spread_zone,
+    });
+    Ok((!batch.is_empty()).then_some(RestartStep::Batch(batch)))
+}
