@@ -25,9 +25,9 @@ fn main() -> ExitCode {
         Command::Server(args) => roles::options::server(args)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::server::run(options, stop))),
-        Command::Agent(args) => roles::options::agent(args, &globals)
+        Command::Agent(args) => roles::options::agent(args.clone(), &globals)
             .map_err(roles::misconfigured)
-            .and_then(|options| roles::run(globals.json, |stop| roles::agent::run(options, stop))),
+            .and_then(|options| roles::run(globals.json, |stop| roles::agent::run(options, args.drain, stop))),
         Command::Gateway(args) => roles::options::gateway(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|config| roles::run(globals.json, |stop| roles::gateway::run(config, stop))),

@@ -44,7 +44,7 @@ pub struct Dev {
     pub api: SocketAddr,
     pub gateway: SocketAddr,
     gateway_admin: SocketAddr,
-    first_port: u16,
+    pub first_port: u16,
     _ports: nix::fcntl::Flock<std::fs::File>,
     agents: u16,
     conditions: Conditions,

@@ -3,12 +3,14 @@
 #![allow(clippy::unwrap_used)]
 
 mod actors;
+mod changes;
 mod chaos;
 mod conditions;
 mod crash_points;
 mod faults;
 mod harness;
 mod health;
+mod life;
 mod outage;
 mod policy;
 mod push;

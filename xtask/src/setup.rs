@@ -66,6 +66,10 @@ const TEST_NEEDS: &[Need] = &[
     Need { package: "iproute2", why: "network namespaces in tests", sign: Sign::Program("ip") },
     Need { package: "dpkg-dev", why: "unpacks Debian's sources in tests", sign: Sign::Program("dpkg-source") },
     Need { package: "perl", why: "runs lighttpd's own tests, which ours run", sign: Sign::Program("perl") },
+    Need { package: "redis-tools", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "redis-check-rdb") },
+    Need { package: "lighttpd", why: "a service that tests deploy", sign: Sign::File(&["/usr/sbin"], "lighttpd") },
+    Need { package: "nodejs", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "node") },
+    Need { package: "python3", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "python3") },
     Need {
         package: "zlib1g-dev",
         why: "lighttpd, which a test builds",

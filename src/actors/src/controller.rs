@@ -8,6 +8,7 @@ use super::{
     archiver::Archiver,
     build::BuildReconciler,
     bundles::BundlesTask,
+    cleanup::CleanupReconciler,
     leader_context::LeaderContext,
     periodic::Periodic,
     pipeline::PipelineReconciler,
@@ -28,6 +29,7 @@ pub(super) enum Controller {
     Scheduler,
     Archiver,
     Retention,
+    Cleanup,
     Sweep,
     Bundles,
     Pipeline(PipelineName),
@@ -40,7 +42,9 @@ impl Controller {
     pub fn subject(&self) -> Subject {
         match self {
             Controller::Scheduler => Subject::Cluster,
-            Controller::Archiver | Controller::Retention | Controller::Sweep | Controller::Bundles => Subject::Archive,
+            Controller::Archiver | Controller::Retention | Controller::Cleanup | Controller::Sweep | Controller::Bundles => {
+                Subject::Archive
+            }
             Controller::Pipeline(name) => Subject::Pipeline(name.clone()),
             Controller::Build(id) => Subject::Build(*id),
             Controller::Rollout(id) => Subject::Rollout(*id),
@@ -53,6 +57,7 @@ impl Controller {
             Controller::Scheduler => reconciler::spawn(SchedulerReconciler, context, supervisor).await,
             Controller::Archiver => reconciler::spawn(Periodic::new(Archiver::of_leader(&context)), context, supervisor).await,
             Controller::Retention => reconciler::spawn(Periodic::new(RetentionTask), context, supervisor).await,
+            Controller::Cleanup => reconciler::spawn(CleanupReconciler, context, supervisor).await,
             Controller::Sweep => reconciler::spawn(Periodic::new(SweepTask), context, supervisor).await,
             Controller::Bundles => reconciler::spawn(Periodic::new(BundlesTask::default()), context, supervisor).await,
             Controller::Pipeline(name) => reconciler::spawn(PipelineReconciler::new(name.clone()), context, supervisor).await,

@@ -60,10 +60,11 @@ struct Inbox(Mutex<BTreeMap<Controller, bool>>);
 impl Inbox {
     /// Adds to it; true: the leader is to be told.
     fn add(&self, affected: Affected) -> bool {
-        let Affected { scheduler, pipelines, builds, rollouts, .. } = affected;
+        let Affected { scheduler, cleanup, pipelines, builds, rollouts, .. } = affected;
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let was_empty = waiting.is_empty();
         waiting.extend(scheduler.then_some((Controller::Scheduler, true)));
+        waiting.extend(cleanup.then_some((Controller::Cleanup, true)));
         waiting.extend(pipelines.into_iter().map(|name| (Controller::Pipeline(name), true)));
         waiting.extend(builds.into_iter().map(|(id, is_open)| (Controller::Build(id), is_open)));
         waiting.extend(rollouts.into_iter().map(|(id, is_open)| (Controller::Rollout(id), is_open)));
@@ -330,8 +331,14 @@ impl LeaderState {
 
 /// Everything in state that needs an actor. Blocking.
 fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
-    let mut controllers =
-        vec![Controller::Scheduler, Controller::Archiver, Controller::Retention, Controller::Sweep, Controller::Bundles];
+    let mut controllers = vec![
+        Controller::Scheduler,
+        Controller::Archiver,
+        Controller::Retention,
+        Controller::Cleanup,
+        Controller::Sweep,
+        Controller::Bundles,
+    ];
     view.for_each(Scan::all(), |pipeline: Pipeline| controllers.push(Controller::Pipeline(pipeline.name)))?;
     view.for_each(Scan::all(), |open: OpenBuild| controllers.push(Controller::Build(open.build)))?;
     view.for_each(Scan::all(), |open: OpenRollout| controllers.push(Controller::Rollout(open.rollout)))?;

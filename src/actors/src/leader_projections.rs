@@ -23,6 +23,7 @@ use swell_projections::{
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct Affected {
     pub scheduler: bool,
+    pub cleanup: bool,
     /// Targets that connected, disconnected, were lost or found again.
     pub presence: RoaringBitmap,
     pub pipelines: BTreeSet<PipelineName>,
@@ -82,6 +83,8 @@ impl LeaderProjections {
     fn add_affected(&mut self, change: &Change, affected: &mut Affected) {
         match change {
             Change::Pipeline(pipeline) => {
+                // Its source may be another one now.
+                self.remove_pipeline(&pipeline.name);
                 self.add_pipeline(pipeline);
                 affected.pipelines.insert(pipeline.name.clone());
             }
@@ -89,11 +92,12 @@ impl LeaderProjections {
                 if let [KeyPart::Text(name)] = key.0.as_slice()
                     && let Ok(name) = name.parse::<PipelineName>()
                 {
-                    self.pipelines.values_mut().for_each(|of_repository| drop(of_repository.remove(&name)));
-                    self.pipelines.retain(|_, of_repository| !of_repository.is_empty());
+                    self.remove_pipeline(&name);
+                    affected.cleanup = true;
                     affected.pipelines.insert(name);
                 }
             }
+            Change::Removed(Table::Repositories, _) => affected.cleanup = true,
             Change::Build(build) => {
                 affected.builds.insert(build.id, !build.state.is_end());
             }
@@ -105,6 +109,11 @@ impl LeaderProjections {
             }
             _ => {}
         }
+    }
+
+    fn remove_pipeline(&mut self, name: &PipelineName) {
+        self.pipelines.values_mut().for_each(|of_repository| drop(of_repository.remove(name)));
+        self.pipelines.retain(|_, of_repository| !of_repository.is_empty());
     }
 
     fn add_pipeline(&mut self, pipeline: &Pipeline) {

@@ -9,6 +9,7 @@
 //!    ├─ Scheduler            assigns queued builds to runners
 //!    ├─ Archiver             seals old events and records, merges segments of the archive
 //!    ├─ Retention            deletes artifacts that have expired
+//!    ├─ Cleanup              deletes or moves what a removed or renamed resource left
 //!    ├─ Sweep                deletes content that no record names
 //!    ├─ Bundles              merges the bundles of hosted repositories
 //!    ├─ Pipeline × n         pushes to look at, targets that missed a rollout
@@ -21,6 +22,7 @@ mod archiver;
 mod awake_clock;
 mod build;
 mod bundles;
+mod cleanup;
 mod controller;
 mod disconnect_reason;
 mod fleet_check;

@@ -113,6 +113,20 @@ impl Agent {
         Ok(())
     }
 
+    /// Has the servers drain this target, and converges until nothing runs any more, or until `stop`.
+    ///
+    /// # Errors
+    /// When it ends before that.
+    pub async fn drain(self, stop: CancellationToken) -> Result<(), AgentError> {
+        let (context, done) = (Arc::clone(&self.context), stop.child_token());
+        let drained = async {
+            let drained = done.run_until_cancelled(super::drain::drain(&context)).await;
+            done.cancel();
+            Ok(drained.unwrap_or_else(|| Err(AgentError::Drain("the agent was told to stop".to_owned()))))
+        };
+        tokio::try_join!(self.run(done.clone()), drained)?.1
+    }
+
     fn following(&self) -> Option<Following> {
         self.desired.clone().map(|desired| Following { hash: desired.hash(), desired })
     }

@@ -3,6 +3,7 @@
 //!
 //! - `options`: options of an agent
 //! - `host`: the agent itself: one for each data folder, its session and a task for each pipeline
+//! - `drain`: an agent that drains its own target
 //! - `context`: what those tasks share
 //! - `data_folder`: its lock, who the agent is, and what was desired last
 //! - `session`, `session_error`: the one connection to one server, and finding another
@@ -50,6 +51,7 @@ mod data_folder;
 mod decide;
 mod deliver;
 mod disk;
+mod drain;
 mod failure_details;
 mod host;
 mod id_claims;

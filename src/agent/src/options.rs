@@ -177,6 +177,9 @@ pub enum AgentError {
     /// Instances would not be isolated.
     #[error("instances cannot be isolated here ({0}); run the agent as root; `swell doctor` shows what is missing")]
     NotIsolated(String),
+    /// The target was not drained, or not to the end.
+    #[error("failed to drain this target: {0}; what has not stopped keeps running, so see the log above and try again")]
+    Drain(String),
     /// The system gives no random bytes.
     #[error("failed to choose the agent's id: {0}; check the system's random device")]
     Random(getrandom::Error),

@@ -13,7 +13,7 @@ use std::{
 use tokio::sync::{Notify, watch};
 
 use swell_model::{
-    fleet::observation::{Report, ReportsHash},
+    fleet::observation::{Progress, Report, ReportsHash},
     ids::PipelineName,
 };
 
@@ -99,6 +99,12 @@ impl Reports {
     /// What is confirmed of the reports on `pipeline`; `None` before its first report.
     pub fn confirmed(&self, pipeline: &PipelineName) -> Option<watch::Receiver<Confirmed>> {
         self.lock().pipelines.get(pipeline).map(|entry| entry.confirmed.subscribe())
+    }
+
+    /// Whether every pipeline is stopped, and state has the reports that say so.
+    pub fn are_stopped(&self) -> bool {
+        let is_known = |entry: &Entry| entry.confirmed.borrow().acknowledged >= entry.version;
+        self.lock().pipelines.values().all(|entry| entry.report.progress == Progress::Stopped && is_known(entry))
     }
 
     /// Begins a session. Nothing is to be sent before [`Reports::welcomed`].

@@ -5,7 +5,7 @@ use clap::{Parser, Subcommand};
 use super::{
     commands::{
         act, artifact, audit, build, cluster, completion, config, deploy, diff, env, events, fleet, history, init, login, logs,
-        pipeline, plan, reconfigure, repo, restart, rollback, status, token, validate, why,
+        pipeline, plan, reconfigure, repo, restart, rollback, status, token, undeploy, validate, why,
     },
     globals::Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, ServerArgs},
@@ -68,6 +68,8 @@ pub enum Command {
     Reconfigure(reconfigure::ReconfigureArgs),
     /// Returns an environment to its last good release and follows the rollout
     Rollback(rollback::RollbackArgs),
+    /// Stops a pipeline in an environment: its routes go first, then its instances
+    Undeploy(undeploy::UndeployArgs),
     /// Skips the waiting time of a rollout's current gate
     Promote(act::PromoteArgs),
     /// Pauses a rollout before its next change

@@ -82,15 +82,17 @@ impl Client {
 
     /// Sends a POST, with retries under one idempotency key: the change is made once.
     pub async fn post(&self, path: &[&str], body: &Value) -> Result<Value> {
-        let key = idempotency_key()?;
-        let request = || self.request(Method::POST, path, &[]).timeout(self.timeout).header("idempotency-key", &key).json(body);
-        self.tries(request).await
+        self.change(path, &[], Some(body)).await
     }
 
-    /// Sends a DELETE, with retries under one idempotency key.
-    pub async fn delete(&self, path: &[&str]) -> Result<Value> {
+    /// Posts `body`, or sends a DELETE where there is none.
+    pub async fn change(&self, path: &[&str], query: &[(&str, String)], body: Option<&Value>) -> Result<Value> {
         let key = idempotency_key()?;
-        self.tries(|| self.request(Method::DELETE, path, &[]).timeout(self.timeout).header("idempotency-key", &key)).await
+        let request = || match body {
+            Some(body) => self.request(Method::POST, path, query).json(body),
+            None => self.request(Method::DELETE, path, query),
+        };
+        self.tries(|| request().timeout(self.timeout).header("idempotency-key", &key)).await
     }
 
     /// Posts bytes; `body` is called for each try.

@@ -102,6 +102,8 @@ pub fn flags(command: &Command, role: &str) -> Vec<Arg> {
     let own = command.find_subcommand(role).into_iter().flat_map(Command::get_arguments);
     // A server owns the tokens and sends none.
     let shared = command.get_arguments().filter(|arg| role != "server" && arg.get_id() == TOKEN_FILE);
+    // An agent that drained at every start would never run anything.
+    let own = own.filter(|arg| arg.get_id() != "drain");
     own.chain(shared).filter(|arg| !arg.is_hide_set() && arg.get_long().is_some()).cloned().collect()
 }
 

@@ -106,6 +106,9 @@ pub struct Upstream {
 pub struct AgentArgs {
     #[command(flatten)]
     pub upstream: Upstream,
+    /// Leave the routes, stop all instances and exit; stop the running agent first
+    #[arg(long)]
+    pub drain: bool,
     /// Region of this machine
     #[arg(long, env = "SWELL_REGION", default_value = "default", value_name = "NAME")]
     pub region: String,

@@ -8,7 +8,8 @@ use super::{
     args::{Cli, Command},
     commands::{
         act, artifact, audit, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, history, init, login,
-        logs, pipeline, plan, reconfigure, repo, restart, rollback, schema, status, token, validate, version, whoami, why,
+        logs, pipeline, plan, reconfigure, repo, restart, rollback, schema, status, token, undeploy, validate, version, whoami,
+        why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -144,6 +145,7 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Build(args) => build::run(context, args).await,
         Command::Deploy(args) => deploy::run(context, args).await,
         Command::Reconfigure(args) => reconfigure::run(context, args).await,
+        Command::Undeploy(args) => undeploy::run(context, args).await,
         Command::Rollback(args) => rollback::run(context, args).await,
         Command::Promote(args) => act::promote(context, args).await,
         Command::Pause(args) => act::pause(context, args).await,

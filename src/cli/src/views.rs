@@ -203,10 +203,22 @@ views! {
     Past { release: String, rollout: String, end: String, at: u64, }
     /// A release that was rolled back.
     Quarantined { release: String, rollout: String, why: String, at: u64, }
+    /// The effect of a change on dependents.
+    Impact {
+        consequences: Vec<Consequence>, more: u64,
+    }
+    /// The effect of a change on one dependent.
+    Consequence {
+        destructive: bool, detail: String,
+    }
+    /// Instances and records that should be gone and are not yet.
+    Leftovers {
+        stopping: TargetSet, unreachable: TargetSet, cleaning_up: bool,
+    }
     /// A target of the fleet, with its last reports.
     Target {
         name: String, region: String, zone: String, labels: BTreeMap<String, String>, address: String, state: String,
-        cordoned: Option<String>, agent_version: String, joined_at: u64, observations: Vec<Observation>,
+        cordoned: Option<String>, drained: bool, agent_version: String, joined_at: u64, observations: Vec<Observation>,
         lost_at: Option<u64>, running: Vec<Running>,
     }
     /// A target's last report about a pipeline.

@@ -21,6 +21,7 @@ use swell_model::{
     cluster::Cluster,
     event::{EventSeq, Subject},
     ids::PipelineName,
+    pipeline::Pipeline,
     rollout::{Rollout, RolloutHead},
     tables::{ReadTables, TablesError, key},
     units::Timestamp,
@@ -162,12 +163,18 @@ pub trait Numbered: DeserializeOwned + Send + 'static {
 
     fn number(&self) -> u64;
 
+    fn created_at(&self) -> Timestamp;
+
     /// Whether state has it still, or again.
     fn is_live(&self, view: &View) -> Result<bool, TablesError>;
 }
 
 impl Numbered for Build {
     const KIND: ArchiveKind = ArchiveKind::Builds;
+
+    fn created_at(&self) -> Timestamp {
+        self.created_at
+    }
 
     fn number(&self) -> u64 {
         self.id.0
@@ -180,6 +187,10 @@ impl Numbered for Build {
 
 impl Numbered for Rollout {
     const KIND: ArchiveKind = ArchiveKind::Rollouts;
+
+    fn created_at(&self) -> Timestamp {
+        self.created_at
+    }
 
     fn number(&self) -> u64 {
         self.id.0
@@ -207,17 +218,24 @@ pub async fn continued<R: Numbered>(
     }
     let read = page::<R>(app, R::KIND, order, limit).await?;
     let more_below = read.more_after.map(|(_, number)| number);
+    let since = listed_since(app, order)?;
     let archived = app.read(move |view| {
         let mut items = Vec::new();
         for record in read.records {
             // One that state has is what state says.
-            if keep(&record) && !record.is_live(view)? {
+            if keep(&record) && record.created_at() >= since && !record.is_live(view)? {
                 items.push(record);
             }
         }
         Ok(Part { items, more_below })
     });
     Ok(merge(live, archived.await?, limit, R::number))
+}
+
+/// The time before which archived records are not in a list: they are of a former pipeline of the name.
+pub fn listed_since(app: &App, order: &Order) -> Result<Timestamp, Problem> {
+    let Order::Number { pipeline: Some(name), .. } = order else { return Ok(Timestamp(0)) };
+    app.read_here(|view| Ok(view.get::<Pipeline>(&key(name.as_str()))?.map_or(Timestamp(0), |pipeline| pipeline.created_at)))
 }
 
 /// One list of both parts, with at most `limit` items. A record that both have is state's.

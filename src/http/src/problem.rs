@@ -179,6 +179,9 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::NotStable { .. }
         | Rejection::AddressInUse { .. }
         | Rejection::AgentConnected(_)
+        | Rejection::InUse { .. }
+        | Rejection::CleaningUp(_)
+        | Rejection::NotDeployed { .. }
         | Rejection::NotCordoned(_)
         | Rejection::Needed { .. } => StatusCode::CONFLICT,
     }

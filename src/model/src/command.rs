@@ -12,9 +12,9 @@ use crate::{
     clock::MonotonicTime,
     digest::Digest,
     event::{EventSeq, Subject},
-    fleet::{PolicyLimits, TargetInfo, observation::TargetReports},
+    fleet::{EnvironmentEdit, PolicyLimits, TargetInfo, observation::TargetReports},
     ids::{BuildId, EnvironmentName, Epoch, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName},
-    pipeline::{Retention, SkipReason, Source},
+    pipeline::{PipelineEdit, Retention, SkipReason, Source},
     pipeline_file::PipelineFile,
     principal::Principal,
     rejection::Rejection,
@@ -108,6 +108,9 @@ pub enum ClusterAction {
     /// Adopts the leader's wall clock, which is ahead of the adopted time by more than is plausible: `cluster.time-confirmed`. Rejected
     /// until it has been ahead by the same amount for [`crate::clock::CLOCK_CONFIRM_AFTER`].
     ConfirmTime,
+    /// Takes the next step of a [`Cleanup`](crate::lifecycle::Cleanup), the last with `cleanup.finished`. For a repository it is proposed
+    /// once the cache is gone.
+    CleanUp { subject: Subject },
     /// Records that the actor of a resource keeps failing, or works again: `actor.failed`, `actor.recovered`.
     RecordActorFailure {
         /// Subject of the actor. The cluster's is the scheduler.
@@ -126,6 +129,12 @@ pub enum RepositoryAction {
         /// The branch that `HEAD` names.
         default_branch: String,
     },
+    /// Changes the branch that `HEAD` names: `repository.edited`. Proposed by people.
+    SetDefaultBranch { name: RepositoryName, branch: String },
+    /// Renames a repository, also in its pipelines: `repository.renamed`. Proposed by people. Rejected while one of them builds.
+    Rename { name: RepositoryName, to: RepositoryName },
+    /// Removes a repository with its refs and bundles: `repository.removed`. Proposed by people. Rejected while a pipeline has it.
+    Remove { name: RepositoryName },
     /// Moves refs, all or none, after the objects were stored: `repository.ref-moved` for each. Proposed for the pusher. Rejected when a
     /// ref is no longer where the pusher saw it.
     Push {
@@ -155,10 +164,11 @@ pub enum PipelineAction {
         supersede: bool,
         retention: Retention,
     },
-    /// Changes the retention of a pipeline. Proposed by people. A longer history also applies to records that have ended; a shorter one
-    /// does not.
-    SetRetention { name: PipelineName, retention: Retention },
-    /// Removes a pipeline. Proposed by people. Rejected while a build of it has not ended, or an environment runs it.
+    /// Changes settings of a pipeline: `pipeline.edited` for each. Proposed by people. Rejected where builds that have not ended depend on one.
+    Edit { name: PipelineName, edit: PipelineEdit },
+    /// Renames a pipeline with its history: `pipeline.renamed`. Proposed by people. Rejected as a removal is.
+    Rename { name: PipelineName, to: PipelineName },
+    /// Removes a pipeline with its history. Proposed by people. Rejected while a build of it has not ended, or an environment runs it.
     Remove { name: PipelineName },
     /// Records that a moved ref leads to no build of these pipelines: `pipeline.push-skipped` for each that is still there. Proposed by the
     /// pipelines' actors.
@@ -289,6 +299,14 @@ pub enum EnvironmentAction {
         selector: BTreeMap<String, String>,
         policy: PolicyLimits,
     },
+    /// Changes the selector or the policy: `environment.edited` for each setting. A selector is rejected while a rollout is at work.
+    Edit { name: EnvironmentName, edit: EnvironmentEdit },
+    /// Renames an environment that runs nothing: `environment.renamed`.
+    Rename { name: EnvironmentName, to: EnvironmentName },
+    /// Removes an environment that runs nothing: `environment.removed`.
+    Remove { name: EnvironmentName },
+    /// Stops a pipeline here: `environment.pipeline-undeployed`. Quarantines stay. Rejected during a rollout of it, and during a freeze.
+    Undeploy { name: EnvironmentName, pipeline: PipelineName, why: Option<String> },
     /// Blocks rollouts that have not begun, except rollbacks, until the environment is unfrozen.
     Freeze { name: EnvironmentName, why: String },
     /// Ends a freeze: the rollouts that it blocked can begin.
@@ -325,8 +343,12 @@ pub enum FleetAction {
     Join { info: TargetInfo },
     /// Excludes a target from rollouts, and from routes while others serve. Proposed by people.
     Cordon { name: TargetName, why: String },
-    /// Includes a cordoned target in rollouts again. Proposed by people.
+    /// Includes a cordoned target in rollouts again, and a drained one in its environments. Proposed by people.
     Uncordon { name: TargetName },
+    /// Cordons a target and takes it out of its environments, so that its instances stop: `target.drained`. Proposed by people, and by its agent.
+    Drain { name: TargetName, why: Option<String> },
+    /// Renames a target, which keeps what it runs: `target.renamed`. Proposed by people. Rejected while its agent is connected.
+    Rename { name: TargetName, to: TargetName },
     /// Removes a target with its reports, its reserved ports and its membership. Proposed by people. Rejected while its agent is connected,
     /// and unless it is lost or cordoned.
     Remove { name: TargetName },

@@ -78,13 +78,19 @@ names! {
     ActorFailed => "actor.failed",
     ActorRecovered => "actor.recovered",
     RepositoryCreated => "repository.created",
+    RepositoryEdited => "repository.edited",
+    RepositoryRenamed => "repository.renamed",
+    RepositoryRemoved => "repository.removed",
     /// A push moved, created or deleted a ref.
     RepositoryRefMoved => "repository.ref-moved",
     /// What many pushes brought is one object in the content store now.
     RepositoryBundlesMerged => "repository.bundles-merged",
     PipelineCreated => "pipeline.created",
     PipelineRemoved => "pipeline.removed",
-    PipelineRetentionSet => "pipeline.retention-set",
+    PipelineEdited => "pipeline.edited",
+    PipelineRenamed => "pipeline.renamed",
+    /// Nothing is left under the name of a removed or renamed resource, and the name is free.
+    CleanupFinished => "cleanup.finished",
     /// A moved ref was considered and leads to no build.
     PipelinePushSkipped => "pipeline.push-skipped",
     BuildQueued => "build.queued",
@@ -118,6 +124,10 @@ names! {
     /// Left state for the archive.
     ReleaseArchived => "release.archived",
     EnvironmentCreated => "environment.created",
+    EnvironmentEdited => "environment.edited",
+    EnvironmentRenamed => "environment.renamed",
+    EnvironmentRemoved => "environment.removed",
+    EnvironmentPipelineUndeployed => "environment.pipeline-undeployed",
     EnvironmentFrozen => "environment.frozen",
     EnvironmentUnfrozen => "environment.unfrozen",
     EnvironmentReleaseQuarantined => "environment.release-quarantined",
@@ -132,6 +142,8 @@ names! {
     TargetJoined => "target.joined",
     TargetCordoned => "target.cordoned",
     TargetUncordoned => "target.uncordoned",
+    TargetDrained => "target.drained",
+    TargetRenamed => "target.renamed",
     /// Removed from the fleet by a person.
     TargetRemoved => "target.removed",
     RunnerRegistered => "runner.registered",
@@ -215,6 +227,7 @@ names! {
     Segment => "segment",
     Server => "server",
     Service => "service",
+    Setting => "setting",
     SizeBytes => "size_bytes",
     Skipped => "skipped",
     Target => "target",

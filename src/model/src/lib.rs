@@ -9,6 +9,7 @@
 //! - `ids`, `units`, `digest`, `principal`: values
 //! - `command`, `apply`, `rejection`, `event`, `change`, `tables`: how state changes, and access to it
 //! - `check`: safety checks that the simulation removes
+//! - `lifecycle`: the dependents of what is changed, renamed or removed, and the cleanup after it
 //! - `archive`: records that leave state some time after their end
 //! - `cluster`, `clock`, `actor_failure`: records of the cluster as a whole
 //! - `interfaces`, `wire`, `service_logs`: traits between crates, and messages between processes
@@ -30,6 +31,7 @@ pub mod fleet;
 pub mod health;
 pub mod ids;
 pub mod interfaces;
+pub mod lifecycle;
 pub mod pipeline;
 pub mod pipeline_file;
 pub mod principal;

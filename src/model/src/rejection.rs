@@ -11,6 +11,7 @@ use crate::{
     clock::CLOCK_CONFIRM_AFTER,
     event::Subject,
     ids::{EnvironmentName, Epoch, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
+    lifecycle::Blocker,
     tables::{SCAN_RECORDS_MAX, TablesError},
 };
 
@@ -58,16 +59,10 @@ pub enum AvailabilityViolation {
     Zones(u64),
 }
 
-/// Use that keeps a resource from being removed.
+/// Use that keeps an artifact from being deleted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Need {
-    /// A build of the pipeline that has not ended.
-    #[error("a build that has not ended")]
-    OpenBuild,
-    /// An environment to which the pipeline is deployed, or will be.
-    #[error("environment {0}, which runs it")]
-    Deployment(EnvironmentName),
     /// A release of the artifact that an environment runs or can roll back to, or that is one of the newest of its pipeline.
     #[error("a release that an environment runs or can roll back to, or that is among the newest of its pipeline")]
     Release,
@@ -174,7 +169,16 @@ pub enum Rejection {
     /// The resource cannot be removed while something needs it.
     #[error("{subject} is needed by {by}")]
     Needed { subject: Subject, by: Need },
-    /// A target cannot be removed while its agent is connected.
+    /// Dependents forbid the change. Of many, the first are named.
+    #[error("{subject} is in use: {}", joined(blockers, Blocker::to_string))]
+    InUse { subject: Subject, blockers: Vec<Blocker> },
+    /// Records under the name are still being deleted or moved.
+    #[error("the cleanup after a removal or rename of {0} has not ended")]
+    CleaningUp(Subject),
+    /// There is nothing to undeploy.
+    #[error("{pipeline} is not deployed to {environment}")]
+    NotDeployed { environment: EnvironmentName, pipeline: PipelineName },
+    /// A target cannot be removed or renamed while its agent is connected.
     #[error("the agent of {0} is connected")]
     AgentConnected(Subject),
     /// Only a cordoned or lost target can be removed.
@@ -250,7 +254,9 @@ impl Rejection {
             Rejection::TooManyUnavailable { .. } => "too_many_unavailable",
             Rejection::TooManyOpenBuilds { .. } => "too_many_open_builds",
             Rejection::TooManyRecords { .. } => "too_many_records",
-            Rejection::Needed { .. } => "needed",
+            Rejection::Needed { .. } | Rejection::InUse { .. } => "needed",
+            Rejection::CleaningUp(_) => "cleaning_up",
+            Rejection::NotDeployed { .. } => "not_deployed",
             Rejection::AgentConnected(_) => "agent_connected",
             Rejection::NotCordoned(_) => "not_cordoned",
             Rejection::AddressInUse { .. } => "address_in_use",
@@ -311,12 +317,15 @@ impl Rejection {
             Rejection::TooManyOpenBuilds { .. } => "wait until some have ended, or cancel some with `swell abort BUILD`".into(),
             Rejection::TooManyRecords { .. } => "remove some of them; if there should be so many, report it as a defect".into(),
             Rejection::AgentConnected(target) => {
-                format!("stop its agent first; `swell fleet cordon {}` keeps rollouts from the target", id_of(target))
+                format!("stop its agent first; its instances keep running, unless `swell fleet drain {}` stopped them", id_of(target))
             }
             Rejection::NotCordoned(target) => {
                 format!("cordon it first with `swell fleet cordon {}`, or wait until it is lost", id_of(target))
             }
             Rejection::Needed { .. } => "remove what needs it first".into(),
+            Rejection::InUse { blockers, .. } => joined(blockers, Blocker::hint),
+            Rejection::CleaningUp(_) => "try again in a moment".into(),
+            Rejection::NotDeployed { .. } => "`swell status` shows what runs where".into(),
             Rejection::AddressInUse { holder, .. } => format!(
                 "give this agent another address or port range, or remove the other target with `swell fleet rm {}`",
                 id_of(holder)
@@ -344,12 +353,17 @@ impl Rejection {
             Rejection::Held { .. }
                 | Rejection::PlanOutdated(_)
                 | Rejection::ConcurrencyReached { .. }
+                | Rejection::CleaningUp(_)
                 | Rejection::ClockUnsteady
                 | Rejection::TooManyUnavailable { .. }
                 | Rejection::TooManyOpenBuilds { .. }
                 | Rejection::Frozen(_)
         )
     }
+}
+
+fn joined(blockers: &[Blocker], text: fn(&Blocker) -> String) -> String {
+    blockers.iter().map(text).collect::<Vec<_>>().join("; ")
 }
 
 /// The id or name of the subject, as CLI commands take it.

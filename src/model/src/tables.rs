@@ -4,6 +4,7 @@
 
 #[cfg(any(test, feature = "testing"))]
 mod memory;
+pub(crate) mod overlay;
 
 use std::sync::Arc;
 
@@ -30,6 +31,10 @@ pub enum Table {
     /// Bundles of hosted repositories.
     Bundles,
     Pipelines,
+    /// Removed and renamed resources of which something is left.
+    Cleanups,
+    /// Release numbers that former pipelines have used, by name.
+    ReleaseNumbers,
     /// Refs with the commits at which pipelines last considered them.
     ConsideredRefs,
     /// The same, by commit.
@@ -118,7 +123,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 52] = [
+    pub const ALL: [Table; 54] = [
         Table::Cluster,
         Table::Tokens,
         Table::TokensByName,
@@ -127,6 +132,8 @@ impl Table {
         Table::Refs,
         Table::Bundles,
         Table::Pipelines,
+        Table::Cleanups,
+        Table::ReleaseNumbers,
         Table::ConsideredRefs,
         Table::ConsideredRefsByCommit,
         Table::Builds,
@@ -184,6 +191,8 @@ impl Table {
             Table::Refs => "refs",
             Table::Bundles => "bundles",
             Table::Pipelines => "pipelines",
+            Table::Cleanups => "cleanups",
+            Table::ReleaseNumbers => "release_numbers",
             Table::ConsideredRefs => "considered_refs",
             Table::ConsideredRefsByCommit => "considered_refs_by_commit",
             Table::Builds => "builds",

@@ -6,7 +6,7 @@ use swell_model::{
     change::{AppliedBatch, Change},
     ids::RepositoryName,
     repository::Repository,
-    tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError},
+    tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
 
 /// The most refs of a repository that are known to have moved. Where more did, all are read.
@@ -54,6 +54,8 @@ impl MovedRefs {
             if let Change::Repository(repository) = change {
                 let moves = self.0.entry(repository.name.clone()).or_default();
                 moves.up_to = moves.up_to.max(repository.revision);
+            } else if let Change::Removed(Table::Repositories, removed) = change {
+                self.0.retain(|name, _| key(name.as_str()) != *removed);
             }
         }
         for change in &batch.changes {

@@ -16,8 +16,9 @@ use crate::{
 pub(in super::super) fn departure_of(instance: &Instance, desired: &Desired) -> Departure {
     // Gateways route to whatever has a port.
     let is_routable = !instance.ports.is_empty();
-    let has_successor = desired.release().is_some() && starts_beside(&instance.settings);
-    match (instance.served, is_routable && has_successor) {
+    // A successor in place must not wait for gateways: nothing serves here meanwhile.
+    let is_in_the_way = desired.release().is_some() && !starts_beside(&instance.settings);
+    match (instance.served, is_routable && !is_in_the_way) {
         (false, _) => Departure::Immediate,
         (true, false) => Departure::Acknowledged,
         (true, true) => Departure::Routed,

@@ -605,7 +605,7 @@ fn rollback_without_servers_keeps_both_instances_running() {
 }
 
 #[test]
-fn departure_needs_gateways_only_where_they_route_to_a_successor() {
+fn departure_needs_gateways_unless_a_successor_waits_for_its_place() {
     let served = |service: &str, ports: &[u16], start| {
         let mut world = World::serving(1);
         let instance = world.journal.instance_mut(1).unwrap();
@@ -618,7 +618,7 @@ fn departure_needs_gateways_only_where_they_route_to_a_successor() {
     assert_eq!(departure_of(&served("api", &[1], Start::Beside), &desired), Departure::Routed);
     assert_eq!(departure_of(&served("worker", &[], Start::Beside), &desired), Departure::Acknowledged);
     assert_eq!(departure_of(&served("db", &[9], Start::InPlace), &desired), Departure::Acknowledged);
-    assert_eq!(departure_of(&served("api", &[1], Start::Beside), &Desired::Nothing), Departure::Acknowledged);
+    assert_eq!(departure_of(&served("api", &[1], Start::Beside), &Desired::Nothing), Departure::Routed);
     let unproven = Instance { served: false, ..served("api", &[1], Start::Beside) };
     assert_eq!(departure_of(&unproven, &desired), Departure::Immediate);
 }

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{LIST_MAX, body, health, labels, or_dash};
+use super::{
+    LIST_MAX, body,
+    change::{Change, ChangeArgs, Kind},
+    health, labels, or_dash,
+};
 use crate::{
     client::Client,
     context::Context,
@@ -30,6 +34,24 @@ pub enum EnvCommand {
     Show {
         /// Name of the environment
         name: String,
+    },
+    /// Changes the selector or the policy of an environment
+    Edit(EditArgs),
+    /// Renames an environment that runs nothing
+    Rename {
+        /// Name of the environment
+        name: String,
+        /// Name that it gets
+        new_name: String,
+        #[command(flatten)]
+        flags: ChangeArgs,
+    },
+    /// Removes an environment that runs nothing
+    Rm {
+        /// Name of the environment
+        name: String,
+        #[command(flatten)]
+        flags: ChangeArgs,
     },
     /// Forbids deploys to an environment; rollbacks stay possible
     Freeze {
@@ -69,6 +91,28 @@ pub struct CreateArgs {
     pub max_first_wave: Option<Amount>,
 }
 
+/// `swell env edit NAME`
+#[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("edits").required(true).multiple(true)))]
+pub struct EditArgs {
+    /// Name of the environment
+    pub name: String,
+    /// Label that its targets have; repeat it for each label; replaces the whole selector
+    #[arg(long, group = "edits", value_name = "NAME=VALUE", value_parser = key_value)]
+    pub select: Vec<(String, String)>,
+    /// Select every target
+    #[arg(long, group = "edits", conflicts_with = "select")]
+    pub select_all: bool,
+    /// Least bake time of every wave but the last, such as 5m; 0s lifts the limit
+    #[arg(long, group = "edits", value_name = "TIME")]
+    pub min_bake: Option<Millis>,
+    /// Largest first wave, such as 3 or 10%; 100% lifts the limit
+    #[arg(long, group = "edits", value_name = "AMOUNT")]
+    pub max_first_wave: Option<Amount>,
+    #[command(flatten)]
+    pub flags: ChangeArgs,
+}
+
 /// Runs `swell env`.
 pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
     let client = context.client()?;
@@ -85,6 +129,19 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
             ]);
             done(context, client.post(&["v1", "environments"], &request).await?)
         }
+        EnvCommand::Edit(args) => {
+            let selector: BTreeMap<String, String> = args.select.into_iter().collect();
+            let request = body([
+                ("selector", (args.select_all || !selector.is_empty()).then(|| json!(selector))),
+                ("min_bake", args.min_bake.map(|bake| json!(bake))),
+                ("max_first_wave", args.max_first_wave.map(|most| json!(most))),
+            ]);
+            Change::edit(Kind::Environment, &args.name, request).run(context, args.flags).await
+        }
+        EnvCommand::Rename { name, new_name, flags } => {
+            Change::rename(Kind::Environment, &name, &new_name).run(context, flags).await
+        }
+        EnvCommand::Rm { name, flags } => Change::remove(Kind::Environment, &name).run(context, flags).await,
         EnvCommand::Freeze { name, why } => {
             if why.trim().is_empty() {
                 let failure = Failure::usage("--why is required: everyone who cannot deploy sees it");

@@ -2,7 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{LIST_MAX, choose, labels, or_dash};
+use super::{
+    LIST_MAX,
+    change::{Change, ChangeArgs, Kind},
+    labels, or_dash,
+};
 use crate::{
     client::Client,
     context::Context,
@@ -32,18 +36,36 @@ pub enum FleetCommand {
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         why: String,
     },
-    /// Includes a cordoned target in rollouts and traffic again
+    /// Includes a cordoned target in rollouts and traffic again, and a drained one in its environments
     Uncordon {
         /// Name of the target
         name: String,
     },
-    /// Removes a target that is lost or cordoned, once its agent is stopped
+    /// Takes a target out of the routes and stops its instances, until it is uncordoned
+    Drain {
+        /// Name of the target
+        name: String,
+        /// Reason, recorded in the event log
+        #[arg(long, value_name = "TEXT")]
+        why: Option<String>,
+        #[command(flatten)]
+        flags: ChangeArgs,
+    },
+    /// Renames a target while its agent is stopped; its instances keep serving
+    Rename {
+        /// Name of the target
+        name: String,
+        /// Name that it gets
+        new_name: String,
+        #[command(flatten)]
+        flags: ChangeArgs,
+    },
+    /// Removes a target that is drained, cordoned or lost, once its agent is stopped
     Rm {
         /// Name of the target
         name: String,
-        /// Do not ask for confirmation
-        #[arg(long, short)]
-        yes: bool,
+        #[command(flatten)]
+        flags: ChangeArgs,
     },
 }
 
@@ -77,12 +99,11 @@ pub async fn run(context: &Context, command: FleetCommand) -> Result<Exit> {
             print(context, &client.post(&["v1", "targets", &name, "cordon"], &json!({ "why": why })).await?)
         }
         FleetCommand::Uncordon { name } => print(context, &client.post(&["v1", "targets", &name, "uncordon"], &json!({})).await?),
-        FleetCommand::Rm { name, yes } => {
-            choose::confirm(&format!("remove target {name}"), yes)?;
-            client.delete(&["v1", "targets", &name]).await?;
-            context.output.result(&json!({ "removed": name }), || format!("removed target {name}\n"))?;
-            Ok(Exit::Done)
+        FleetCommand::Drain { name, why, flags } => Change::drain(&name, why).run(context, flags).await,
+        FleetCommand::Rename { name, new_name, flags } => {
+            Change::rename(Kind::Target, &name, &new_name).run(context, flags).await
         }
+        FleetCommand::Rm { name, flags } => Change::remove(Kind::Target, &name).run(context, flags).await,
     }
 }
 
@@ -122,7 +143,13 @@ fn runs(context: &Context, running: &views::Running) -> String {
 fn state(context: &Context, target: &Target) -> String {
     let since = target.lost_at.map(|at| format!(" {}", human::ago(at, context.now_ms())));
     let state = context.output.state(&target.state) + &since.unwrap_or_default();
-    if target.cordoned.is_some() { format!("{state}, cordoned") } else { state }
+    if target.drained {
+        format!("{state}, drained")
+    } else if target.cordoned.is_some() {
+        format!("{state}, cordoned")
+    } else {
+        state
+    }
 }
 
 fn print(context: &Context, value: &Value) -> Result<Exit> {

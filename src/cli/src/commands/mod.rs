@@ -10,6 +10,7 @@ pub mod reconfigure;
 pub mod restart;
 pub mod rollback;
 pub mod schema;
+pub mod undeploy;
 pub mod validate;
 
 // Inspecting.
@@ -38,6 +39,7 @@ pub mod login;
 pub mod version;
 pub mod whoami;
 
+mod change;
 mod choose;
 mod finish;
 mod health;

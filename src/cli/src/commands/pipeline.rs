@@ -2,7 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{LIST_MAX, body, choose, or_dash};
+use super::{
+    LIST_MAX, body,
+    change::{Change, ChangeArgs, Kind},
+    or_dash,
+};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -24,15 +28,23 @@ pub enum PipelineCommand {
         /// Name of the pipeline
         name: String,
     },
-    /// Edits what a pipeline keeps
+    /// Changes the settings of a pipeline
     Edit(EditArgs),
-    /// Removes a pipeline that is not deployed anywhere
+    /// Renames a pipeline that is not deployed anywhere, with its history
+    Rename {
+        /// Name of the pipeline
+        name: String,
+        /// Name that it gets
+        new_name: String,
+        #[command(flatten)]
+        flags: ChangeArgs,
+    },
+    /// Removes a pipeline that is not deployed anywhere, with its history and artifacts
     Rm {
         /// Name of the pipeline
         name: String,
-        /// Do not ask for confirmation
-        #[arg(long, short)]
-        yes: bool,
+        #[command(flatten)]
+        flags: ChangeArgs,
     },
 }
 
@@ -81,8 +93,25 @@ pub struct RetentionArgs {
 pub struct EditArgs {
     /// Name of the pipeline
     pub name: String,
+    /// Repository hosted by Groundswell
+    #[arg(long, group = "edits", value_name = "NAME")]
+    pub repo: Option<String>,
+    /// Address of any other git repository
+    #[arg(long, group = "edits", value_name = "URL", conflicts_with = "repo")]
+    pub url: Option<String>,
+    /// Path of the pipeline file in the repository
+    #[arg(long, group = "edits", value_name = "PATH")]
+    pub file: Option<String>,
+    /// Number of its builds that may run at once
+    #[arg(long, group = "edits", value_name = "N")]
+    pub concurrency: Option<u32>,
+    /// Whether a newer push replaces a queued build of the same branch
+    #[arg(long, group = "edits", value_name = "BOOL")]
+    pub supersede: Option<bool>,
     #[command(flatten)]
     pub retention: RetentionArgs,
+    #[command(flatten)]
+    pub flags: ChangeArgs,
 }
 
 /// Runs `swell pipeline`.
@@ -92,13 +121,10 @@ pub async fn run(context: &Context, command: PipelineCommand) -> Result<Exit> {
         PipelineCommand::Ls => list(context).await,
         PipelineCommand::Show { name } => show(context, &name).await,
         PipelineCommand::Edit(args) => edit(context, args).await,
-        PipelineCommand::Rm { name, yes } => {
-            let client = context.client()?;
-            choose::confirm(&format!("remove pipeline {name}"), yes)?;
-            client.delete(&["v1", "pipelines", &name]).await?;
-            context.output.result(&json!({ "removed": name }), || format!("removed pipeline {name}\n"))?;
-            Ok(Exit::Done)
+        PipelineCommand::Rename { name, new_name, flags } => {
+            Change::rename(Kind::Pipeline, &name, &new_name).run(context, flags).await
         }
+        PipelineCommand::Rm { name, flags } => Change::remove(Kind::Pipeline, &name).run(context, flags).await,
     }
 }
 
@@ -126,14 +152,15 @@ async fn create(context: &Context, args: CreateArgs) -> Result<Exit> {
 
 async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
     let request = body([
-        ("releases", args.retention.releases.map(|count| json!(count))),
-        ("age", args.retention.age.map(|age| json!(age))),
-        ("history", args.retention.history.map(|time| json!(time))),
+        ("source", args.repo.map(|name| json!({ "hosted": name })).or(args.url.map(|url| json!({ "remote": url })))),
+        ("file", args.file.map(Into::into)),
+        ("concurrency", args.concurrency.map(Into::into)),
+        ("supersede", args.supersede.map(Into::into)),
+        ("retention_releases", args.retention.releases.map(|count| json!(count))),
+        ("retention_age", args.retention.age.map(|age| json!(age))),
+        ("retention_history", args.retention.history.map(|time| json!(time))),
     ]);
-    let value = context.client()?.post(&["v1", "pipelines", &args.name, "retention"], &request).await?;
-    let pipeline: Pipeline = views::read(&value)?;
-    context.output.result(&value, || text(context, &pipeline))?;
-    Ok(Exit::Done)
+    Change::edit(Kind::Pipeline, &args.name, request).run(context, args.flags).await
 }
 
 async fn list(context: &Context) -> Result<Exit> {

@@ -2,7 +2,10 @@
 
 use serde_json::json;
 
-use super::LIST_MAX;
+use super::{
+    LIST_MAX,
+    change::{Change, ChangeArgs, Kind},
+};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -22,6 +25,32 @@ pub enum RepoCommand {
         /// Name of the branch that a clone checks out
         #[arg(long, default_value = "main", value_name = "NAME")]
         default_branch: String,
+    },
+    /// Changes the default branch of a hosted repository
+    Edit {
+        /// Name of the repository
+        name: String,
+        /// Name of the branch that a clone checks out
+        #[arg(long, value_name = "NAME")]
+        default_branch: String,
+        #[command(flatten)]
+        flags: ChangeArgs,
+    },
+    /// Renames a hosted repository; its pipelines follow
+    Rename {
+        /// Name of the repository
+        name: String,
+        /// Name that it gets
+        new_name: String,
+        #[command(flatten)]
+        flags: ChangeArgs,
+    },
+    /// Removes a hosted repository that no pipeline builds, with all of its commits
+    Rm {
+        /// Name of the repository
+        name: String,
+        #[command(flatten)]
+        flags: ChangeArgs,
     },
     /// Lists hosted repositories
     Ls,
@@ -46,6 +75,13 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
                 .output
                 .progress(format!("push to it with `git remote add swell {addr}{path} && git push swell {default_branch}`"));
         }
+        RepoCommand::Edit { name, default_branch, flags } => {
+            return Change::edit(Kind::Repository, &name, json!({ "default_branch": default_branch })).run(context, flags).await;
+        }
+        RepoCommand::Rename { name, new_name, flags } => {
+            return Change::rename(Kind::Repository, &name, &new_name).run(context, flags).await;
+        }
+        RepoCommand::Rm { name, flags } => return Change::remove(Kind::Repository, &name).run(context, flags).await,
         RepoCommand::Ls => {
             let items = client.list(&["v1", "repositories"], &[], LIST_MAX).await?;
             let repositories: Vec<Repository> = views::read_all(&items)?;

@@ -80,6 +80,7 @@ fn top_level_help_matches_snapshot() {
       deploy       Deploys a release to an environment and follows the rollout
       reconfigure  Changes run-time settings without a build and follows the rollout
       rollback     Returns an environment to its last good release and follows the rollout
+      undeploy     Stops a pipeline in an environment: its routes go first, then its instances
       promote      Skips the waiting time of a rollout's current gate
       pause        Pauses a rollout before its next change
       resume       Resumes a paused rollout

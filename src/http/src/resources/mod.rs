@@ -10,6 +10,7 @@ pub mod environments;
 pub mod events;
 pub mod git;
 pub mod health;
+pub mod lifecycle;
 pub mod logs;
 pub mod pipelines;
 pub mod plans;

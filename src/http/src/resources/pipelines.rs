@@ -1,7 +1,6 @@
 //! `/v1/pipelines`: repositories that are built and deployed.
 
 use axum::{Json, extract::State};
-use hyper::StatusCode;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -124,63 +123,4 @@ pub async fn create(
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/pipelines/{name}");
     Ok(shown(&app, name)?.after(&outcome).created(location))
-}
-
-/// What a pipeline keeps; what is left out stays as it is.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SetRetention {
-    /// Number of newest releases whose artifacts are kept.
-    releases: Option<u32>,
-    /// Age up to which artifacts are kept, such as `30d`.
-    #[schema(value_type = Option<String>)]
-    age: Option<Millis>,
-    /// How long builds with their logs, rollouts and releases stay in state after their end. A shorter time holds for what ends from now on.
-    #[schema(value_type = Option<String>)]
-    history: Option<Millis>,
-}
-
-/// Changes what a pipeline keeps.
-#[utoipa::path(
-    post, path = "/v1/pipelines/{name}/retention", operation_id = "setPipelineRetention", tag = "pipelines",
-    params(("name" = String, Path)),
-    request_body = SetRetention,
-    responses((status = OK, body = PipelineView)),
-)]
-pub async fn set_retention(
-    State(app): State<App>,
-    caller: Caller,
-    guards: Guards,
-    At(name): At<PipelineName>,
-    Body(SetRetention { releases, age, history }): Body<SetRetention>,
-) -> Result<Answer<PipelineView>, Problem> {
-    let wanted = name.clone();
-    let now = app.read_latest(move |view| {
-        let pipeline: Pipeline = existing(view, &key(wanted.as_str()), || Subject::Pipeline(wanted.clone()))?;
-        Ok(pipeline.retention)
-    });
-    let now = now.await?;
-    let retention = Retention {
-        releases: releases.unwrap_or(now.releases),
-        age: age.unwrap_or(now.age),
-        history: history.unwrap_or(now.history),
-    };
-    let outcome = app.propose(caller, guards, PipelineAction::SetRetention { name: name.clone(), retention }).await?;
-    Ok(shown(&app, name)?.after(&outcome))
-}
-
-/// Removes a pipeline that is not deployed anywhere.
-#[utoipa::path(
-    delete, path = "/v1/pipelines/{name}", operation_id = "removePipeline", tag = "pipelines",
-    params(("name" = String, Path)),
-    responses((status = NO_CONTENT)),
-)]
-pub async fn remove(
-    State(app): State<App>,
-    caller: Caller,
-    guards: Guards,
-    At(name): At<PipelineName>,
-) -> Result<StatusCode, Problem> {
-    app.propose(caller, guards, PipelineAction::Remove { name }).await?;
-    Ok(StatusCode::NO_CONTENT)
 }

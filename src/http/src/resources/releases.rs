@@ -67,7 +67,9 @@ pub async fn list(State(app): State<App>, Params(query): Params<ReleaseFilter>) 
     let (live, has_archive) = live.await?;
     // Older releases of a pipeline are archived before younger ones, but for those that are still in use.
     let part = if has_archive && (live.more_below.is_none() || matches!(order, Order::PipelineAndNumber { .. })) {
-        let read = archive::page::<Release>(&app, ArchiveKind::Releases, &order, limit).await?;
+        let mut read = archive::page::<Release>(&app, ArchiveKind::Releases, &order, limit).await?;
+        let since = archive::listed_since(&app, &order)?;
+        read.records.retain(|release| release.created_at >= since);
         let more_below = read.more_after.map(|(pipeline, number)| ReleaseId { pipeline, number });
         archive::merge(live, Part { items: read.records, more_below }, limit, |release| release.id.clone())
     } else {

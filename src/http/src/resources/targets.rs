@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, btree_map::Entry};
 
 use axum::{Json, extract::State};
-use hyper::StatusCode;
 use roaring::RoaringBitmap;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -113,7 +112,7 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
         for ObservedTargets { pipeline, .. } in
             chunk.observed.into_iter().filter(|observed| observed.releases.get(index).is_some())
         {
-            // Its observations stay when a pipeline is removed.
+            // An agent may report on a pipeline that this cluster never had.
             if view.get::<Pipeline>(&key(pipeline.as_str()))?.is_some() {
                 let observed: Option<Observation> = view.get(&observation_key(&pipeline, index))?;
                 shown.observations.extend(observed.map(ObservationView::from));
@@ -142,7 +141,7 @@ pub async fn cordon(
     Ok(shown(&app, name).await?.after(&outcome))
 }
 
-/// Includes a cordoned target in rollouts and traffic again.
+/// Includes a cordoned target in rollouts and traffic again, and a drained one in its environments.
 #[utoipa::path(
     post, path = "/v1/targets/{name}/uncordon", operation_id = "uncordonTarget", tag = "fleet",
     params(("name" = String, Path)),
@@ -156,20 +155,4 @@ pub async fn uncordon(
 ) -> Result<Answer<TargetView>, Problem> {
     let outcome = app.propose(caller, guards, FleetAction::Uncordon { name: name.clone() }).await?;
     Ok(shown(&app, name).await?.after(&outcome))
-}
-
-/// Removes a target that is lost or cordoned, once its agent is stopped. An agent of its name that connects later joins as a new target.
-#[utoipa::path(
-    delete, path = "/v1/targets/{name}", operation_id = "removeTarget", tag = "fleet",
-    params(("name" = String, Path)),
-    responses((status = NO_CONTENT)),
-)]
-pub async fn remove(
-    State(app): State<App>,
-    caller: Caller,
-    guards: Guards,
-    At(name): At<TargetName>,
-) -> Result<StatusCode, Problem> {
-    app.propose(caller, guards, FleetAction::Remove { name }).await?;
-    Ok(StatusCode::NO_CONTENT)
 }

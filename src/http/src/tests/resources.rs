@@ -145,7 +145,7 @@ async fn target_whose_agent_is_away_is_disconnected_and_can_be_removed_once_it_i
     assert_problem(status, &body, "not_cordoned");
     server.apply(FleetAction::DeclareLost { targets: all() }).await;
     assert_eq!(state().await, both("lost"));
-    assert_eq!(remove().await.0, StatusCode::NO_CONTENT);
+    assert_eq!(remove().await.0, StatusCode::OK);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -170,7 +170,7 @@ async fn target_is_removed_by_an_admin_once_it_is_cordoned() {
     let with_key = || remove(Role::Admin).header("idempotency-key", "k");
     for _ in 0..2 {
         let (status, body) = answer(with_key()).await;
-        assert_eq!(status, StatusCode::NO_CONTENT, "{body}");
+        assert_eq!(status, StatusCode::OK, "{body}");
     }
     let (status, body) = answer(remove(Role::Admin)).await;
     assert_problem(status, &body, "not_found");

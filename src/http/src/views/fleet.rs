@@ -183,6 +183,8 @@ pub struct TargetView {
     pub running: Vec<RunningView>,
     /// Reason for which it is excluded from rollouts and traffic, if it is.
     pub cordoned: Option<String>,
+    /// Whether it was taken out of its environments.
+    pub drained: bool,
     /// Version of its agent.
     pub agent_version: String,
     /// Time at which it first joined.
@@ -256,6 +258,7 @@ impl TargetView {
             address: target.info.address.to_string(),
             state: state.name().to_owned(),
             cordoned: target.cordoned,
+            drained: target.is_drained,
             agent_version: target.info.agent_version,
             joined_at: target.joined_at.0,
             observations: Vec::new(),

@@ -7,6 +7,7 @@ pub mod event;
 pub mod failure;
 pub mod fleet;
 pub mod health;
+pub mod lifecycle;
 pub mod pipeline;
 pub mod plan;
 pub mod reason;

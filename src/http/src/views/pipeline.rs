@@ -47,9 +47,8 @@ pub struct PipelineView {
 
 impl From<Pipeline> for PipelineView {
     fn from(pipeline: Pipeline) -> Self {
-        let newest = pipeline.next_release.checked_sub(1).filter(|number| *number > 0);
         Self {
-            newest_release: newest.map(|number| format!("{}@{number}", pipeline.name)),
+            newest_release: pipeline.newest_release().map(|id| id.to_string()),
             name: pipeline.name.to_string(),
             source: match pipeline.source {
                 Source::Hosted(name) => SourceView::Hosted(name.to_string()),

@@ -6,6 +6,8 @@ use std::{
     fmt,
 };
 
+use roaring::RoaringBitmap;
+
 use crate::{
     build::Build,
     change::Change,
@@ -14,12 +16,13 @@ use crate::{
     command::{Command, Outcome},
     event::{DataKey, Event, EventKind, EventSeq, Subject, TEXT_BYTES_MAX, cut},
     fleet::{Environment, Target, TargetByName},
-    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RolloutId, TargetName},
+    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RepositoryName, RolloutId, TargetName},
     pipeline::Pipeline,
     principal::{Origin, Principal},
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
-    rollout::{Deployment, DeploymentByPipeline, Rollout, RolloutHead, RolloutState, deployment_key},
+    repository::Repository,
+    rollout::{Deployment, DeploymentByPipeline, Quarantined, Rollout, RolloutHead, RolloutState, deployment_key},
     tables::{Record, Tables, key},
     units::Timestamp,
 };
@@ -135,6 +138,20 @@ impl<'a, T: Tables> Context<'a, T> {
         &mut self.drafts[last]
     }
 
+    /// Appends an event for each setting whose value differs, and returns whether one does.
+    pub fn edited<const N: usize>(
+        &mut self,
+        subject: &Subject,
+        kind: EventKind,
+        before: [(&str, String); N],
+        after: [(&str, String); N],
+    ) -> bool {
+        for ((setting, from), (_, to)) in before.iter().zip(&after).filter(|(before, after)| before != after) {
+            self.event(subject.clone(), kind).moved(from, to).data(DataKey::Setting, setting);
+        }
+        before != after
+    }
+
     /// Writes the events and the cluster's record. Refuses a command with an expected revision that no rule has checked.
     pub fn finish(mut self, subject: Subject) -> Result<Applied, RuleError> {
         if self.if_revision.is_some() && !self.revision_checked.get() {
@@ -185,6 +202,10 @@ impl<'a, T: Tables> Context<'a, T> {
         self.require(&key(name.as_str()), Subject::Pipeline(name.clone()))
     }
 
+    pub fn repository(&self, name: &RepositoryName) -> Result<Repository, RuleError> {
+        self.require(&key(name.as_str()), Subject::Repository(name.clone()))
+    }
+
     pub fn environment(&self, name: &EnvironmentName) -> Result<Environment, RuleError> {
         self.require(&key(name.as_str()), Subject::Environment(name.clone()))
     }
@@ -222,6 +243,13 @@ impl<'a, T: Tables> Context<'a, T> {
         self.require(&key(by_name.index), Subject::Target(name.clone()))
     }
 
+    /// The numbers of all targets that ever joined.
+    pub fn all_targets(&self) -> RoaringBitmap {
+        let mut all = RoaringBitmap::new();
+        all.insert_range(0..self.cluster.next_target);
+        all
+    }
+
     /// Reads the pipeline's deployment in the environment, or returns a new one.
     pub fn deployment(&self, environment: &EnvironmentName, pipeline: &PipelineName) -> Result<Deployment, RuleError> {
         let kept = self.tables.get(&deployment_key(environment, pipeline))?;
@@ -238,6 +266,26 @@ impl<'a, T: Tables> Context<'a, T> {
         deployment.revision = self.index;
         self.tables.put(deployment)?;
         Ok(())
+    }
+
+    /// Deletes a deployment and its index.
+    pub fn delete_deployment(&mut self, deployment: &Deployment) -> Result<(), RuleError> {
+        let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
+        self.tables.delete::<DeploymentByPipeline>(&DeploymentByPipeline { pipeline, environment }.key())?;
+        Ok(self.tables.delete::<Deployment>(&deployment.key())?)
+    }
+
+    /// Writes a new deployment that has nothing but `quarantined`, unless that is empty: only a person clears a quarantine.
+    pub fn keep_quarantined(
+        &mut self,
+        environment: &EnvironmentName,
+        pipeline: &PipelineName,
+        quarantined: Vec<Quarantined>,
+    ) -> Result<(), RuleError> {
+        if quarantined.is_empty() {
+            return Ok(());
+        }
+        self.put_deployment(&mut Deployment { quarantined, ..Deployment::new(environment.clone(), pipeline.clone()) })
     }
 
     /// Drops the releases from the history that would become rollback candidates again although their artifacts were deleted meanwhile:

@@ -19,9 +19,11 @@ use crate::{
     command::{Action, Command, IDEMPOTENCY_KEY_BYTES_MAX, Outcome},
     digest::Digest,
     event::{EventSeq, Subject},
+    lifecycle::impact::check_dependents,
+    principal::Principal,
     rejection::{Rejection, RuleError},
     release::uses::settle,
-    tables::{Record, Scan, Tables, TablesError, key},
+    tables::{ReadTables, Record, Scan, Tables, TablesError, key, overlay::Overlay},
 };
 
 /// The most expired answers that one command removes.
@@ -61,7 +63,25 @@ pub fn apply<T: Tables>(tables: &mut T, first: EventSeq, command: &Command) -> R
     Ok(applied)
 }
 
+/// Applies `action` without keeping anything that it writes.
+///
+/// # Errors
+/// Those that [`apply`] would return now.
+pub fn dry_run<T: ReadTables>(
+    tables: &T,
+    action: Action,
+    principal: Principal,
+    if_revision: Option<u64>,
+) -> Result<(), RuleError> {
+    let cluster = Cluster::load(tables)?;
+    let (at, monotonic) = (cluster.clock.now, Default::default());
+    let command =
+        Command { action, principal, at, monotonic, idempotency_key: None, fingerprint: None, epoch: None, if_revision };
+    apply(&mut Overlay::new(tables), EventSeq { index: cluster.last_event.index + 1, ordinal: 0 }, &command).map(drop)
+}
+
 fn dispatch<T: Tables>(context: &mut Context<'_, T>, command: &Command) -> Result<Subject, RuleError> {
+    check_dependents(context.tables, &command.action)?;
     match &command.action {
         Action::Cluster(action) => crate::cluster::apply::apply(context, action),
         Action::Token(action) => crate::token::apply::apply(context, action),

@@ -21,6 +21,7 @@ use crate::{
         observation::{AssignedBy, Progress, Report, ReportOrigin, TargetReports},
     },
     ids::*,
+    lifecycle::Cleanup,
     pipeline::{Pipeline, Retention, Source},
     pipeline_file::PipelineFile,
     principal::{Principal, Role},
@@ -286,6 +287,13 @@ impl World {
     pub fn retain(&mut self, retention: Retention) {
         let pipeline: Pipeline = self.get(key("shop"));
         self.put(&Pipeline { retention, ..pipeline });
+    }
+
+    /// Lets the leader finish all cleanups.
+    pub fn clean_up(&mut self) {
+        while let Some(Cleanup { subject, .. }) = self.tables.scan(&Scan::all(), 1).unwrap().pop() {
+            self.ok(ClusterAction::CleanUp { subject });
+        }
     }
 
     /// The rejection's code.

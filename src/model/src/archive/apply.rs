@@ -99,7 +99,7 @@ fn settle<T: Tables>(
     Ok(decision)
 }
 
-fn remove_build<T: Tables>(tables: &mut T, id: BuildId) -> Result<(), TablesError> {
+pub(crate) fn remove_build<T: Tables>(tables: &mut T, id: BuildId) -> Result<(), TablesError> {
     let Some(build) = tables.get::<Build>(&key(id.0))? else { return Ok(()) };
     let by_commit = key(build.pipeline.as_str()).then(build.commit.as_str());
     let newest: Option<BuildByCommit> = tables.get(&by_commit)?;
@@ -110,7 +110,7 @@ fn remove_build<T: Tables>(tables: &mut T, id: BuildId) -> Result<(), TablesErro
     tables.delete::<Build>(&key(id.0))
 }
 
-fn remove_release<T: Tables>(tables: &mut T, id: &ReleaseId) -> Result<(), TablesError> {
+pub(crate) fn remove_release<T: Tables>(tables: &mut T, id: &ReleaseId) -> Result<(), TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(()) };
     tables.delete::<Release>(&release_key(id))?;
     uses::remove_release(tables, release.artifact)

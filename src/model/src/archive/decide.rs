@@ -93,7 +93,7 @@ pub fn decide_entry<T: ReadTables>(tables: &T, entry: &ArchiveEntry, now: Timest
                 return Ok(EntryDecision::Drop);
             }
             let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(EntryDecision::Drop) };
-            // The newest release stays, since the next one continues its number, even after the pipeline was removed.
+            // The newest release stays, however old it is: it says what the pipeline deploys.
             let newest: Vec<Release> = tables.scan(&Scan::prefix(key(id.pipeline.as_str())).backwards(), 1)?;
             let is_newest = newest.first().is_some_and(|newest| newest.id == *id);
             if is_newest || is_latest(tables, &id.pipeline, &release.git_ref, &release.commit)? {

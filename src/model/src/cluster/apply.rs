@@ -27,6 +27,7 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAct
             context.event(Subject::Cluster, EventKind::ClusterEpochBegun).moved(now.0, epoch.0).data(DataKey::Server, server);
             Ok(Subject::Cluster)
         }
+        ClusterAction::CleanUp { subject } => crate::lifecycle::cleanup::step(context, subject),
         ClusterAction::BeginGeneration => {
             let before = context.cluster.generation;
             context.cluster.generation += 1;

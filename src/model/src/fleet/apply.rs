@@ -1,5 +1,7 @@
 //! Applies commands on the fleet: targets that leave or are cordoned, the presence of their agents, and their reports.
 
+use std::collections::BTreeSet;
+
 use roaring::RoaringBitmap;
 
 use crate::{
@@ -7,7 +9,7 @@ use crate::{
     build::Runner,
     check::{Check, is_enforced},
     command::FleetAction,
-    event::{DataKey, EventKind, Subject},
+    event::{DataKey, EventKind, Subject, TEXT_BYTES_MAX, cut},
     fleet::{
         Environment, PortLeases, Presence, Target, TargetByAddress, TargetByName, TargetState,
         attributes::{delete_target, put_target},
@@ -15,14 +17,15 @@ use crate::{
         connected_of, existing_of,
         instance_events::InstanceEvents,
         is_member,
-        join_apply::join,
+        join_apply::{enter_environments, join},
         lost_of,
         observation::{Observation, TargetReports, observation_key},
         observed::ObservedBatch,
         port_leases, target_state,
         target_steps::{by_address, change_lost, forget_reports, lease_ports, set_member, stop_retaining, touch},
     },
-    ids::TargetName,
+    ids::{PipelineName, TargetName},
+    lifecycle::ReleaseNumbers,
     rejection::{Rejection, RuleError},
     rollout::{Deployment, apply as rollout_apply},
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
@@ -36,6 +39,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &FleetActio
         FleetAction::Join { info } => join(context, info),
         FleetAction::Cordon { name, why } => cordon(context, name, Some(why.clone())),
         FleetAction::Uncordon { name } => cordon(context, name, None),
+        FleetAction::Drain { name, why } => drain(context, name, why.as_ref()),
+        FleetAction::Rename { name, to } => rename(context, name, to),
         FleetAction::Remove { name } => remove(context, name),
         FleetAction::DeclareLost { targets } => declare_lost(context, targets),
         FleetAction::RecordPresence { server, connected, disconnected } => presence(context, *server, connected, disconnected),
@@ -125,6 +130,38 @@ fn remove<T: Tables>(context: &mut Context<'_, T>, name: &TargetName) -> Result<
     Ok(subject)
 }
 
+/// Rejected while the agent is connected, since it has the old name in its configuration and its token.
+fn rename<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, to: &TargetName) -> Result<Subject, RuleError> {
+    let mut target = context.target(name)?;
+    let (former, subject) = (Subject::Target(name.clone()), Subject::Target(to.clone()));
+    context.check_revision(&former, target.revision)?;
+    if context.tables.get::<TargetByName>(&key(to.as_str()))?.is_some() {
+        return Err(Rejection::Exists(subject).into());
+    }
+    if target_state(context.tables, target.index)? == TargetState::Connected {
+        return Err(Rejection::AgentConnected(former).into());
+    }
+    (target.info.name, target.revision) = (to.clone(), context.index);
+    context.tables.put(&target)?;
+    context.tables.delete::<TargetByName>(&key(name.as_str()))?;
+    context.tables.put(&TargetByName { name: to.clone(), index: target.index })?;
+    context.event(subject.clone(), EventKind::TargetRenamed).moved(name, to);
+    Ok(subject)
+}
+
+fn drain<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, why: Option<&String>) -> Result<Subject, RuleError> {
+    let target = context.target(name)?;
+    let subject = Subject::Target(name.clone());
+    context.check_revision(&subject, target.revision)?;
+    if !target.is_drained {
+        leave_environments(context, &target)?;
+        let cordoned = Some(why.or(target.cordoned.as_ref()).map(|why| cut(why, TEXT_BYTES_MAX)).unwrap_or_default());
+        put_target(context.tables, &Target { cordoned, is_drained: true, revision: context.index, ..target })?;
+        context.event(subject.clone(), EventKind::TargetDrained).why_given(why);
+    }
+    Ok(subject)
+}
+
 fn leave_environments<T: Tables>(context: &mut Context<'_, T>, target: &Target) -> Result<(), RuleError> {
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         stop_retaining(context, &environment.name, target.index)?;
@@ -145,9 +182,13 @@ fn cordon<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, why: Optio
         None => context.event(subject.clone(), EventKind::TargetUncordoned),
     };
     let freed = why.is_none();
+    let returns = freed && std::mem::take(&mut target.is_drained);
     target.cordoned = why;
     target.revision = context.index;
     put_target(context.tables, &target)?;
+    if returns {
+        enter_environments(context, &target, false)?;
+    }
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         let is_member = is_member(context.tables, &environment.name, target.index)?;
         if is_member {
@@ -178,6 +219,16 @@ fn follow_again<T: Tables>(
     lease_ports(context, std::slice::from_ref(&environment.name), target)
 }
 
+/// The removed or renamed pipelines that `targets` still report on. Nothing would delete those reports.
+fn removed_pipelines<T: ReadTables>(tables: &T, targets: &[TargetReports]) -> Result<BTreeSet<PipelineName>, TablesError> {
+    let reported: BTreeSet<_> = targets.iter().flat_map(|target| &target.reports).map(|report| &report.pipeline).collect();
+    let mut removed = BTreeSet::new();
+    for pipeline in reported {
+        removed.extend(tables.get::<ReleaseNumbers>(&key(pipeline.as_str()))?.map(|numbers| numbers.pipeline));
+    }
+    Ok(removed)
+}
+
 /// Stores the reports that are newer than the known ones, and counts them in the rollouts at work. Skips targets that were removed or
 /// displaced meanwhile.
 fn report<T: Tables>(context: &mut Context<'_, T>, targets: &[TargetReports]) -> Result<Subject, RuleError> {
@@ -189,10 +240,11 @@ fn report<T: Tables>(context: &mut Context<'_, T>, targets: &[TargetReports]) ->
     }
     let reporting: RoaringBitmap = targets.iter().map(|target| target.target).collect();
     let known = existing_of(context.tables, &reporting)? - displaced_of(context.tables, &reporting)?;
+    let removed = removed_pipelines(context.tables, targets)?;
     let mut progress = rollout_apply::Progress::default();
     let (mut observed, mut events) = (ObservedBatch::default(), InstanceEvents::default());
     for TargetReports { target, origin, reports } in targets.iter().filter(|target| known.contains(target.target)) {
-        for report in reports {
+        for report in reports.iter().filter(|report| !removed.contains(&report.pipeline)) {
             let known: Option<Observation> = context.tables.get(&observation_key(&report.pipeline, *target))?;
             if known.as_ref().is_some_and(|known| !origin.is_newer_than(&known.origin)) && is_enforced(Check::ReportOrder) {
                 continue;

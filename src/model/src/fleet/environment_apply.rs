@@ -1,27 +1,33 @@
-//! Applies commands on environments: create, freeze, unfreeze and clear a quarantine.
+//! Applies commands on environments: create, edit, freeze, unfreeze and clear a quarantine.
 
 use std::collections::BTreeMap;
-
-use roaring::RoaringBitmap;
 
 use crate::apply::context::{Context, invalid};
 use crate::{
     command::EnvironmentAction,
     event::{DataKey, EventKind, Subject},
-    fleet::{Environment, EnvironmentMembers, Freeze, LABELS_MAX, PolicyLimits, Target, chunk::change_set},
+    fleet::{
+        Environment, EnvironmentEdit, Freeze, LABELS_MAX, PolicyLimits,
+        environment_changes::{remove, rename, set_members, undeploy},
+        selected,
+    },
     ids::EnvironmentName,
     rejection::{Rejection, RuleError},
     rollout::{
         Deployment,
         apply::{catch_up, restart},
     },
-    tables::{Scan, Tables, key},
-    units::Amount,
+    tables::{Tables, key},
+    units::{Amount, BasisPoints},
 };
 
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &EnvironmentAction) -> Result<Subject, RuleError> {
     match action {
         EnvironmentAction::Create { name, selector, policy } => create(context, name, selector, policy),
+        EnvironmentAction::Edit { name, edit: wanted } => edit(context, name, wanted),
+        EnvironmentAction::Rename { name, to } => rename(context, name, to),
+        EnvironmentAction::Remove { name } => remove(context, name),
+        EnvironmentAction::Undeploy { name, pipeline, why } => undeploy(context, name, pipeline, why.as_ref()),
         EnvironmentAction::Freeze { name, why } => {
             let freeze = Freeze { why: why.clone(), by: context.principal.clone(), at: context.at };
             set_frozen(context, name, Some(freeze))
@@ -42,7 +48,12 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Environmen
             if deployment.quarantined.len() == before {
                 return Err(Rejection::NotFound(Subject::Release(release.clone())).into());
             }
-            context.put_deployment(&mut deployment)?;
+            // An undeploy left it only for its quarantines.
+            if deployment.quarantined.is_empty() && deployment.history.is_empty() && deployment.open_rollouts().next().is_none() {
+                context.delete_deployment(&deployment)?;
+            } else {
+                context.put_deployment(&mut deployment)?;
+            }
             environment.revision = context.index;
             context.tables.put(&environment)?;
             context.event(subject.clone(), EventKind::EnvironmentQuarantineCleared).data(DataKey::Release, release);
@@ -61,10 +72,6 @@ fn create<T: Tables>(
     if context.tables.get::<Environment>(&key(name.as_str()))?.is_some() {
         return Err(Rejection::Exists(subject).into());
     }
-    check_labels(selector)?;
-    if matches!(policy.max_first_wave, Some(Amount::Count(0))) {
-        return Err(invalid("max_first_wave", "a first wave has at least one target"));
-    }
     let mut environment = Environment {
         name: name.clone(),
         selector: selector.clone(),
@@ -74,18 +81,54 @@ fn create<T: Tables>(
         created_at: context.at,
         revision: context.index,
     };
-    let mut members = RoaringBitmap::new();
-    context.tables.for_each(Scan::all(), |target: Target| {
-        if environment.selects(&target.info.labels) {
-            members.insert(target.index);
-        }
-    })?;
-    environment.target_count = members.len();
-    change_set::<EnvironmentMembers, _>(context.tables, name, &members, &RoaringBitmap::new())?;
+    check(&environment)?;
+    let members = selected(context.tables, selector)?;
+    set_members(context, &mut environment, &members)?;
     context.event(subject.clone(), EventKind::EnvironmentCreated).data(DataKey::Targets, members.len());
     context.tables.put(&environment)?;
     context.created.push(subject.clone());
     Ok(subject)
+}
+
+fn check(environment: &Environment) -> Result<(), RuleError> {
+    if matches!(environment.policy.max_first_wave, Some(Amount::Count(0))) {
+        return Err(invalid("max_first_wave", "a first wave has at least one target"));
+    }
+    check_labels(&environment.selector)
+}
+
+/// A new policy holds for the rollouts that begin from now on.
+fn edit<T: Tables>(context: &mut Context<'_, T>, name: &EnvironmentName, edit: &EnvironmentEdit) -> Result<Subject, RuleError> {
+    let before = context.environment(name)?;
+    let subject = Subject::Environment(name.clone());
+    context.check_revision(&subject, before.revision)?;
+    let policy = PolicyLimits {
+        min_bake: edit.min_bake.or(before.policy.min_bake).filter(|least| least.0 > 0),
+        max_first_wave: edit
+            .max_first_wave
+            .or(before.policy.max_first_wave)
+            .filter(|most| *most != Amount::Share(BasisPoints::ALL)),
+    };
+    let selector = edit.selector.as_ref().unwrap_or(&before.selector).clone();
+    let mut after = Environment { selector, policy, revision: context.index, ..before.clone() };
+    check(&after)?;
+    if after.selector != before.selector {
+        let members = selected(context.tables, &after.selector)?;
+        set_members(context, &mut after, &members)?;
+    }
+    if context.edited(&subject, EventKind::EnvironmentEdited, settings(&before), settings(&after)) {
+        context.tables.put(&after)?;
+    }
+    Ok(subject)
+}
+
+/// The settings as events show them.
+fn settings(Environment { selector, policy, .. }: &Environment) -> [(&'static str, String); 3] {
+    [
+        ("selector", format!("{selector:?}")),
+        ("min_bake", policy.min_bake.unwrap_or_default().to_string()),
+        ("max_first_wave", policy.max_first_wave.unwrap_or(Amount::Share(BasisPoints::ALL)).to_string()),
+    ]
 }
 
 fn set_frozen<T: Tables>(

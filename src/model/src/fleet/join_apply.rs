@@ -50,9 +50,7 @@ pub(super) fn join<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) -
     }
     joined(context, info);
     let is_moved = before.is_some_and(|before| (&before.info.region, &before.info.zone) != (&info.region, &info.zone));
-    let environments = join_environments(context, &target, is_moved)?;
-    lease_ports(context, &environments, &target)?;
-    check_not_shared(context, &info.name, &environments)?;
+    enter_environments(context, &target, is_moved)?;
     Ok(subject)
 }
 
@@ -62,6 +60,17 @@ pub(crate) fn check_property(what: &str, text: &str) -> Result<(), RuleError> {
         return Err(invalid(what, "it must have between 1 and 100 printable bytes"));
     }
     Ok(())
+}
+
+/// Gives a target its environments, with the ports of what they run.
+pub(super) fn enter_environments<T: Tables>(
+    context: &mut Context<'_, T>,
+    target: &Target,
+    is_moved: bool,
+) -> Result<(), RuleError> {
+    let environments = join_environments(context, target, is_moved)?;
+    lease_ports(context, &environments, target)?;
+    check_not_shared(context, &target.info.name, &environments)
 }
 
 fn check(info: &TargetInfo) -> Result<(), RuleError> {
@@ -119,7 +128,7 @@ fn new_target<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) -> Res
     context.tables.put(&TargetByName { name: info.name.clone(), index })?;
     context.created.push(Subject::Target(info.name.clone()));
     let (joined_at, revision) = (context.at, context.index);
-    Ok(Target { index, info: info.clone(), cordoned: None, is_displaced: false, joined_at, revision })
+    Ok(Target { index, info: info.clone(), cordoned: None, is_drained: false, is_displaced: false, joined_at, revision })
 }
 
 fn joined<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) {
@@ -136,7 +145,7 @@ fn join_environments<T: Tables>(
 ) -> Result<Vec<EnvironmentName>, RuleError> {
     let mut environments = Vec::new();
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
-        let is_member = environment.selects(&target.info.labels);
+        let is_member = target.is_selected_by(&environment.selector);
         let was_member = set_member(context, &mut environment, target.index, is_member)?;
         if was_member && !is_member {
             // A straggler could no longer follow, and would keep its release should it return.

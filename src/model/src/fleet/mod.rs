@@ -5,11 +5,12 @@ mod attributes;
 pub mod chunk;
 pub mod chunk_values;
 pub(crate) mod environment_apply;
+mod environment_changes;
 mod instance_events;
 pub(crate) mod join_apply;
 mod membership;
 pub mod observation;
-mod observed;
+pub(crate) mod observed;
 pub mod port_leases;
 mod returning;
 mod state;
@@ -17,10 +18,11 @@ mod target_steps;
 
 pub(crate) use self::attributes::by_zone;
 pub use self::attributes::{TargetAttributes, Zone, cordoned_of, existing_of};
+pub(crate) use self::membership::selected;
 pub use self::membership::{TargetState, connected, connected_of, connected_to, is_member, lost, lost_of, members, target_state};
 pub use self::observed::{ObservedSets, ObservedTargets};
 pub use self::returning::ReturningAgent;
 pub use self::state::{
-    Environment, EnvironmentMembers, Freeze, LABELS_MAX, LostTargets, PolicyLimits, PortLeases, PortRange, Presence,
-    TARGET_GRACE, Target, TargetByAddress, TargetByName, TargetInfo, lease_key,
+    Environment, EnvironmentEdit, EnvironmentMembers, Freeze, LABELS_MAX, LostTargets, PolicyLimits, PortLeases, PortRange,
+    Presence, TARGET_GRACE, Target, TargetByAddress, TargetByName, TargetInfo, lease_key,
 };

@@ -205,6 +205,10 @@ impl ReportsHash {
     }
 
     fn part(report: &Report) -> u128 {
+        // As good as no report: agents forget a pipeline that was undeployed, and state one that was removed.
+        if report.progress == Progress::Stopped && report.assigned_by.is_none() {
+            return 0;
+        }
         let hash = report.hash().0;
         u128::from_le_bytes(std::array::from_fn(|byte| hash[byte]))
     }

@@ -13,7 +13,7 @@ use crate::{
         observation::{AssignedBy, Observation, Progress, Report},
     },
     ids::{PipelineName, ReleaseId},
-    tables::{Key, ReadTables, Record, Table, Tables, TablesError, key},
+    tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
 };
 
 /// Last reports of the targets of one chunk on one pipeline. Derived from their [`Observation`]s.
@@ -116,6 +116,24 @@ impl ObservedBatch {
 pub(crate) fn forget<T: Tables>(tables: &mut T, mut observed: ObservedTargets, target: u32) -> Result<(), TablesError> {
     observed.set(target, None);
     observed.store(tables)
+}
+
+/// Deletes the sets of `pipeline` in the chunks that cover `targets`.
+pub(crate) fn forget_pipeline<T: Tables>(
+    tables: &mut T,
+    targets: &RoaringBitmap,
+    pipeline: &PipelineName,
+) -> Result<(), TablesError> {
+    chunks_of(targets).into_keys().try_for_each(|chunk| tables.delete::<ObservedTargets>(&observed_key(chunk, pipeline)))
+}
+
+/// The pipelines that `target` has not stopped, by its last reports.
+pub(crate) fn running_on<T: ReadTables>(tables: &T, target: u32) -> Result<Vec<PipelineName>, TablesError> {
+    let in_chunk: Vec<ObservedTargets> = tables.scan(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?;
+    let runs = |observed: &ObservedTargets| {
+        observed.releases.get(target).is_some_and(|release| release.is_some() || !observed.settled.contains(target))
+    };
+    Ok(in_chunk.into_iter().filter(runs).map(|observed| observed.pipeline).collect())
 }
 
 /// Sets of targets by their last reports on one pipeline. Targets that never reported count as stopped.

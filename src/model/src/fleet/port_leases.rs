@@ -115,6 +115,16 @@ pub(crate) fn free<T: Tables>(
     Ok(())
 }
 
+/// Frees all pairs that `targets` lease for `pipeline`.
+pub(crate) fn free_all<T: Tables>(tables: &mut T, targets: &RoaringBitmap, pipeline: &PipelineName) -> Result<(), TablesError> {
+    for (chunk, targets) in chunks_of(targets) {
+        for leases in tables.scan::<PortLeases>(&Scan::prefix(key(chunk).then(pipeline.as_str())), SCAN_RECORDS_MAX)? {
+            take_from(tables, leases, targets)?;
+        }
+    }
+    Ok(())
+}
+
 /// Frees the pairs of `targets` in `leases`.
 pub(crate) fn take_from<T: Tables>(tables: &mut T, mut leases: PortLeases, targets: TargetChunk) -> Result<(), TablesError> {
     leases.first_ports.set(targets, None);

@@ -71,6 +71,9 @@ pub struct Target {
     pub info: TargetInfo,
     /// Text of the person who cordoned it. None unless it is cordoned.
     pub cordoned: Option<String>,
+    /// Whether it belongs to no environment, whatever its labels. A drained target is cordoned too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_drained: bool,
     /// Whether another target took its address while it was lost. Its reports are ignored until it has joined again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_displaced: bool,
@@ -78,6 +81,13 @@ pub struct Target {
     pub joined_at: Timestamp,
     /// The log index of its last change: its ETag.
     pub revision: u64,
+}
+
+impl Target {
+    /// Whether an environment with `selector` has it.
+    pub(crate) fn is_selected_by(&self, selector: &BTreeMap<String, String>) -> bool {
+        !self.is_drained && selector.iter().all(|(name, value)| self.info.labels.get(name) == Some(value))
+    }
 }
 
 impl Record for Target {
@@ -218,6 +228,16 @@ pub struct PolicyLimits {
     pub max_first_wave: Option<Amount>,
 }
 
+/// New settings of an environment. Those that are `None` stay.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct EnvironmentEdit {
+    pub selector: Option<BTreeMap<String, String>>,
+    /// Zero lifts the limit.
+    pub min_bake: Option<Millis>,
+    /// 100% lifts the limit.
+    pub max_first_wave: Option<Amount>,
+}
+
 /// A named set of targets and the policy for changing them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Environment {
@@ -268,13 +288,6 @@ impl ChunkRecord for EnvironmentMembers {
 
     fn chunk_key(environment: &EnvironmentName, chunk: u32) -> Key {
         key(environment.as_str()).then(chunk)
-    }
-}
-
-impl Environment {
-    /// Whether its selector matches `labels`.
-    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
-        self.selector.iter().all(|(name, value)| labels.get(name) == Some(value))
     }
 }
 

@@ -4,20 +4,18 @@ use std::collections::BTreeMap;
 
 use crate::apply::context::{Context, invalid};
 use crate::{
-    build::PipelineLoad,
     command::PipelineAction,
     event::{DataKey, EventKind, Subject},
-    fleet::Environment,
     ids::PipelineName,
     pipeline::{
-        CONCURRENCY_MAX, ConsideredRef, ConsideredRefByCommit, Pipeline, RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX,
-        SkipReason, Source, considered_key,
+        CONCURRENCY_MAX, ConsideredRef, ConsideredRefByCommit, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention,
+        SKIPPED_AT_ONCE_MAX, SkipReason, Source, considered_key,
+        removal::{changeable, remove, rename, take_considered, take_name},
     },
-    rejection::{Need, Rejection, RuleError},
-    release::Release,
+    rejection::{Rejection, RuleError},
     repository::{CommitId, Repository},
-    rollout::{Deployment, FORMER_RELEASES_KEPT, deployment_key},
-    tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
+    rollout::FORMER_RELEASES_KEPT,
+    tables::{Record, Tables, TablesError, key},
     units::Timestamp,
 };
 
@@ -31,6 +29,7 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &PipelineAc
                 concurrency: *concurrency,
                 supersede: *supersede,
                 retention: *retention,
+                first_release: 1,
                 next_release: 1,
                 default_release: None,
                 created_at: Timestamp(0),
@@ -38,7 +37,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &PipelineAc
             };
             create(context, draft)
         }
-        PipelineAction::SetRetention { name, retention } => set_retention(context, name, *retention),
+        PipelineAction::Edit { name, edit: wanted } => edit(context, name, wanted.clone()),
+        PipelineAction::Rename { name, to } => rename(context, name, to),
         PipelineAction::Remove { name } => remove(context, name),
         PipelineAction::SkipPush { git_ref, commit, pipelines } => skip_push(context, git_ref, commit.as_ref(), pipelines),
     }
@@ -46,9 +46,17 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &PipelineAc
 
 fn create<T: Tables>(context: &mut Context<'_, T>, draft: Pipeline) -> Result<Subject, RuleError> {
     let subject = Subject::Pipeline(draft.name.clone());
-    if context.tables.get::<Pipeline>(&key(draft.name.as_str()))?.is_some() {
-        return Err(Rejection::Exists(subject).into());
-    }
+    let first_release = take_name(context.tables, &draft.name)?;
+    check(context, &draft)?;
+    let (created_at, revision) = (context.at, context.index);
+    context.tables.put(&Pipeline { created_at, revision, first_release, next_release: first_release, ..draft })?;
+    context.event(subject.clone(), EventKind::PipelineCreated);
+    context.created.push(subject.clone());
+    Ok(subject)
+}
+
+/// Checks the settings of a new or edited pipeline.
+fn check<T: Tables>(context: &Context<'_, T>, draft: &Pipeline) -> Result<(), RuleError> {
     check_file(&draft.file)?;
     if !(1..=CONCURRENCY_MAX).contains(&draft.concurrency) {
         return Err(invalid("concurrency", format!("it must be between 1 and {CONCURRENCY_MAX}")));
@@ -66,14 +74,7 @@ fn create<T: Tables>(context: &mut Context<'_, T>, draft: Pipeline) -> Result<Su
             }
         }
     }
-    // A pipeline with the name of a removed one continues its numbers, since releases never change.
-    let of_the_name = Scan::prefix(key(draft.name.as_str())).backwards();
-    let newest: Vec<Release> = context.tables.scan(&of_the_name, 1)?;
-    let next_release = newest.first().map_or(1, |release| release.id.number + 1);
-    context.tables.put(&Pipeline { created_at: context.at, revision: context.index, next_release, ..draft })?;
-    context.event(subject.clone(), EventKind::PipelineCreated);
-    context.created.push(subject.clone());
-    Ok(subject)
+    Ok(())
 }
 
 fn check_retention(retention: Retention) -> Result<(), RuleError> {
@@ -87,26 +88,48 @@ fn check_retention(retention: Retention) -> Result<(), RuleError> {
     Ok(())
 }
 
-fn set_retention<T: Tables>(
-    context: &mut Context<'_, T>,
-    name: &PipelineName,
-    retention: Retention,
-) -> Result<Subject, RuleError> {
-    let pipeline = context.pipeline(name)?;
+fn edit<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName, edit: PipelineEdit) -> Result<Subject, RuleError> {
+    let before = changeable(context, name)?;
+    let mut after = Pipeline {
+        source: edit.source.unwrap_or_else(|| before.source.clone()),
+        file: edit.file.unwrap_or_else(|| before.file.clone()),
+        concurrency: edit.concurrency.unwrap_or(before.concurrency),
+        supersede: edit.supersede.unwrap_or(before.supersede),
+        retention: Retention {
+            releases: edit.retention_releases.unwrap_or(before.retention.releases),
+            age: edit.retention_age.unwrap_or(before.retention.age),
+            history: edit.retention_history.unwrap_or(before.retention.history),
+        },
+        revision: context.index,
+        ..before.clone()
+    };
+    check(context, &after)?;
+    if after.source != before.source {
+        // The new repository may not have the commits at which the branches were.
+        take_considered(context.tables, name)?;
+        after.default_release = None;
+    }
     let subject = Subject::Pipeline(name.clone());
-    context.check_revision(&subject, pipeline.revision)?;
-    check_retention(retention)?;
-    if pipeline.retention != retention {
-        context.event(subject.clone(), EventKind::PipelineRetentionSet).moved(
-            format_args!(
-                "{} releases, {}, history {}",
-                pipeline.retention.releases, pipeline.retention.age, pipeline.retention.history
-            ),
-            format_args!("{} releases, {}, history {}", retention.releases, retention.age, retention.history),
-        );
-        context.tables.put(&Pipeline { retention, revision: context.index, ..pipeline })?;
+    if context.edited(&subject, EventKind::PipelineEdited, settings(&before), settings(&after)) {
+        context.tables.put(&after)?;
     }
     Ok(subject)
+}
+
+/// The settings as events show them.
+fn settings(pipeline: &Pipeline) -> [(&'static str, String); 5] {
+    let Retention { releases, age, history } = pipeline.retention;
+    let source = match &pipeline.source {
+        Source::Hosted(repository) => Subject::Repository(repository.clone()).to_string(),
+        Source::Remote(address) => address.clone(),
+    };
+    [
+        ("source", source),
+        ("file", pipeline.file.clone()),
+        ("concurrency", pipeline.concurrency.to_string()),
+        ("supersede", pipeline.supersede.to_string()),
+        ("retention", format!("{releases} releases, {age}, history {history}")),
+    ]
 }
 
 fn check_file(file: &str) -> Result<(), RuleError> {
@@ -115,27 +138,6 @@ fn check_file(file: &str) -> Result<(), RuleError> {
         return Ok(());
     }
     Err(invalid("file", format!("`{file}` is not a path within the repository, such as `services/shop/swell.toml`")))
-}
-
-fn remove<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName) -> Result<Subject, RuleError> {
-    let pipeline = context.pipeline(name)?;
-    let subject = Subject::Pipeline(name.clone());
-    context.check_revision(&subject, pipeline.revision)?;
-    if context.tables.get::<PipelineLoad>(&key(name.as_str()))?.is_some() {
-        return Err(Rejection::Needed { subject, by: Need::OpenBuild }.into());
-    }
-    for environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
-        let deployment: Option<Deployment> = context.tables.get(&deployment_key(&environment.name, name))?;
-        if deployment.is_some_and(|deployment| deployment.is_in_use() || deployment.next.is_some()) {
-            return Err(Rejection::Needed { subject, by: Need::Deployment(environment.name) }.into());
-        }
-    }
-    for considered in context.tables.scan::<ConsideredRef>(&Scan::prefix(key(name.as_str())), SCAN_RECORDS_MAX)? {
-        forget(context, considered)?;
-    }
-    context.tables.delete::<Pipeline>(&key(name.as_str()))?;
-    context.event(subject.clone(), EventKind::PipelineRemoved);
-    Ok(subject)
 }
 
 fn skip_push<T: Tables>(

@@ -2,9 +2,10 @@
 
 pub(crate) mod apply;
 pub mod push;
+mod removal;
 mod state;
 
 pub use self::state::{
-    CONCURRENCY_MAX, ConsideredRef, ConsideredRefByCommit, Pipeline, RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX,
-    SkipReason, Source, considered_key,
+    CONCURRENCY_MAX, ConsideredRef, ConsideredRefByCommit, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention,
+    SKIPPED_AT_ONCE_MAX, SkipReason, Source, considered_key,
 };

@@ -7,7 +7,7 @@ use crate::{change::Change, release::Uses};
 use crate::{
     ids::{PipelineName, ReleaseId, RepositoryName},
     repository::CommitId,
-    tables::{Key, Record, Table, key},
+    tables::{Key, ReadTables, Record, Scan, Table, TablesError, key},
     units::{Millis, Timestamp},
 };
 
@@ -50,6 +50,19 @@ impl Default for Retention {
     }
 }
 
+/// New settings of a pipeline. Those that are `None` stay.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct PipelineEdit {
+    pub source: Option<Source>,
+    pub file: Option<String>,
+    pub concurrency: Option<u32>,
+    pub supersede: Option<bool>,
+    pub retention_releases: Option<u32>,
+    pub retention_age: Option<Millis>,
+    /// A longer history also applies to records that have ended; a shorter one does not.
+    pub retention_history: Option<Millis>,
+}
+
 /// A registered pipeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pipeline {
@@ -62,6 +75,8 @@ pub struct Pipeline {
     /// Whether a push ends queued builds of the same ref as superseded.
     pub supersede: bool,
     pub retention: Retention,
+    /// The number of its first release: 1 unless a former pipeline had its name.
+    pub first_release: u64,
     /// The number of the next release.
     pub next_release: u64,
     /// Number of the release that is deployed when none is named: the newest of the default branch.
@@ -76,6 +91,18 @@ impl Pipeline {
     /// The id of its release with this number.
     pub(crate) fn release(&self, number: u64) -> ReleaseId {
         ReleaseId { pipeline: self.name.clone(), number }
+    }
+
+    /// The id of its last release. None before its first.
+    pub fn newest_release(&self) -> Option<ReleaseId> {
+        (self.first_release..self.next_release).next_back().map(|number| self.release(number))
+    }
+
+    /// The pipelines that build a hosted repository. Reads every pipeline.
+    pub(crate) fn of_repository<T: ReadTables>(tables: &T, repository: &RepositoryName) -> Result<Vec<Self>, TablesError> {
+        let (source, mut found) = (Source::Hosted(repository.clone()), Vec::new());
+        tables.for_each(Scan::all(), |pipeline: Self| found.extend((pipeline.source == source).then_some(pipeline)))?;
+        Ok(found)
     }
 }
 
@@ -94,7 +121,7 @@ impl Record for Pipeline {
 
     /// The newest releases, as many as its retention keeps.
     fn uses(&self) -> Uses {
-        let oldest = self.next_release.saturating_sub(self.retention.releases.into()).max(1);
+        let oldest = self.next_release.saturating_sub(self.retention.releases.into()).max(self.first_release);
         Uses { needed: (oldest..self.next_release).map(|number| self.release(number)).collect(), ..Uses::default() }
     }
 }

@@ -6,10 +6,12 @@ use crate::{
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     ids::RepositoryName,
+    pipeline::Pipeline,
     rejection::{Rejection, RuleError},
     repository::{
         Bundle, Ref, RefUpdate, Repository,
         merge::{BundleRange, MERGED_MAX},
+        removal::{check_free, remove, rename},
     },
     tables::{Record as _, Scan, Tables, key},
     units::ByteSize,
@@ -27,6 +29,9 @@ const REF_NAME_BYTES_MAX: usize = 250;
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RepositoryAction) -> Result<Subject, RuleError> {
     match action {
         RepositoryAction::Create { name, default_branch } => create(context, name, default_branch),
+        RepositoryAction::SetDefaultBranch { name, branch } => set_default_branch(context, name, branch),
+        RepositoryAction::Rename { name, to } => rename(context, name, to),
+        RepositoryAction::Remove { name } => remove(context, name),
         RepositoryAction::Push { repository, updates, bundle } => {
             let subject = Subject::Repository(repository.clone());
             let kept: Option<Repository> = context.tables.get(&key(repository.as_str()))?;
@@ -84,9 +89,7 @@ fn merge_bundles<T: Tables>(
 
 fn create<T: Tables>(context: &mut Context<'_, T>, name: &RepositoryName, default_branch: &str) -> Result<Subject, RuleError> {
     let subject = Subject::Repository(name.clone());
-    if context.tables.get::<Repository>(&key(name.as_str()))?.is_some() {
-        return Err(Rejection::Exists(subject).into());
-    }
+    check_free(context.tables, name)?;
     check_ref_name(&format!("refs/heads/{default_branch}"))?;
     context.tables.put(&Repository {
         name: name.clone(),
@@ -98,6 +101,24 @@ fn create<T: Tables>(context: &mut Context<'_, T>, name: &RepositoryName, defaul
     })?;
     context.event(subject.clone(), EventKind::RepositoryCreated);
     context.created.push(subject.clone());
+    Ok(subject)
+}
+
+fn set_default_branch<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RepositoryName,
+    branch: &str,
+) -> Result<Subject, RuleError> {
+    let (mut repository, subject) = (context.repository(name)?, Subject::Repository(name.clone()));
+    check_ref_name(&format!("refs/heads/{branch}"))?;
+    let settings = |branch: &str| [("default_branch", branch.to_owned())];
+    if context.edited(&subject, EventKind::RepositoryEdited, settings(&repository.default_branch), settings(branch)) {
+        (repository.default_branch, repository.revision) = (branch.to_owned(), context.index);
+        context.tables.put(&repository)?;
+        for pipeline in Pipeline::of_repository(context.tables, name)? {
+            context.tables.put(&Pipeline { default_release: None, ..pipeline })?;
+        }
+    }
     Ok(subject)
 }
 

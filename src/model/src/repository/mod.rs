@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 mod merge;
+mod removal;
 mod state;
 
 pub use self::merge::{BundleRange, bundles_to_merge};

@@ -67,7 +67,7 @@ pub struct Repository {
     /// How many refs it has.
     pub ref_count: u32,
     pub created_at: Timestamp,
-    /// The log index of its last push, or of its creation: while it stands, no ref has moved.
+    /// The log index of its last push or other change: while it stands, no ref has moved.
     pub revision: u64,
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod apply;
 pub mod assignment;
 pub mod availability;
 pub mod decide;
+pub(crate) mod deployed;
 mod deployment;
 pub mod plan;
 pub mod plan_input;

@@ -242,7 +242,7 @@ fn check_goes_back(environment: &Environment, release: &Release, deployment: Opt
 
 /// Refuses an environment that shares a target of `own` with another one that runs the pipeline: only one of them can assign the target a
 /// release.
-fn check_not_shared<T: ReadTables>(
+pub(crate) fn check_not_shared<T: ReadTables>(
     tables: &T,
     environment: &Environment,
     own: &RoaringBitmap,

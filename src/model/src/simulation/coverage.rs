@@ -12,7 +12,7 @@ const IMPOSSIBLE: [(RolloutState, RolloutState); 2] =
     [(RolloutState::CanaryCheck, RolloutState::Deployed), (RolloutState::CanaryCheck, RolloutState::Failed)];
 
 /// Faults and actions that histories count.
-pub const HAPPENINGS: [&str; 47] = [
+pub const HAPPENINGS: [&str; 50] = [
     "agent moved to another server",
     "agent restarted",
     "all servers away",
@@ -56,6 +56,9 @@ pub const HAPPENINGS: [&str; 47] = [
     "target declared lost",
     "target relabeled",
     "target removed",
+    "target drained",
+    "pipeline undeployed",
+    "selector changed",
     "targets of two environments overlap",
     "time confirmed",
     "wall clock jumped ahead",

@@ -2,6 +2,7 @@
 //! determines everything that happens.
 
 mod builds;
+mod changes;
 mod clocks;
 mod faults;
 mod fleet;

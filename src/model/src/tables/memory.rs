@@ -32,6 +32,12 @@ impl MemoryTables {
         self.table(R::TABLE).get(key)?.downcast_ref()
     }
 
+    /// The tables that have records.
+    #[cfg(test)]
+    pub(crate) fn in_use(&self) -> std::collections::BTreeSet<Table> {
+        Table::ALL.into_iter().filter(|table| !self.table(*table).is_empty()).collect()
+    }
+
     fn table(&self, table: Table) -> &MemoryTable {
         static EMPTY: MemoryTable = BTreeMap::new();
         self.tables.get(table as usize).and_then(Option::as_deref).unwrap_or(&EMPTY)

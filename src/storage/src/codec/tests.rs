@@ -24,6 +24,7 @@ use swell_model::{
         chunk::TargetChunk,
         observation::{Observation, Progress},
     },
+    lifecycle::{Cleanup, ReleaseNumbers},
     pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline},
     principal::Role,
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, ReleaseUse},
@@ -63,6 +64,8 @@ macro_rules! of_table {
             Table::Refs => $function::<Ref>($argument),
             Table::Bundles => $function::<Bundle>($argument),
             Table::Pipelines => $function::<Pipeline>($argument),
+            Table::Cleanups => $function::<Cleanup>($argument),
+            Table::ReleaseNumbers => $function::<ReleaseNumbers>($argument),
             Table::ConsideredRefs => $function::<ConsideredRef>($argument),
             Table::ConsideredRefsByCommit => $function::<ConsideredRefByCommit>($argument),
             Table::Builds => $function::<Build>($argument),
@@ -145,6 +148,8 @@ fn print_golden() {
     world.request(3);
     let expiry = ArtifactExpiry { expires_at: Timestamp(7), digest: artifact(9).digest };
     world.tables.put(&expiry).unwrap();
+    world.tables.put(&Cleanup { subject: Subject::Pipeline(name("blog")), successor: None }).unwrap();
+    world.tables.put(&ReleaseNumbers { pipeline: name("blog"), next_release: 4 }).unwrap();
     let summary = SegmentSummary {
         kind: ArchiveKind::Builds,
         is_index: false,

@@ -14,7 +14,7 @@ use swell_model::{
     digest::Digest,
     event::EventSeq,
     fleet::{
-        TargetInfo,
+        EnvironmentEdit, TargetInfo,
         chunk::CHUNK_TARGETS,
         observation::{Progress, Report, TargetFailure},
     },
@@ -169,6 +169,15 @@ fn freeze() -> EnvironmentAction {
     EnvironmentAction::Freeze { name: name("production"), why: "holidays".into() }
 }
 
+fn undeploy() -> EnvironmentAction {
+    EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None }
+}
+
+fn after_undeploy(world: &mut World, action: impl Into<Action>) -> Action {
+    world.ok(undeploy());
+    action.into()
+}
+
 const COMMANDS: &[(&str, Prepare)] = &[
     ("report of one target", |world, file| {
         let (id, target) = changed(world, file);
@@ -221,6 +230,22 @@ const COMMANDS: &[(&str, Prepare)] = &[
         world.ok(restart());
         EnvironmentAction::AdvanceRestart { name: name("production"), pipeline: name("shop"), overdue: Default::default() }.into()
     }),
+    ("drain", |_, _| FleetAction::Drain { name: name("web-3"), why: None }.into()),
+    ("target rename", |world, _| {
+        world.connect(1, &[0].into());
+        FleetAction::Rename { name: name("web-3"), to: name("db-3") }.into()
+    }),
+    ("policy edit", |_, _| {
+        let edit = EnvironmentEdit { min_bake: Some(Millis(5000)), ..EnvironmentEdit::default() };
+        EnvironmentAction::Edit { name: name("production"), edit }.into()
+    }),
+    ("undeploy", |_, _| undeploy().into()),
+    ("environment rename", |world, _| {
+        after_undeploy(world, EnvironmentAction::Rename { name: name("production"), to: name("live") })
+    }),
+    ("environment removal", |world, _| after_undeploy(world, EnvironmentAction::Remove { name: name("production") })),
+    ("pipeline rename", |world, _| after_undeploy(world, PipelineAction::Rename { name: name("shop"), to: name("store") })),
+    ("pipeline removal", |world, _| after_undeploy(world, PipelineAction::Remove { name: name("shop") })),
     ("freeze", |_, _| freeze().into()),
     ("unfreeze", |world, _| {
         world.ok(freeze());
@@ -351,9 +376,12 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
 const STEPS: [&str; 6] =
     ["wave start", "verdict", "return of one target", "change of every target", "end of a rollout", "return of every target"];
 
+/// The commands that take something from every target (docs/adr/0016-names-stay-keys.md).
+const REMOVALS: [&str; 5] = ["undeploy", "environment rename", "environment removal", "pipeline rename", "pipeline removal"];
+
 /// The fleets above fit into one chunk, and do not show what grows with the number of chunks.
 #[test]
-fn only_steps_of_a_rollout_cost_more_with_each_chunk_of_its_targets() {
+fn only_steps_of_a_rollout_and_removals_cost_more_with_each_chunk_of_targets() {
     let worlds = [1, 3].map(|chunks| {
         let (mut world, file) = World::with_fleet(chunks * CHUNK_TARGETS, FILE);
         world.ok(RepositoryAction::Create { name: name("site"), default_branch: "main".into() });
@@ -363,7 +391,13 @@ fn only_steps_of_a_rollout_cost_more_with_each_chunk_of_its_targets() {
     });
     for (command, prepare) in COMMANDS {
         let [one, three] = worlds.each_ref().map(|world| operations(counts_of(*prepare, world)));
-        let each_chunk = if STEPS.contains(command) { 10 } else { 0 };
+        let each_chunk = if STEPS.contains(command) {
+            10
+        } else if REMOVALS.contains(command) {
+            5
+        } else {
+            0
+        };
         println!("{command}: {one} records for one chunk, {three} for three");
         assert!(
             three <= one + 2 * each_chunk,

@@ -11,7 +11,7 @@ use crate::{
         observation::{Progress, Report, ReportOrigin, TargetReports},
     },
     ids::{AgentId, BuildId},
-    pipeline::{RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX, SkipReason, Source},
+    pipeline::{PipelineEdit, RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX, SkipReason, Source},
     rollout::FORMER_RELEASES_KEPT,
     units::Timestamp,
 };
@@ -67,8 +67,10 @@ fn pipeline_has_an_address_and_a_path_that_git_can_use() {
 
 #[test]
 fn pipeline_retains_at_least_what_a_rollback_needs_and_at_most_a_thousand_releases() {
-    let retain =
-        |releases| PipelineAction::SetRetention { name: name("shop"), retention: Retention { releases, ..Retention::default() } };
+    let retain = |releases| PipelineAction::Edit {
+        name: name("shop"),
+        edit: PipelineEdit { retention_releases: Some(releases), ..PipelineEdit::default() },
+    };
     let least = FORMER_RELEASES_KEPT as u32;
     check([least, RETAINED_RELEASES_MAX].map(retain), [least - 1, RETAINED_RELEASES_MAX + 1].map(retain));
 }

@@ -291,6 +291,7 @@ fn pipeline_that_is_deployed_stays_and_a_new_one_of_its_name_continues_its_numbe
     assert_eq!(world.refused(PipelineAction::Remove { name: name("shop") }), "needed", "a rollout of it waits");
     world.ok(RolloutAction::Abort { rollout: waits, why: Some("never mind".into()) });
     world.ok(PipelineAction::Remove { name: name("shop") });
+    world.clean_up();
     let mut again = create(1, Source::Remote("https://git.example/other".into()), "swell.toml", 10);
     if let PipelineAction::Create { name: new, .. } = &mut again {
         *new = name("shop");

@@ -13,6 +13,7 @@ mod events;
 mod fleet;
 mod health;
 mod judging;
+mod lifecycle;
 mod lost;
 mod planning;
 mod progress;

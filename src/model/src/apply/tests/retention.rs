@@ -9,7 +9,7 @@ use crate::{
     digest::Digest,
     fleet::observation::{InstanceObserved, InstanceState, Observation, Progress, Report, TargetFailure},
     ids::ReleaseId,
-    pipeline::{Pipeline, Retention, Source},
+    pipeline::{Pipeline, PipelineEdit, Retention, Source},
     pipeline_file::PipelineFile,
     principal::Principal,
     release::{
@@ -39,7 +39,13 @@ fn retention_is_set_once_and_gives_the_pipeline_a_new_revision() {
     let (mut world, _) = World::with_fleet(1, FILE);
     let created: Pipeline = world.get(key("shop"));
     assert!(created.revision > 0 && created.created_at > Timestamp(0), "{created:?}");
-    let set = || PipelineAction::SetRetention { name: name("shop"), retention: SHORT };
+    let edit = PipelineEdit {
+        retention_releases: Some(SHORT.releases),
+        retention_age: Some(SHORT.age),
+        retention_history: Some(SHORT.history),
+        ..PipelineEdit::default()
+    };
+    let set = || PipelineAction::Edit { name: name("shop"), edit: edit.clone() };
     assert_eq!(world.ok(set()).events.len(), 1);
     let pipeline: Pipeline = world.get(key("shop"));
     assert_eq!((pipeline.retention, pipeline.revision), (SHORT, world.index));

@@ -50,7 +50,7 @@ impl History {
         let (environment, pipeline) = self.draw_place();
         let release = self.draw_release(&pipeline);
         let target = Self::target_name(self.random.below(self.agents.len()) as u32);
-        match (self.random.below(44), rollout, release) {
+        match (self.random.below(46), rollout, release) {
             (0..=11, _, Some(release)) => self.start(environment, release, Purpose::Deploy),
             (12..=15, _, release) => self.roll_back(environment, pipeline, release),
             (16, Some(rollout), _) => {
@@ -86,6 +86,7 @@ impl History {
             }
             (40..=41, ..) => self.relabel(),
             (42..=43, ..) => self.remove_target(),
+            (44..=45, ..) => self.change(environment, pipeline, target),
             _ => Ok(()),
         }
     }

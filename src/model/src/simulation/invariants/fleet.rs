@@ -24,7 +24,11 @@ use crate::{
 impl Checks {
     pub(super) fn fleet(&mut self, history: &History, command: &Command) -> Check {
         let Action::Fleet(action) = &command.action else {
-            return if matches!(command.action, Action::Rollout(_) | Action::Build(_)) { not_shared(history) } else { Ok(()) };
+            return if matches!(command.action, Action::Rollout(_) | Action::Build(_) | Action::Environment(_)) {
+                not_shared(history)
+            } else {
+                Ok(())
+            };
         };
         let tables = &history.world.tables;
         let known: RoaringBitmap = state::targets(tables).into_iter().map(|target| target.index).collect();
@@ -51,7 +55,7 @@ impl Checks {
         }
         match action {
             FleetAction::RecordReports { .. } => self.reports(history, action, &known),
-            FleetAction::Join { .. } => not_shared(history),
+            FleetAction::Join { .. } | FleetAction::Uncordon { .. } => not_shared(history),
             _ => Ok(()),
         }
     }
@@ -115,7 +119,12 @@ impl Checks {
         for event in applied.events.iter().filter(|event| !event.kind.as_str().starts_with("instance.")) {
             let affects_all = matches!(
                 event.kind,
-                EnvironmentCreated | EnvironmentTargetsCaughtUp | RolloutTargetsAssigned | RolloutTargetsReverted
+                EnvironmentCreated
+                    | EventKind::EnvironmentEdited
+                    | EventKind::EnvironmentPipelineUndeployed
+                    | EnvironmentTargetsCaughtUp
+                    | RolloutTargetsAssigned
+                    | RolloutTargetsReverted
             );
             if let Subject::Target(name) = &event.subject {
                 self.affected.extend(state::target_number(&history.world.tables, name));

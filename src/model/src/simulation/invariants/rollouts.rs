@@ -22,6 +22,9 @@ impl Checks {
         if let Action::Environment(EnvironmentAction::CatchUp { name, pipeline, targets, given_up }) = &command.action {
             self.catching_up(history, &(name.clone(), pipeline.clone()), targets, given_up)?;
         }
+        if let Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) = &command.action {
+            self.caught_up.remove(&(name.clone(), pipeline.clone()));
+        }
         if let Action::Fleet(FleetAction::Uncordon { name }) = &command.action {
             self.uncordoned(history, name, applied)?;
         }

@@ -1,0 +1,182 @@
+//! The course of every edit, rename, removal, undeploy and drain: tries it, says what it does to dependents, asks where something stops or is
+//! lost, makes it, and waits until nothing is left.
+
+use serde_json::{Value, json};
+
+use super::{body, choose};
+use crate::{
+    client::Client,
+    context::Context,
+    failure::{Exit, Failure, Result},
+    human,
+    views::{self, Impact, Leftovers},
+};
+use swell_model::units::Millis;
+
+/// The flags of commands that change what others depend on.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct ChangeArgs {
+    /// Say what would happen, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation where something stops or is deleted
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Stop waiting for the end after this time, with exit code 6; the work continues
+    #[arg(long, default_value = "10m", value_name = "TIME")]
+    pub timeout: Millis,
+}
+
+/// Kind of resource that is changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Environment,
+    Pipeline,
+    Repository,
+    Target,
+}
+
+impl Kind {
+    /// Singular and plural, as the API has them.
+    fn nouns(self) -> (&'static str, &'static str) {
+        match self {
+            Kind::Environment => ("environment", "environments"),
+            Kind::Pipeline => ("pipeline", "pipelines"),
+            Kind::Repository => ("repository", "repositories"),
+            Kind::Target => ("target", "targets"),
+        }
+    }
+}
+
+/// One change of one resource.
+pub struct Change<'a> {
+    kind: Kind,
+    name: &'a str,
+    /// The imperative, which is also the action's name in the API.
+    verb: &'static str,
+    /// The words that follow the verb in sentences.
+    object: String,
+    /// None for a removal.
+    body: Option<Value>,
+    /// The resource whose leftovers are waited for.
+    awaited: Option<(Kind, &'a str)>,
+    /// The step that the user has to take afterwards.
+    next: Option<String>,
+}
+
+impl<'a> Change<'a> {
+    fn new(verb: &'static str, kind: Kind, name: &'a str, body: Option<Value>) -> Self {
+        let awaited = (kind != Kind::Environment).then_some((kind, name));
+        Self { kind, name, verb, object: format!("{} {name}", kind.nouns().0), body, awaited, next: None }
+    }
+
+    /// Gives a resource the settings that `settings` has.
+    pub fn edit(kind: Kind, name: &'a str, settings: Value) -> Self {
+        Self { awaited: None, ..Self::new("edit", kind, name, Some(settings)) }
+    }
+
+    /// Gives a resource the name `to`.
+    pub fn rename(kind: Kind, name: &'a str, to: &str) -> Self {
+        let next = match kind {
+            Kind::Environment => format!("write {to} in pipeline files, and in the settings and tokens of gateways"),
+            Kind::Pipeline => format!("deploy it with `swell deploy {to}`; the host names of its services have the new name"),
+            Kind::Repository => format!("give clones the address that `swell repo show {to}` prints"),
+            Kind::Target => format!("start its agent with --name {to} and a token of that name"),
+        };
+        let change = Self::new("rename", kind, name, Some(json!({ "to": to })));
+        Self { object: format!("{} to {to}", change.object), next: Some(next), ..change }
+    }
+
+    /// Removes a resource for good.
+    pub fn remove(kind: Kind, name: &'a str) -> Self {
+        Self::new("remove", kind, name, None)
+    }
+
+    /// Stops everything on a target.
+    pub fn drain(target: &'a str, why: Option<String>) -> Self {
+        Self::new("drain", Kind::Target, target, Some(body([("why", why.map(Into::into))])))
+    }
+
+    /// Stops a pipeline in an environment.
+    pub fn undeploy(pipeline: &'a str, environment: &'a str, why: Option<String>) -> Self {
+        let request = body([("pipeline", Some(pipeline.into())), ("why", why.map(Into::into))]);
+        let (object, awaited) = (format!("{pipeline} from {environment}"), Some((Kind::Pipeline, pipeline)));
+        Self { object, awaited, ..Self::new("undeploy", Kind::Environment, environment, Some(request)) }
+    }
+
+    /// Takes the whole course.
+    pub async fn run(self, context: &Context, flags: ChangeArgs) -> Result<Exit> {
+        let (client, Self { verb, object, .. }) = (context.client()?, &self);
+        let tried = self.send(&client, true).await.map_err(|failure| self.explained(failure))?;
+        let impact: Impact = views::read(&tried)?;
+        let mut lines: Vec<String> = impact.consequences.iter().map(|it| format!("\n  - {}", it.detail)).collect();
+        lines.extend((impact.more > 0).then(|| format!("\n  - and {} more", impact.more)));
+        if flags.dry_run {
+            context.output.result(&tried, || format!("would {verb} {object}{}\n", lines.concat()))?;
+            return Ok(Exit::Done);
+        }
+        let asks = !flags.yes && impact.consequences.iter().any(|it| it.destructive);
+        let announced = format!("about to {verb} {object}{}", lines.concat());
+        if asks {
+            // Also with --quiet: nobody should agree to what they have not seen.
+            context.output.error_line(announced);
+        } else if !lines.is_empty() {
+            context.output.progress(announced);
+        }
+        choose::confirm(&format!("{verb} {object}"), !asks)?;
+        let mut made = self.send(&client, false).await?;
+        let mut said = format!("{}ed {object}", verb.trim_end_matches('e'));
+        if let Some((kind, name)) = self.awaited {
+            let waited = tokio::time::timeout(flags.timeout.as_duration(), await_leftovers(context, &client, kind, name)).await;
+            let (left, value) = waited.map_err(|_| {
+                let detail = format!("{said}, but something is still left after {}", flags.timeout);
+                Failure::new(Exit::TimedOut, "timed_out", detail)
+                    .hint("the work continues; `swell fleet show TARGET` lists instances")
+            })??;
+            if left.unreachable.count > 0 {
+                let (count, names) =
+                    (human::count(left.unreachable.count, "unreachable target"), left.unreachable.names.join(", "));
+                said += &format!("; instances on {count} stop when the agent returns: {names}");
+            }
+            if let Value::Object(fields) = &mut made {
+                fields.insert("leftovers".to_owned(), value);
+            }
+        }
+        context.output.result(&made, || said + "\n")?;
+        self.next.iter().for_each(|next| context.output.progress(next));
+        Ok(Exit::Done)
+    }
+
+    async fn send(&self, client: &Client, is_dry_run: bool) -> Result<Value> {
+        let mut path = vec!["v1", self.kind.nouns().1, self.name];
+        path.extend(self.body.is_some().then_some(self.verb));
+        client.change(&path, &[("dry_run", is_dry_run.to_string())], self.body.as_ref()).await
+    }
+
+    /// Adds the way without an outage to the refusal of a rename.
+    fn explained(&self, failure: Failure) -> Failure {
+        if self.verb != "rename" || failure.code() != "needed" || self.kind == Kind::Repository {
+            return failure;
+        }
+        let (hint, noun) = (failure.hint_text().unwrap_or_default().to_owned(), self.kind.nouns().0);
+        failure.hint(format!(
+            "{hint}; the name is part of host names, so to keep serving: create the new {noun}, deploy, move the clients, remove the old one"
+        ))
+    }
+}
+
+/// Asks until only unreachable targets are left, and returns the last answer.
+async fn await_leftovers(context: &Context, client: &Client, kind: Kind, name: &str) -> Result<(Leftovers, Value)> {
+    let mut stopping = 0;
+    loop {
+        let value = client.get(&["v1", "leftovers", kind.nouns().0, name], &[]).await?;
+        let left: Leftovers = views::read(&value)?;
+        if left.stopping.count == 0 && !left.cleaning_up {
+            return Ok((left, value));
+        }
+        if std::mem::replace(&mut stopping, left.stopping.count) != stopping {
+            context.output.progress(format!("waiting for instances to stop on {}", human::count(stopping, "target")));
+        }
+        tokio::time::sleep(context.pace.events_pause).await;
+    }
+}

@@ -1,0 +1,310 @@
+//! Edits, renames and removals of resources, undeploys and drains. Each can be tried first, and answers with its effect on dependents.
+
+use std::{collections::BTreeMap, str::FromStr};
+
+use axum::{
+    Json,
+    extract::{FromRequestParts, State},
+};
+use hyper::{StatusCode, http::request::Parts};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::{
+    app::{Answer, App},
+    caller::Caller,
+    input::{At, Body, Guards, Params, Why},
+    problem::Problem,
+    views::{
+        lifecycle::{ImpactView, LeftoversView},
+        pipeline::SourceView,
+        targets::{NAMED_MAX, TargetSet},
+    },
+};
+use swell_model::{
+    apply,
+    command::{Action, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction},
+    event::Subject,
+    fleet::EnvironmentEdit,
+    ids::{EnvironmentName, IdError, PipelineName, RepositoryName, TargetName},
+    lifecycle::{Leftovers, consequences},
+    pipeline::{PipelineEdit, Source},
+    principal::Role,
+    units::{Amount, Millis},
+};
+
+type Impact = Result<Answer<ImpactView>, Problem>;
+
+/// Query of a change that can be tried.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DryRun {
+    /// Answers or refuses as the change would, and changes nothing.
+    dry_run: Option<bool>,
+}
+
+/// A request for a change, without the change itself.
+pub struct Change {
+    app: App,
+    caller: Caller,
+    guards: Guards,
+    is_dry_run: bool,
+}
+
+impl FromRequestParts<App> for Change {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
+        let (caller, guards) = (Caller::from_request_parts(parts, app).await?, Guards::from_request_parts(parts, app).await?);
+        let Params(DryRun { dry_run }) = Params::from_request_parts(parts, app).await?;
+        Ok(Self { app: app.clone(), caller, guards, is_dry_run: dry_run == Some(true) })
+    }
+}
+
+impl Change {
+    async fn make(self, action: Action) -> Impact {
+        let Self { app, caller, guards, is_dry_run } = self;
+        let (tried, principal, if_revision) = (action.clone(), caller.0.clone(), guards.if_revision);
+        let impact = app.read_latest(move |view| {
+            let impact = ImpactView::new(is_dry_run, &consequences(view, &tried)?);
+            if is_dry_run {
+                apply::dry_run(view, tried, principal, if_revision)?;
+            }
+            Ok(impact)
+        });
+        let impact = impact.await?;
+        let outcome = if is_dry_run { None } else { Some(app.propose(caller, guards, action).await?) };
+        Ok(outcome.iter().fold(Answer::read(&app.node.view(), impact, None), Answer::after))
+    }
+}
+
+/// The new name of a resource.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Rename {
+    /// Name that the resource gets.
+    to: String,
+}
+
+fn parsed<N: FromStr<Err = IdError>>(name: &str) -> Result<N, Problem> {
+    N::from_str(name).map_err(|error| Problem::invalid(error.to_string(), "correct the name"))
+}
+
+fn forbidden(detail: &str) -> Problem {
+    Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "ask an admin")
+}
+
+/// New settings of an environment; those that are left out stay.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EditEnvironment {
+    /// Labels that its targets have. Without any, it has every target.
+    selector: Option<BTreeMap<String, String>>,
+    /// Least bake time of every wave but the last; `0s` lifts the limit.
+    #[schema(value_type = Option<String>)]
+    min_bake: Option<Millis>,
+    /// Largest first wave, such as `3` or `10%`; `100%` lifts the limit.
+    #[schema(value_type = Option<String>)]
+    max_first_wave: Option<Amount>,
+}
+
+/// Changes the selector or the policy of an environment. Targets that come and go start and stop at once.
+#[utoipa::path(
+    post, path = "/v1/environments/{name}/edit", operation_id = "editEnvironment", tag = "environments",
+    params(("name" = String, Path), DryRun), request_body = EditEnvironment, responses((status = OK, body = ImpactView)),
+)]
+pub async fn edit_environment(change: Change, At(name): At<EnvironmentName>, Body(edit): Body<EditEnvironment>) -> Impact {
+    let EditEnvironment { selector, min_bake, max_first_wave } = edit;
+    change.make(EnvironmentAction::Edit { name, edit: EnvironmentEdit { selector, min_bake, max_first_wave } }.into()).await
+}
+
+/// Renames an environment that runs nothing.
+#[utoipa::path(
+    post, path = "/v1/environments/{name}/rename", operation_id = "renameEnvironment", tag = "environments",
+    params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
+)]
+pub async fn rename_environment(change: Change, At(name): At<EnvironmentName>, Body(rename): Body<Rename>) -> Impact {
+    change.make(EnvironmentAction::Rename { name, to: parsed(&rename.to)? }.into()).await
+}
+
+/// Removes an environment that runs nothing. Its targets stay in the fleet.
+#[utoipa::path(
+    delete, path = "/v1/environments/{name}", operation_id = "removeEnvironment", tag = "environments",
+    params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
+)]
+pub async fn remove_environment(change: Change, At(name): At<EnvironmentName>) -> Impact {
+    change.make(EnvironmentAction::Remove { name }.into()).await
+}
+
+/// The pipeline to stop in an environment.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Undeploy {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pipeline: PipelineName,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Stops a pipeline in an environment: its routes go first, then its instances. Declared data stays on the targets.
+#[utoipa::path(
+    post, path = "/v1/environments/{name}/undeploy", operation_id = "undeployPipeline", tag = "environments",
+    params(("name" = String, Path), DryRun), request_body = Undeploy, responses((status = OK, body = ImpactView)),
+)]
+pub async fn undeploy_pipeline(change: Change, At(name): At<EnvironmentName>, Body(wanted): Body<Undeploy>) -> Impact {
+    change.make(EnvironmentAction::Undeploy { name, pipeline: wanted.pipeline, why: wanted.why }.into()).await
+}
+
+/// New settings of a pipeline; those that are left out stay.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EditPipeline {
+    /// Repository that its commits come from. Takes an admin.
+    #[schema(value_type = Option<SourceView>)]
+    source: Option<Source>,
+    /// Path of the pipeline file in the repository. Takes an admin.
+    file: Option<String>,
+    /// Number of its builds that may run at once.
+    concurrency: Option<u32>,
+    /// Whether a newer push replaces a queued build of the same ref.
+    supersede: Option<bool>,
+    /// Number of newest releases whose artifacts are kept.
+    retention_releases: Option<u32>,
+    /// Age up to which artifacts are kept, such as `30d`.
+    #[schema(value_type = Option<String>)]
+    retention_age: Option<Millis>,
+    /// Time for which builds, rollouts and releases stay in state after their end. A shorter one holds for what ends from now on.
+    #[schema(value_type = Option<String>)]
+    retention_history: Option<Millis>,
+}
+
+/// Changes the settings of a pipeline.
+#[utoipa::path(
+    post, path = "/v1/pipelines/{name}/edit", operation_id = "editPipeline", tag = "pipelines",
+    params(("name" = String, Path), DryRun), request_body = EditPipeline, responses((status = OK, body = ImpactView)),
+)]
+pub async fn edit_pipeline(change: Change, At(name): At<PipelineName>, Body(edit): Body<EditPipeline>) -> Impact {
+    let EditPipeline { source, file, concurrency, supersede, retention_releases, retention_age, retention_history } = edit;
+    // They decide whose code runs with the pipeline's data and grants.
+    if (source.is_some() || file.is_some()) && change.caller.0.role != Role::Admin {
+        return Err(forbidden("only an admin may change the source or the file of a pipeline"));
+    }
+    let edit = PipelineEdit { source, file, concurrency, supersede, retention_releases, retention_age, retention_history };
+    change.make(PipelineAction::Edit { name, edit }.into()).await
+}
+
+/// Renames a pipeline that is not deployed anywhere, with its builds, rollouts and releases.
+#[utoipa::path(
+    post, path = "/v1/pipelines/{name}/rename", operation_id = "renamePipeline", tag = "pipelines",
+    params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
+)]
+pub async fn rename_pipeline(change: Change, At(name): At<PipelineName>, Body(rename): Body<Rename>) -> Impact {
+    change.make(PipelineAction::Rename { name, to: parsed(&rename.to)? }.into()).await
+}
+
+/// Removes a pipeline that is not deployed anywhere, with its builds, rollouts, releases and artifacts.
+#[utoipa::path(
+    delete, path = "/v1/pipelines/{name}", operation_id = "removePipeline", tag = "pipelines",
+    params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
+)]
+pub async fn remove_pipeline(change: Change, At(name): At<PipelineName>) -> Impact {
+    change.make(PipelineAction::Remove { name }.into()).await
+}
+
+/// New settings of a hosted repository.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EditRepository {
+    /// Name of the branch that a clone checks out.
+    default_branch: String,
+}
+
+/// Changes the default branch of a hosted repository.
+#[utoipa::path(
+    post, path = "/v1/repositories/{name}/edit", operation_id = "editRepository", tag = "repositories",
+    params(("name" = String, Path), DryRun), request_body = EditRepository, responses((status = OK, body = ImpactView)),
+)]
+pub async fn edit_repository(change: Change, At(name): At<RepositoryName>, Body(edit): Body<EditRepository>) -> Impact {
+    change.make(RepositoryAction::SetDefaultBranch { name, branch: edit.default_branch }.into()).await
+}
+
+/// Renames a hosted repository. Its pipelines follow; clones need its new address.
+#[utoipa::path(
+    post, path = "/v1/repositories/{name}/rename", operation_id = "renameRepository", tag = "repositories",
+    params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
+)]
+pub async fn rename_repository(change: Change, At(name): At<RepositoryName>, Body(rename): Body<Rename>) -> Impact {
+    change.make(RepositoryAction::Rename { name, to: parsed(&rename.to)? }.into()).await
+}
+
+/// Removes a hosted repository that no pipeline builds, with all of its commits.
+#[utoipa::path(
+    delete, path = "/v1/repositories/{name}", operation_id = "removeRepository", tag = "repositories",
+    params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
+)]
+pub async fn remove_repository(change: Change, At(name): At<RepositoryName>) -> Impact {
+    change.make(RepositoryAction::Remove { name }.into()).await
+}
+
+/// Takes a target out of the routes and then stops its instances, until it is uncordoned. An agent may drain its own target.
+#[utoipa::path(
+    post, path = "/v1/targets/{name}/drain", operation_id = "drainTarget", tag = "fleet",
+    params(("name" = String, Path), DryRun), request_body = Why, responses((status = OK, body = ImpactView)),
+)]
+pub async fn drain_target(change: Change, At(name): At<TargetName>, Body(Why { why }): Body<Why>) -> Impact {
+    if change.caller.0.role == Role::Agent && change.caller.0.name != name.as_str() {
+        return Err(forbidden("an agent may drain only its own target"));
+    }
+    change.make(FleetAction::Drain { name, why }.into()).await
+}
+
+/// Renames a target while its agent is stopped. Its instances keep serving.
+#[utoipa::path(
+    post, path = "/v1/targets/{name}/rename", operation_id = "renameTarget", tag = "fleet",
+    params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
+)]
+pub async fn rename_target(change: Change, At(name): At<TargetName>, Body(rename): Body<Rename>) -> Impact {
+    change.make(FleetAction::Rename { name, to: parsed(&rename.to)? }.into()).await
+}
+
+/// Removes a target that is drained, cordoned or lost, once its agent is stopped. An agent of its name that connects later joins as a new target.
+#[utoipa::path(
+    delete, path = "/v1/targets/{name}", operation_id = "removeTarget", tag = "fleet",
+    params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
+)]
+pub async fn remove_target(change: Change, At(name): At<TargetName>) -> Impact {
+    change.make(FleetAction::Remove { name }.into()).await
+}
+
+/// Kind of resource that may leave something behind.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LeftoverKind {
+    Pipeline,
+    Repository,
+    Target,
+}
+
+/// Shows what an undeploy, a drain, a rename or a removal has left to do under a name. Nothing for a name that is not known.
+#[utoipa::path(
+    get, path = "/v1/leftovers/{kind}/{name}", operation_id = "getLeftovers", tag = "cluster",
+    params(("kind" = inline(LeftoverKind), Path), ("name" = String, Path)), responses((status = OK, body = LeftoversView)),
+)]
+pub async fn leftovers(
+    State(app): State<App>,
+    At((kind, name)): At<(LeftoverKind, String)>,
+) -> Result<Json<LeftoversView>, Problem> {
+    let subject = match kind {
+        LeftoverKind::Pipeline => Subject::Pipeline(parsed(&name)?),
+        LeftoverKind::Repository => Subject::Repository(parsed(&name)?),
+        LeftoverKind::Target => Subject::Target(parsed(&name)?),
+    };
+    app.read(move |view| {
+        let Leftovers { stopping, unreachable, is_cleaning_up: cleaning_up } = Leftovers::of(view, &subject)?;
+        let (stopping, unreachable) = (TargetSet::of(view, &stopping, NAMED_MAX)?, TargetSet::of(view, &unreachable, NAMED_MAX)?);
+        Ok(Json(LeftoversView { stopping, unreachable, cleaning_up }))
+    })
+    .await
+}

@@ -1,0 +1,290 @@
+//! Edit, rename, undeploy, drain and removal.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    apply::{
+        dry_run,
+        testing::{FILE, World, artifact, commit, info, name},
+    },
+    build::{Build, BuildByCommit},
+    command::*,
+    event::Subject,
+    fleet::{Environment, EnvironmentEdit, PolicyLimits, PortLeases, Target, TargetInfo, observation::Progress},
+    ids::ReleaseId,
+    lifecycle::{Blocker, Consequence, Leftovers, cleanup::CLEANED_AT_ONCE_MAX, consequences},
+    pipeline::{Pipeline, PipelineEdit, Retention, Source},
+    pipeline_file::PipelineFile,
+    principal::Principal,
+    rejection::Rejection,
+    release::{ArtifactUse, Release, retention::expired_artifacts},
+    repository::{Bundle, Ref, RefUpdate, Repository},
+    rollout::{Deployment, Purpose},
+    routing::derive::route_table,
+    tables::{Table, key},
+    units::{ByteSize, Millis},
+};
+
+fn undeploy() -> EnvironmentAction {
+    EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None }
+}
+
+fn create(pipeline: &str, source: Source) -> PipelineAction {
+    let (file, retention) = ("swell.toml".into(), Retention::default());
+    PipelineAction::Create { name: name(pipeline), source, file, concurrency: 1, supersede: true, retention }
+}
+
+fn remote() -> Source {
+    Source::Remote("https://git.example/other".into())
+}
+
+fn deploy(release: &str, environment: &str) -> RolloutAction {
+    let (environment, release) = (name(environment), name(release));
+    RolloutAction::Create { environment, release, purpose: Purpose::Deploy, why: None, if_plan: None }
+}
+
+fn gold() -> BTreeMap<String, String> {
+    [("tier".into(), "gold".into())].into()
+}
+
+fn select(selector: BTreeMap<String, String>) -> EnvironmentAction {
+    let edit = EnvironmentEdit { selector: Some(selector), ..EnvironmentEdit::default() };
+    EnvironmentAction::Edit { name: name("production"), edit }
+}
+
+fn stops(targets: u64, serving_after: u64) -> Consequence {
+    Consequence::Stops { environment: name("production"), pipeline: name("shop"), targets, serving_after }
+}
+
+/// Applies an action after its dry run, and returns the consequences that were announced.
+fn change(world: &mut World, action: impl Into<Action>) -> Vec<Consequence> {
+    let action = action.into();
+    dry_run(&world.tables, action.clone(), Principal::system("test"), None).unwrap();
+    let announced = consequences(&world.tables, &action).unwrap();
+    world.ok(action);
+    announced
+}
+
+fn blockers(world: &mut World, action: impl Into<Action>) -> Vec<Blocker> {
+    let Err(Rejection::InUse { blockers, .. }) = world.try_apply(action) else { panic!("nothing blocks it") };
+    blockers
+}
+
+/// A fleet of two that went back from `shop@2` to `shop@1`.
+fn rolled_back() -> (World, PipelineFile) {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let first = world.deployed(1, &file);
+    world.deployed(2, &file);
+    let back = world.start(&first, Purpose::Rollback).unwrap();
+    world.complete(back);
+    (world, file)
+}
+
+#[test]
+fn undeploy_takes_routes_assignments_and_ports_and_says_who_has_not_stopped() {
+    let (mut world, file) = World::with_fleet(3, FILE);
+    assert_eq!(world.refused(undeploy()), "not_deployed");
+    let release = world.release(1, &file);
+    let id = world.start(&release, Purpose::Deploy).unwrap();
+    assert_eq!(blockers(&mut world, undeploy()), [Blocker::Rollout(id)]);
+    assert_eq!(blockers(&mut world, select(gold())), [Blocker::Rollout(id)]);
+    world.complete(id);
+    world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holiday".into() });
+    assert_eq!((world.refused(undeploy()), world.refused(select(gold()))), ("frozen", "frozen"));
+    world.ok(EnvironmentAction::Unfreeze { name: name("production") });
+
+    assert_eq!(change(&mut world, undeploy()), [stops(3, 0)]);
+    assert_eq!((world.assigned(0), route_table(&world.tables, world.index).unwrap().services().len()), (None, 0));
+    assert_eq!(world.tables.records::<PortLeases>().count() + world.tables.records::<Deployment>().count(), 0);
+    world.report(0, None, Progress::Stopped, false);
+    world.connect(1, &[0, 1].into());
+    let left = Leftovers::of(&world.tables, &Subject::Pipeline(name("shop"))).unwrap();
+    assert_eq!((left.stopping, left.unreachable), ([1].into(), [2].into()));
+}
+
+#[test]
+fn quarantine_outlasts_undeploy_and_renames() {
+    let (mut world, _) = rolled_back();
+    let rename = EnvironmentAction::Rename { name: name("production"), to: name("live") };
+    let deployed = Blocker::Deployment { environment: name("production"), pipeline: name("shop") };
+    assert_eq!(blockers(&mut world, rename.clone()), [deployed]);
+    world.ok(undeploy());
+    assert_eq!(world.refused(deploy("shop@2", "production")), "quarantined");
+    let named = Consequence::NamedInFile { environment: name("production"), pipeline: name("shop") };
+    assert_eq!(change(&mut world, rename), [named]);
+    world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
+    assert_eq!(world.refused(deploy("store@2", "live")), "quarantined");
+    assert_eq!(world.refused(deploy("store@1", "production")), "not_found");
+    world.ok(deploy("store@1", "live"));
+}
+
+#[test]
+fn selector_moves_deployments_and_shares_no_target() {
+    let (mut world, file) = World::with_fleet(3, FILE);
+    world.ok(FleetAction::Join { info: TargetInfo { labels: gold(), ..info(0) } });
+    assert_eq!(change(&mut world, select(gold())), []);
+    let release = world.deployed(1, &file);
+    let starts = Consequence::Starts { environment: name("production"), pipeline: name("shop"), targets: 2 };
+    assert_eq!(change(&mut world, select(BTreeMap::new())), [starts]);
+    assert_eq!(world.assigned(2), Some(release));
+    assert!(world.tables.records::<PortLeases>().all(|leases| leases.pair(2).is_some()));
+    assert_eq!(change(&mut world, select(gold())), [stops(2, 1)]);
+    assert_eq!(world.assigned(2), None);
+
+    let selector = BTreeMap::from([("tier".into(), "tin".into())]);
+    world.ok(FleetAction::Join { info: TargetInfo { labels: selector.clone(), ..info(1) } });
+    world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy: PolicyLimits::default() });
+    let Subject::Rollout(id) = world.ok(deploy("shop@1", "staging")).outcome.subject else { panic!("not a rollout") };
+    world.begin(id);
+    assert_eq!(world.refused(select(BTreeMap::new())), "shared_target");
+}
+
+#[test]
+fn edit_of_a_policy_leaves_the_rest() {
+    let (mut world, _) = World::with_fleet(1, FILE);
+    let mut edited = |min_bake: Option<u64>, wave: Option<&str>| {
+        let (min_bake, max_first_wave) = (min_bake.map(Millis), wave.map(|wave| wave.parse().unwrap()));
+        let edit = EnvironmentEdit { selector: None, min_bake, max_first_wave };
+        world.ok(EnvironmentAction::Edit { name: name("production"), edit });
+        world.get::<Environment>(key("production")).policy
+    };
+    edited(Some(5000), None);
+    assert_eq!(edited(None, Some("1")), PolicyLimits { min_bake: Some(Millis(5000)), max_first_wave: "1".parse().ok() });
+    assert_eq!(edited(Some(0), Some("100%")), PolicyLimits::default());
+}
+
+#[test]
+fn drained_target_runs_nothing_until_it_is_uncordoned() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    world.deployed(1, &file);
+    assert_eq!(change(&mut world, FleetAction::Drain { name: name("web-1"), why: None }), [stops(1, 1)]);
+    assert_eq!(Leftovers::of(&world.tables, &Subject::Target(name("web-1"))).unwrap().stopping, [1].into());
+    world.ok(FleetAction::Join { info: TargetInfo { labels: gold(), ..info(1) } });
+    world.ok(select(BTreeMap::new()));
+    let second = world.deployed(2, &file);
+    assert_eq!((world.assigned(1), world.members()), (None, [0].into()));
+    world.ok(FleetAction::Uncordon { name: name("web-1") });
+    assert_eq!(world.assigned(1), Some(second));
+}
+
+#[test]
+fn renamed_target_keeps_its_number_and_what_it_runs() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let release = world.deployed(1, &file);
+    let rename = |to: &str| FleetAction::Rename { name: name("web-1"), to: name(to) };
+    assert_eq!(world.refused(rename("db-1")), "agent_connected");
+    world.connect(1, &[0].into());
+    assert_eq!(world.refused(rename("web-0")), "exists");
+    world.ok(rename("db-1"));
+    assert_eq!(world.refused(FleetAction::Join { info: info(1) }), "address_in_use", "its agent with the old name");
+    world.ok(FleetAction::Join { info: TargetInfo { name: name("db-1"), ..info(1) } });
+    assert_eq!((world.assigned(1), world.tables.records::<Target>().count()), (Some(release), 2));
+    world.ok(FleetAction::Cordon { name: name("db-1"), why: String::new() });
+    assert_eq!(change(&mut world, FleetAction::Remove { name: name("db-1") }), [Consequence::Abandoned(name("shop"))]);
+}
+
+#[test]
+fn edit_of_a_pipeline_is_checked_as_its_creation_and_waits_for_builds() {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    let edit = |edit| PipelineAction::Edit { name: name("shop"), edit };
+    let source = |source| edit(PipelineEdit { source: Some(source), ..PipelineEdit::default() });
+    assert_eq!(world.refused(source(Source::Hosted(name("none")))), "not_found");
+    let hostile = Source::Remote("--upload-pack=x".into());
+    assert_eq!(world.refused(source(hostile.clone())), world.refused(create("other", hostile)));
+    assert_eq!(world.refused(edit(PipelineEdit { file: Some("../x".into()), ..PipelineEdit::default() })), "invalid");
+    let build = world.request(1);
+    assert_eq!(blockers(&mut world, source(remote())), [Blocker::Builds(name("shop"))]);
+    world.ok(edit(PipelineEdit { concurrency: Some(2), ..PipelineEdit::default() }));
+    world.ok(BuildAction::Cancel { build, why: None });
+    world.ok(source(remote()));
+    let pipeline: Pipeline = world.get(key("shop"));
+    assert_eq!((pipeline.source, pipeline.concurrency), (remote(), 2));
+}
+
+#[test]
+fn removal_leaves_only_used_numbers_and_a_new_pipeline_of_the_name_inherits_nothing() {
+    let (mut world, _) = rolled_back();
+    world.ok(undeploy());
+    world.ok(PipelineAction::Remove { name: name("shop") });
+    assert_eq!(world.refused(create("shop", remote())), "cleaning_up");
+    world.clean_up();
+    world.report(0, None, Progress::Stopped, false);
+    world.ok(ArtifactAction::Delete { digests: expired_artifacts(&world.tables, world.now, 9).unwrap() });
+    world.ok(EnvironmentAction::Remove { name: name("production") });
+    let before = World::with_fleet(2, FILE).0.tables.in_use();
+    let left = world.tables.in_use();
+    assert_eq!(&left - &before, [Table::ReleaseNumbers, Table::ArchiveEntries].into());
+    assert_eq!(&before - &left, [Table::Pipelines, Table::Environments, Table::EnvironmentMembers].into());
+    world.ok(create("shop", remote()));
+    assert_eq!(world.get::<Pipeline>(key("shop")).newest_release(), None);
+    assert!(!world.tables.in_use().contains(&Table::ReleaseUses));
+}
+
+#[test]
+fn artifact_that_another_pipeline_has_outlasts_a_removal() {
+    let (mut world, file) = World::with_fleet(0, FILE);
+    world.release(1, &file);
+    world.ok(create("blog", remote()));
+    let (git_ref, file) = ("HEAD".into(), Box::new(file));
+    world.ok(BuildAction::ImportArtifact { pipeline: name("blog"), commit: commit(1), git_ref, artifact: artifact(1), file });
+    world.ok(PipelineAction::Remove { name: name("shop") });
+    world.clean_up();
+    assert_eq!(expired_artifacts(&world.tables, world.now, 9).unwrap(), []);
+}
+
+#[test]
+fn renamed_pipeline_takes_its_history_along_in_bounded_steps_and_no_id_is_given_twice() {
+    let (mut world, file) = rolled_back();
+    let count = CLEANED_AT_ONCE_MAX + 1;
+    (3..=count).for_each(|number| drop(world.release(number as u8, &file)));
+    world.ok(undeploy());
+    let uses = |world: &World| world.tables.records::<ArtifactUse>().cloned().collect::<Vec<_>>();
+    let before = uses(&world);
+    let rename = |from: &str, to: &str| PipelineAction::Rename { name: name(from), to: name(to) };
+    world.ok(rename("shop", "store"));
+    assert_eq!(world.refused(rename("store", "third")), "cleaning_up");
+    world.ok(ClusterAction::CleanUp { subject: Subject::Pipeline(name("shop")) });
+    assert_eq!(world.tables.records::<Build>().filter(|build| build.pipeline.as_str() == "shop").count(), 1);
+    world.clean_up();
+    let releases = |world: &World| world.tables.records::<Release>().map(|kept| kept.id.clone()).collect::<Vec<_>>();
+    let numbered = |pipeline: &str, first: usize| -> Vec<ReleaseId> {
+        (first..first + count).map(|number| name(&format!("{pipeline}@{number}"))).collect()
+    };
+    assert_eq!(releases(&world), numbered("store", 1));
+    assert_eq!(world.tables.records::<Build>().filter_map(|build| build.release.clone()).collect::<Vec<_>>(), releases(&world));
+    assert_eq!(world.tables.records::<BuildByCommit>().filter(|built| built.pipeline.as_str() == "store").count(), count);
+    assert!(world.rollouts().iter().all(|rollout| rollout.release.pipeline.as_str() == "store"));
+    assert_eq!(uses(&world), before);
+
+    world.ok(rename("store", "shop"));
+    world.clean_up();
+    assert_eq!((releases(&world), uses(&world)), (numbered("shop", count + 1), before));
+}
+
+#[test]
+fn repository_takes_refs_bundles_and_pipelines_to_its_new_name_and_goes_after_them() {
+    let mut world = World::new();
+    let empty = world.tables.in_use();
+    let host = || RepositoryAction::Create { name: name("code"), default_branch: "main".into() };
+    world.ok(host());
+    let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)) }];
+    world.ok(RepositoryAction::Push { repository: name("code"), updates, bundle: Some((artifact(1).digest, ByteSize(1))) });
+    world.ok(create("shop", Source::Hosted(name("code"))));
+    let branch = |branch: &str| RepositoryAction::SetDefaultBranch { name: name("code"), branch: branch.into() };
+    assert_eq!(world.refused(branch("a b")), "invalid");
+    world.ok(branch("trunk"));
+
+    let rename = RepositoryAction::Rename { name: name("code"), to: name("site") };
+    assert_eq!(change(&mut world, rename), [Consequence::SourceFollows(name("shop"))]);
+    assert_eq!(world.get::<Repository>(key("site")).default_branch, "trunk");
+    assert_eq!(world.get::<Ref>(key("site").then("refs/heads/main")).commit, commit(1));
+    assert_eq!(world.get::<Bundle>(key("site").then(0_u64)).digest, artifact(1).digest);
+    assert_eq!(world.refused(host()), "cleaning_up");
+
+    let remove = || RepositoryAction::Remove { name: name("site") };
+    assert_eq!(blockers(&mut world, remove()), [Blocker::Pipeline(name("shop"))]);
+    world.ok(PipelineAction::Remove { name: name("shop") });
+    assert_eq!(change(&mut world, remove()), [Consequence::RefsDeleted(1)]);
+    world.clean_up();
+    assert_eq!(world.tables.in_use(), empty);
+}

@@ -1,0 +1,117 @@
+//! Applies the commands that change what an environment is or runs: other members, undeploy, rename and removal. Their dependents were
+//! checked before.
+
+use roaring::RoaringBitmap;
+
+use crate::{
+    apply::context::Context,
+    event::{DataKey, EventKind, Subject},
+    fleet::{Environment, EnvironmentMembers, chunk::change_set, members, port_leases},
+    ids::{EnvironmentName, PipelineName},
+    rejection::{Rejection, RuleError},
+    rollout::{
+        Deployment,
+        deployed::{deployed_targets, deployments_in},
+        plan_input::check_not_shared,
+    },
+    tables::{Record, Tables, key},
+};
+
+/// Makes `after` the members of an environment in which no rollout is at work. Those that come follow the stable releases, as after a join.
+pub(super) fn set_members<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &mut Environment,
+    after: &RoaringBitmap,
+) -> Result<(), RuleError> {
+    let before = members(context.tables, &environment.name)?;
+    let (coming, leaving) = (after - &before, &before - after);
+    environment.target_count = after.len();
+    change_set::<EnvironmentMembers, _>(context.tables, &environment.name, &coming, &leaving)?;
+    for mut deployment in deployments_in(context.tables, &environment.name)? {
+        if let Some(stable) = deployment.stable.as_ref().filter(|_| before != *after) {
+            check_not_frozen(environment)?;
+            check_not_shared(context.tables, environment, &coming, &deployment.pipeline)?;
+            let stable = context.release(stable)?;
+            let without_ports = port_leases::lease(context.tables, &coming, &stable)?;
+            port_leases::refuse(context.tables, &without_ports, &stable)?;
+        }
+        let retained: RoaringBitmap = deployment.retained.iter().flat_map(|(_, targets)| targets & &leaving).collect();
+        if !retained.is_empty() {
+            retained.iter().for_each(|target| _ = deployment.stop_retaining(target));
+            context.put_deployment(&mut deployment)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_not_frozen(environment: &Environment) -> Result<(), Rejection> {
+    if environment.frozen.is_some() { Err(Rejection::Frozen(Subject::Environment(environment.name.clone()))) } else { Ok(()) }
+}
+
+/// Takes the pipeline out of the routes and of the desired states. Its ports are free at once: an agent gives no instance a port that
+/// another one still has.
+pub(super) fn undeploy<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    why: Option<&String>,
+) -> Result<Subject, RuleError> {
+    let (environment, subject) = (context.environment(name)?, Subject::Environment(name.clone()));
+    context.check_revision(&subject, environment.revision)?;
+    context.pipeline(pipeline)?;
+    let deployment = context.deployment(name, pipeline)?;
+    if deployment.history.is_empty() {
+        return Err(Rejection::NotDeployed { environment: name.clone(), pipeline: pipeline.clone() }.into());
+    }
+    check_not_frozen(&environment)?;
+    let event = context.event(subject.clone(), EventKind::EnvironmentPipelineUndeployed);
+    event.data(DataKey::Pipeline, pipeline).why_given(why);
+    if let Some(stable) = &deployment.stable {
+        event.data(DataKey::Release, stable);
+    }
+    context.delete_deployment(&deployment)?;
+    context.keep_quarantined(name, pipeline, deployment.quarantined)?;
+    let unused = context.all_targets() - deployed_targets(context.tables, pipeline)?;
+    port_leases::free_all(context.tables, &unused, pipeline)?;
+    Ok(subject)
+}
+
+pub(super) fn rename<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    to: &EnvironmentName,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Environment(to.clone());
+    if context.tables.get::<Environment>(&key(to.as_str()))?.is_some() {
+        return Err(Rejection::Exists(subject).into());
+    }
+    let (environment, members, deployments) = take(context, name)?;
+    context.tables.put(&Environment { name: to.clone(), revision: context.index, ..environment })?;
+    change_set::<EnvironmentMembers, _>(context.tables, to, &members, &RoaringBitmap::new())?;
+    for deployment in deployments {
+        context.keep_quarantined(to, &deployment.pipeline, deployment.quarantined)?;
+    }
+    context.event(subject.clone(), EventKind::EnvironmentRenamed).moved(name, to);
+    Ok(subject)
+}
+
+pub(super) fn remove<T: Tables>(context: &mut Context<'_, T>, name: &EnvironmentName) -> Result<Subject, RuleError> {
+    take(context, name)?;
+    let subject = Subject::Environment(name.clone());
+    context.event(subject.clone(), EventKind::EnvironmentRemoved);
+    Ok(subject)
+}
+
+/// Deletes an environment that runs nothing, and returns it with its members and its deployments.
+fn take<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+) -> Result<(Environment, RoaringBitmap, Vec<Deployment>), RuleError> {
+    let environment = context.environment(name)?;
+    context.check_revision(&Subject::Environment(name.clone()), environment.revision)?;
+    let (members, deployments) = (members(context.tables, name)?, deployments_in(context.tables, name)?);
+    change_set::<EnvironmentMembers, _>(context.tables, name, &RoaringBitmap::new(), &members)?;
+    deployments.iter().try_for_each(|deployment| context.delete_deployment(deployment))?;
+    context.tables.delete::<Environment>(&environment.key())?;
+    Ok((environment, members, deployments))
+}

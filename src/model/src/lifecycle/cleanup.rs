@@ -1,0 +1,125 @@
+//! Deletes the history of a removed pipeline, or moves that of a renamed one, in steps of bounded cost.
+
+use crate::{
+    apply::context::Context,
+    archive::{
+        Archivable, ArchiveEntry,
+        apply::{remove_build, remove_release},
+    },
+    build::{Build, BuildByCommit, BuildByPipeline, index},
+    event::{EventKind, Subject},
+    fleet::observation::Observation,
+    ids::{BuildId, PipelineName},
+    lifecycle::{Cleanup, Successor},
+    rejection::{Rejection, RuleError},
+    release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, put_artifact, release_key, uses},
+    rollout::{RolloutByPipeline, record},
+    tables::{ReadTables, Record, Scan, Tables, key},
+};
+
+/// The most builds, rollouts, releases, artifacts or reports of one step.
+pub(crate) const CLEANED_AT_ONCE_MAX: usize = 200;
+
+/// Rejects a name whose records are still being deleted or moved.
+pub(crate) fn check_cleaned<T: ReadTables>(tables: &T, subject: &Subject) -> Result<(), RuleError> {
+    if Cleanup::is_under_way(tables, subject)? { Err(Rejection::CleaningUp(subject.clone()).into()) } else { Ok(()) }
+}
+
+/// Takes the next step. The one that finds nothing left frees the name.
+pub(crate) fn step<T: Tables>(context: &mut Context<'_, T>, subject: &Subject) -> Result<Subject, RuleError> {
+    let Some(cleanup) = context.tables.get::<Cleanup>(&Cleanup::key_of(subject))? else { return Ok(subject.clone()) };
+    let to = cleanup.successor.as_ref();
+    // In this order nothing names what goes next.
+    let has_cleaned = match subject {
+        Subject::Pipeline(name) => {
+            some(context, name, |context, listed: BuildByPipeline| build(context, listed.build, to))?
+                || some(context, name, |context, listed| rollout(context, listed, to))?
+                || some(context, name, |context, kept| release(context, kept, to))?
+                || some(context, name, |context, listed| artifact(context, listed, to))?
+                || some(context, name, |context, seen: Observation| Ok(context.tables.delete::<Observation>(&seen.key())?))?
+        }
+        _ => false,
+    };
+    if !has_cleaned {
+        context.tables.delete::<Cleanup>(&cleanup.key())?;
+        context.event(subject.clone(), EventKind::CleanupFinished);
+    }
+    Ok(subject.clone())
+}
+
+/// Calls `clean` with the first records of `pipeline`, and returns whether there were any.
+fn some<T: Tables, R: Record>(
+    context: &mut Context<'_, T>,
+    pipeline: &PipelineName,
+    clean: impl Fn(&mut Context<'_, T>, R) -> Result<(), RuleError>,
+) -> Result<bool, RuleError> {
+    let records: Vec<R> = context.tables.scan(&Scan::prefix(key(pipeline.as_str())), CLEANED_AT_ONCE_MAX)?;
+    let has_any = !records.is_empty();
+    records.into_iter().try_for_each(|record| clean(context, record))?;
+    Ok(has_any)
+}
+
+fn build<T: Tables>(context: &mut Context<'_, T>, id: BuildId, to: Option<&Successor>) -> Result<(), RuleError> {
+    let build = context.build(id)?;
+    remove_build(context.tables, id)?;
+    let Some(to) = to else { return Ok(()) };
+    let release = build.release.as_ref().map(|id| to.release(id));
+    let build = Build { pipeline: to.name.clone(), release, revision: context.index, ..build };
+    context.tables.put(&build)?;
+    index::update(context.tables, None, Some(&build))?;
+    let by_commit = BuildByCommit { pipeline: build.pipeline, commit: build.commit, build: id };
+    if context.tables.get::<BuildByCommit>(&by_commit.key())?.is_none_or(|newest| newest.build < id) {
+        context.tables.put(&by_commit)?;
+    }
+    Ok(())
+}
+
+fn rollout<T: Tables>(context: &mut Context<'_, T>, listed: RolloutByPipeline, to: Option<&Successor>) -> Result<(), RuleError> {
+    context.tables.delete::<RolloutByPipeline>(&listed.key())?;
+    let Some(to) = to else { return Ok(record::remove(context.tables, listed.rollout)?) };
+    let mut head = context.rollout_head(listed.rollout)?;
+    for id in head.before_releases.iter_mut().flatten().chain(&mut head.stable).chain([&mut head.release]) {
+        *id = to.release(id);
+    }
+    (head.pipeline, head.revision) = (to.name.clone(), context.index);
+    context.tables.put(&head)?;
+    Ok(context.tables.put(&RolloutByPipeline { pipeline: head.pipeline, ..listed })?)
+}
+
+fn release<T: Tables>(context: &mut Context<'_, T>, release: Release, to: Option<&Successor>) -> Result<(), RuleError> {
+    if let Some(to) = to {
+        copy_release(context.tables, &release, to)?;
+    }
+    Ok(remove_release(context.tables, &release.id)?)
+}
+
+/// Gives the successor a release, unless it has it.
+pub(crate) fn copy_release<T: Tables>(tables: &mut T, release: &Release, to: &Successor) -> Result<(), RuleError> {
+    let id = to.release(&release.id);
+    if tables.get::<Release>(&release_key(&id))?.is_some() {
+        return Ok(());
+    }
+    let due_at = release.created_at.plus(uses::history_of(tables, &to.name)?);
+    tables.put(&ArchiveEntry { due_at, what: Archivable::Release(id.clone()) })?;
+    tables.put(&Release { id, ..release.clone() })?;
+    Ok(uses::add_release(tables, release.artifact)?)
+}
+
+/// Without a successor the artifact expires now, unless a release of another pipeline has it too.
+fn artifact<T: Tables>(
+    context: &mut Context<'_, T>,
+    listed: ArtifactByPipeline,
+    to: Option<&Successor>,
+) -> Result<(), RuleError> {
+    context.tables.delete::<ArtifactByPipeline>(&listed.key())?;
+    let (digest, by_digest) = (listed.digest, key(listed.digest.hex().as_str()));
+    let Some(artifact) = context.tables.get::<Artifact>(&by_digest)? else { return Ok(()) };
+    if let Some(to) = to {
+        put_artifact(context.tables, None, &Artifact { pipeline: to.name.clone(), ..artifact })?;
+    } else if context.tables.get::<ArtifactUse>(&by_digest)?.is_none() {
+        context.tables.delete::<ArtifactExpiry>(&ArtifactExpiry { expires_at: artifact.expires_at, digest }.key())?;
+        context.tables.put(&ArtifactExpiry { expires_at: context.at, digest })?;
+        context.tables.put(&Artifact { expires_at: context.at, ..artifact })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! Takes and gives up the names of pipelines. A rename is a removal with a successor; the history follows in the steps of a [`Cleanup`].
+
+use crate::{
+    apply::context::Context,
+    build::BuildByPipeline,
+    event::{EventKind, Subject},
+    fleet::{observed, port_leases},
+    ids::{PipelineName, ReleaseId},
+    lifecycle::{
+        Cleanup, ReleaseNumbers, Successor,
+        cleanup::{check_cleaned, copy_release},
+    },
+    pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline},
+    rejection::{Rejection, RuleError},
+    release::{Release, release_key},
+    rollout::deployed::deployments_of,
+    tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
+};
+
+/// Takes a free name, and returns the first number that no release of that name has had.
+pub(super) fn take_name<T: Tables>(tables: &mut T, name: &PipelineName) -> Result<u64, RuleError> {
+    let (subject, by_name) = (Subject::Pipeline(name.clone()), key(name.as_str()));
+    if tables.get::<Pipeline>(&by_name)?.is_some() {
+        return Err(Rejection::Exists(subject).into());
+    }
+    check_cleaned(tables, &subject)?;
+    let Some(used) = tables.get::<ReleaseNumbers>(&by_name)? else { return Ok(1) };
+    tables.delete::<ReleaseNumbers>(&by_name)?;
+    Ok(used.next_release)
+}
+
+pub(super) fn remove<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName) -> Result<Subject, RuleError> {
+    let pipeline = changeable(context, name)?;
+    give_up(context, &pipeline, None)?;
+    let subject = Subject::Pipeline(pipeline.name);
+    context.event(subject.clone(), EventKind::PipelineRemoved);
+    Ok(subject)
+}
+
+/// Gives the new name at once what builds and deploys need: settings, considered refs, the retained releases, and quarantines.
+pub(super) fn rename<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &PipelineName,
+    to: &PipelineName,
+) -> Result<Subject, RuleError> {
+    let pipeline = changeable(context, name)?;
+    let shift = take_name(context.tables, to)?.saturating_sub(pipeline.first_release);
+    let successor = Successor { name: to.clone(), shift };
+    let (first_release, next_release) = (pipeline.first_release + shift, pipeline.next_release + shift);
+    let default_release = pipeline.default_release.map(|number| number + shift);
+    context.tables.put(&Pipeline {
+        name: to.clone(),
+        first_release,
+        next_release,
+        default_release,
+        revision: context.index,
+        ..pipeline.clone()
+    })?;
+    for considered in take_considered(context.tables, name)? {
+        let considered = ConsideredRef { pipeline: to.clone(), ..considered };
+        context.tables.put(&considered)?;
+        context.tables.put(&ConsideredRefByCommit::from(considered))?;
+    }
+    let mut used: Vec<ReleaseId> = pipeline.uses().needed.into_iter().collect();
+    for mut deployment in deployments_of(context.tables, name)? {
+        for kept in &mut deployment.quarantined {
+            used.push(kept.release.clone());
+            kept.release = successor.release(&kept.release);
+        }
+        context.keep_quarantined(&deployment.environment, to, deployment.quarantined)?;
+    }
+    for id in used {
+        // A retention that was raised may reach into the archive.
+        if let Some(release) = context.tables.get::<Release>(&release_key(&id))? {
+            copy_release(context.tables, &release, &successor)?;
+        }
+    }
+    give_up(context, &pipeline, Some(successor))?;
+    let subject = Subject::Pipeline(to.clone());
+    context.event(subject.clone(), EventKind::PipelineRenamed).moved(name, to);
+    Ok(subject)
+}
+
+/// Reads a pipeline that has the expected revision and all of its history.
+pub(super) fn changeable<T: Tables>(context: &Context<'_, T>, name: &PipelineName) -> Result<Pipeline, RuleError> {
+    let (pipeline, subject) = (context.pipeline(name)?, Subject::Pipeline(name.clone()));
+    context.check_revision(&subject, pipeline.revision)?;
+    check_cleaned(context.tables, &subject)?;
+    Ok(pipeline)
+}
+
+/// Deletes a pipeline that is deployed nowhere, and begins the cleanup of its history.
+fn give_up<T: Tables>(context: &mut Context<'_, T>, pipeline: &Pipeline, successor: Option<Successor>) -> Result<(), RuleError> {
+    let (name, targets) = (&pipeline.name, context.all_targets());
+    take_considered(context.tables, name)?;
+    for deployment in deployments_of(context.tables, name)? {
+        context.delete_deployment(&deployment)?;
+    }
+    context.tables.delete::<Pipeline>(&pipeline.key())?;
+    let has_releases = pipeline.next_release > 1;
+    if has_releases {
+        port_leases::free_all(context.tables, &targets, name)?;
+        observed::forget_pipeline(context.tables, &targets, name)?;
+        context.tables.put(&ReleaseNumbers { pipeline: name.clone(), next_release: pipeline.next_release })?;
+    }
+    if has_releases || !context.tables.scan::<BuildByPipeline>(&Scan::prefix(pipeline.key()), 1)?.is_empty() {
+        context.tables.put(&Cleanup { subject: Subject::Pipeline(name.clone()), successor })?;
+    }
+    Ok(())
+}
+
+/// Deletes the refs that a pipeline has considered, and returns them. The limit on the refs of a repository bounds them.
+pub(super) fn take_considered<T: Tables>(tables: &mut T, name: &PipelineName) -> Result<Vec<ConsideredRef>, TablesError> {
+    let all: Vec<ConsideredRef> = tables.scan(&Scan::prefix(key(name.as_str())), SCAN_RECORDS_MAX)?;
+    for considered in &all {
+        tables.delete::<ConsideredRef>(&considered.key())?;
+        tables.delete::<ConsideredRefByCommit>(&ConsideredRefByCommit::from(considered.clone()).key())?;
+    }
+    Ok(all)
+}

@@ -1,0 +1,43 @@
+//! People who undeploy, drain targets and change what environments select.
+
+use std::collections::BTreeMap;
+
+use crate::simulation::history::{History, Step};
+use crate::{
+    apply::dry_run,
+    command::{Action, EnvironmentAction, FleetAction},
+    fleet::{Environment, EnvironmentEdit},
+    ids::{EnvironmentName, PipelineName, TargetName},
+    principal::Principal,
+    tables::key,
+};
+
+impl History {
+    /// Makes one change, and checks that its dry run foretold whether it is refused.
+    pub(super) fn change(&mut self, name: EnvironmentName, pipeline: PipelineName, target: TargetName) -> Step {
+        let (happening, action): (_, Action) = match self.random.below(4) {
+            0..=1 => ("pipeline undeployed", EnvironmentAction::Undeploy { name, pipeline, why: None }.into()),
+            2 => ("target drained", FleetAction::Drain { name: target, why: None }.into()),
+            _ => {
+                let edit = EnvironmentEdit { selector: Some(self.other_selector(&name)), ..EnvironmentEdit::default() };
+                ("selector changed", EnvironmentAction::Edit { name, edit }.into())
+            }
+        };
+        let foretold = dry_run(&self.world.tables, action.clone(), Principal::system("test"), None);
+        let command = self.command(action);
+        let is_applied = self.propose(command)?.is_some();
+        if is_applied {
+            self.note(happening);
+        }
+        if is_applied == foretold.is_ok() { Ok(()) } else { Err(format!("dry run: it said {foretold:?}")) }
+    }
+
+    /// Narrows the selector of an environment to one tier, or widens it again.
+    fn other_selector(&self, name: &EnvironmentName) -> BTreeMap<String, String> {
+        let mut selector = self.world.get::<Environment>(key(name.as_str())).selector;
+        if selector.remove("tier").is_none() {
+            selector.insert("tier".into(), "gold".into());
+        }
+        selector
+    }
+}
