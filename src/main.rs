@@ -22,9 +22,12 @@ fn main() -> ExitCode {
     };
     let ended = match command {
         Command::Dev(args) => roles::run(globals.json, |stop| roles::dev::run(roles::options::dev(args), stop)),
-        Command::Server(args) => roles::options::server(args)
+        Command::Server(args) => roles::options::server(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::server::run(options, stop))),
+        Command::Runner(args) => roles::options::runner(args, &globals)
+            .map_err(roles::misconfigured)
+            .and_then(|options| roles::run(globals.json, |stop| roles::runner::run(options, stop))),
         Command::Agent(args) => roles::options::agent(args.clone(), &globals)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::agent::run(options, args.drain, stop))),

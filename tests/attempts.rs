@@ -17,25 +17,32 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use swell_artifacts::{
     log::read_log,
     manifest::Manifest,
-    store::{ContentStore, Embedded, EmbeddedOptions},
+    store::{ByteStream, ContentStore, Embedded, EmbeddedOptions},
 };
 use swell_git::Mirrors;
 use swell_model::{
     apply::apply,
-    build::{AttemptEnd, Build, BuildFailure, BuildState, Cause, LossReason, Phase, Resources},
+    build::{
+        AttemptEnd, Build, BuildFailure, BuildState, Cause, LossReason, Phase, Resources,
+        assignment::AttemptKey,
+        report::{AttemptReport, UploadKind},
+    },
     command::{self, Action, BuildAction, FleetAction, PipelineAction},
     digest::Digest,
     event::{EventSeq, Subject},
     ids::BuildId,
-    interfaces::{ArtifactRecords, LogChunk, LogSource, Proposal, ProposeError, Proposer},
+    interfaces::{LogChunk, LogSource, Proposal, ProposeError},
     pipeline::{Retention, Source},
     principal::Principal,
-    rejection::RuleError,
+    rejection::{Rejection, RuleError},
     release::Artifact,
-    tables::{MemoryTables, ReadTables, TablesError, key},
+    tables::{MemoryTables, ReadTables, key},
     units::{ByteSize, Timestamp},
 };
-use swell_runner::{AttemptJob, Attempts, AttemptsOptions, GitSource};
+use swell_runner::{
+    AttemptJob, Attempts, AttemptsOptions, GitSource,
+    cluster::{Cluster, ClusterError},
+};
 use swell_sandbox::{
     isolation::{self, Level},
     runtime::ShimRuntime,
@@ -53,7 +60,7 @@ const MAKEFILE: &str = "all:\n\t@echo built $$SWELL_PIPELINE >> built; echo comp
 struct State {
     tables: Mutex<(MemoryTables, u64)>,
     file: PathBuf,
-    /// Proposals to fail with "no leader" before one is heard.
+    /// Reports to fail with "no leader" before one is heard.
     deaf_for: Mutex<u32>,
 }
 
@@ -107,26 +114,37 @@ impl State {
     }
 }
 
-impl Proposer for State {
-    fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<command::Outcome, ProposeError>> {
+/// State and content store, without a network in between.
+struct Server(Arc<State>, Arc<Embedded>);
+
+impl Cluster for Server {
+    fn report(&self, attempt: AttemptKey, report: AttemptReport) -> BoxFuture<'_, Result<(), ClusterError>> {
         async move {
-            {
-                let mut deaf_for = self.deaf_for.lock().unwrap();
-                if *deaf_for > 0 {
-                    *deaf_for -= 1;
-                    return Err(ProposeError::NoLeader);
-                }
+            let mut deaf_for = self.0.deaf_for.lock().unwrap();
+            if *deaf_for > 0 {
+                *deaf_for -= 1;
+                return Err(ClusterError::Unavailable("no leader".into()));
             }
-            self.propose_now(proposal)
+            match self.0.say(report.into_action(attempt).unwrap()) {
+                Ok(_) => Ok(()),
+                Err(ProposeError::Rejected(Rejection::StaleAttempt(..))) => Err(ClusterError::Fenced),
+                Err(error) => Err(ClusterError::Refused(error.to_string())),
+            }
         }
         .boxed()
     }
-}
 
-impl ArtifactRecords for State {
-    fn manifest(&self, artifact: Digest) -> Result<Option<Digest>, TablesError> {
-        let artifact: Option<Artifact> = self.tables.lock().unwrap().0.get(&key(artifact.hex().as_str()))?;
-        Ok(artifact.map(|artifact| artifact.manifest))
+    fn upload(
+        &self,
+        _: AttemptKey,
+        _: UploadKind,
+        digest: Digest,
+        content: ByteStream,
+    ) -> BoxFuture<'_, Result<(), ClusterError>> {
+        self.1
+            .put(content, Some(digest))
+            .map(|put| put.map(drop).map_err(|error| ClusterError::Refused(error.to_string())))
+            .boxed()
     }
 }
 
@@ -182,19 +200,18 @@ impl Place {
         place
     }
 
-    /// What a server does when it starts.
+    /// What a runner does when it starts.
     async fn open(root: &Path, isolation: Level) -> Self {
         let state = State::open(root);
         let content = Arc::new(Embedded::open(root.join("content"), EmbeddedOptions::default()).await.unwrap());
         let mirrors = Mirrors::open(root.join("mirrors")).await.unwrap();
         let options = AttemptsOptions {
             data_dir: root.join("runner"),
-            runner: "r1".parse().unwrap(),
             shim: ShimRuntime::with_executable(SWELL),
             isolation,
             allow_unisolated: true,
         };
-        let attempts = Attempts::open(options, content.clone(), mirrors, state.clone(), state.clone()).await.unwrap();
+        let attempts = Attempts::open(options, mirrors, Arc::new(Server(state.clone(), content.clone()))).await.unwrap();
         Self { root: root.to_owned(), _owned: None, state, content, attempts }
     }
 
@@ -221,7 +238,7 @@ impl Place {
         let build = self.state.build(build);
         let attempt = build.attempts.last().unwrap().number;
         let url = self.root.join("repository").to_string_lossy().into_owned();
-        AttemptJob { build, attempt, file: "swell.toml".into(), source: Ok(GitSource { url, token: None }) }
+        AttemptJob { build, attempt, file: "swell.toml".into(), source: GitSource { url, token: None } }
     }
 
     async fn run_to_end(&self, build: BuildId) -> Build {
@@ -355,20 +372,6 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
 }
 
 #[tokio::test]
-async fn build_replaces_the_manifest_that_the_content_store_lost() {
-    needs_isolation!();
-    let place = Place::new(GOOD).await;
-    let first = place.build().await;
-    let lost = place.state.artifact(&first).manifest.hex();
-    fs::remove_file(place.root.join("content/objects").join(&lost[..2]).join(&lost[2..])).unwrap();
-    let second = place.build().await;
-    assert_eq!(second.artifact, first.artifact);
-    let manifest = place.state.artifact(&second).manifest;
-    assert!(place.content.stat(manifest).await.unwrap().is_some());
-    place.close().await;
-}
-
-#[tokio::test]
 async fn a_phase_that_fails_says_which_and_why() {
     needs_isolation!();
     let script = |build: &str, test: &str, package: &str| {
@@ -462,7 +465,7 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
     );
 
     let build = place.assign(&place.head());
-    let job = AttemptJob { source: Ok(GitSource { url: "http://127.0.0.1:1/x.git".into(), token: None }), ..place.job(build) };
+    let job = AttemptJob { source: GitSource { url: "http://127.0.0.1:1/x.git".into(), token: None }, ..place.job(build) };
     place.attempts.run(job, watch::channel(false).1).await;
     let unreachable = place.state.build(build);
     assert_eq!(unreachable.state, BuildState::Queued, "{:?}", unreachable.attempts);
@@ -472,7 +475,7 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
     );
 
     let build = place.assign(&place.head());
-    let job = AttemptJob { source: Ok(GitSource { url: "/no/such/repository".into(), token: None }), ..place.job(build) };
+    let job = AttemptJob { source: GitSource { url: "/no/such/repository".into(), token: None }, ..place.job(build) };
     place.attempts.run(job, watch::channel(false).1).await;
     assert_eq!(place.state.build(build).state, BuildState::BuildFailed);
     place.close().await;

@@ -50,7 +50,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let folder = folder()?;
     let place = Place::new(setup, folder.path())?;
     let bundle = place.runc_bundle().await.context("laying out a container for runc")?;
-    let server = Server::start_with(setup, &["--runner"]).await?;
+    let server = Server::start_with(setup, &["--runner", "--runner-config", "/dev/null"]).await?;
     server.create_pipeline(PIPELINE).await?;
     let repository = folder.path().join("repository");
     create_repository(&git, &repository).await?;

@@ -2,34 +2,25 @@
 //! own, so that one can be killed and is seen to recover.
 
 use std::{
-    fs::File,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
-    process::Stdio,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use nix::{
-    errno::Errno,
-    fcntl::{Flock, FlockArg},
-};
 use serde_json::json;
 use swell_model::principal::Role;
 use swell_sandbox::runtime;
-use tokio::process::{Child, Command};
 use tokio_util::sync::CancellationToken;
 
-use super::{bind, dev_tokens, misconfigured, passable_folder};
-
-/// The delay before a child that ended is started again.
-const RESTART_AFTER: Duration = Duration::from_secs(1);
+use super::{
+    bind,
+    child::{ChildProcess, STOP_WITHIN, keep},
+    dev_tokens, lock_folder, misconfigured, passable_folder,
+};
 
 /// How long the server may take until it answers.
 const READY_WITHIN: Duration = Duration::from_secs(30);
-
-/// How long the children may take to stop.
-const STOP_WITHIN: Duration = Duration::from_secs(20);
 
 /// How many ports the services of each target have.
 const PORTS_EACH: u16 = 200;
@@ -62,7 +53,8 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         return Err(misconfigured(anyhow!(message)));
     }
     passable_folder(&options.data)?;
-    let _lock = lock(&options.data)?;
+    // A second `swell dev` would stop the services of the first one.
+    let _lock = lock_folder(&options.data, "dev")?;
     // Checked before anything is started, so that the error names the flag.
     drop(bind(options.listen, "--listen")?);
     drop(bind(options.gateway, "--gateway")?);
@@ -98,20 +90,14 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     Ok(())
 }
 
-/// The command of a child process.
-struct ChildProcess {
-    name: String,
-    program: PathBuf,
-    arguments: Vec<String>,
-    environment: Vec<(&'static str, String)>,
-}
-
 impl ChildProcess {
     fn server(program: &Path, options: &Options) -> Self {
         let data = options.data.join("server");
         let arguments = [
             "server",
             "--runner",
+            "--runner-config",
+            "/dev/null",
             "--allow-unisolated",
             "--listen",
             &options.listen.to_string(),
@@ -174,59 +160,6 @@ impl ChildProcess {
         let arguments = arguments.iter().chain(&["--config", "/dev/null"]).map(|argument| (*argument).to_owned()).collect();
         Self { name: name.to_owned(), program: program.to_owned(), arguments, environment }
     }
-
-    fn start(&self) -> Result<Child> {
-        let mut command = Command::new(&self.program);
-        command
-            .args(&self.arguments)
-            .env_remove("SWELL_DATA")
-            .env_remove("SWELL_TOKEN_FILE")
-            .envs(self.environment.clone())
-            .stdin(Stdio::null());
-        // Ctrl-C reaches a terminal's whole process group; children are stopped in order instead.
-        command.process_group(0);
-        // SAFETY: prctl is async-signal-safe; it only sets the signal that the kernel sends when the parent ends.
-        unsafe {
-            command.pre_exec(|| nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGTERM).map_err(std::io::Error::from));
-        }
-        command.spawn().with_context(|| format!("failed to start {}", self.name))
-    }
-}
-
-/// Restarts a child process whenever it ends, until `stop`.
-async fn keep(child_process: ChildProcess, stop: CancellationToken) {
-    while !stop.is_cancelled() {
-        let mut child = match child_process.start() {
-            Ok(child) => child,
-            Err(error) => {
-                tracing::error!(process = child_process.name, %error, "failed to start process");
-                tokio::time::sleep(RESTART_AFTER).await;
-                continue;
-            }
-        };
-        tokio::select! {
-            ended = child.wait() => {
-                let status = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
-                tracing::warn!(process = child_process.name, status, "process ended, restarting it");
-                tokio::time::sleep(RESTART_AFTER).await;
-            }
-            () = stop.cancelled() => terminate(&child_process.name, &mut child).await,
-        }
-    }
-}
-
-async fn terminate(name: &str, child: &mut Child) {
-    let Some(pid) = child.id() else { return };
-    let pid = nix::unistd::Pid::from_raw(pid as i32);
-    if let Err(error) = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM) {
-        tracing::debug!(process = name, %error, "process had already ended");
-    }
-    if tokio::time::timeout(STOP_WITHIN, child.wait()).await.is_err() {
-        tracing::warn!(process = name, "process did not stop in time, killing it");
-        if let Err(error) = child.kill().await {
-            tracing::warn!(process = name, %error, "failed to kill process");
-        }
-    }
 }
 
 /// Waits until the server answers.
@@ -284,20 +217,6 @@ async fn stop_instances(options: &Options) {
     }
 }
 
-/// Locks the data folder: a second `swell dev` on it would stop the services of the first one.
-fn lock(data: &Path) -> Result<Flock<File>> {
-    let path = data.join("dev.lock");
-    let file = File::options().create(true).truncate(false).write(true).open(&path);
-    let file = file.with_context(|| format!("failed to open {}", path.display()))?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| match error {
-        Errno::EWOULDBLOCK => {
-            let data = data.display();
-            misconfigured(anyhow!("another `swell dev` is running on {data}; stop it, or name another folder with --data"))
-        }
-        error => anyhow!("failed to lock {}: {error}", path.display()),
-    })
-}
-
 /// Every folder below `data` that a shim was started in.
 fn shim_folders(data: &Path) -> Vec<PathBuf> {
     // Data and releases of services may hold files of any name.
@@ -316,11 +235,11 @@ mod tests {
     #[test]
     fn second_dev_on_same_data_folder_is_refused() {
         let data = tempfile::tempdir().unwrap();
-        let first = lock(data.path()).unwrap();
-        let error = lock(data.path()).unwrap_err();
+        let first = lock_folder(data.path(), "dev").unwrap();
+        let error = lock_folder(data.path(), "dev").unwrap_err();
         assert!(error.to_string().contains("another `swell dev` is running on"), "{error}");
         assert_eq!(crate::roles::exit_of(&error), swell_cli::Exit::Usage);
         drop(first);
-        lock(data.path()).unwrap();
+        lock_folder(data.path(), "dev").unwrap();
     }
 }

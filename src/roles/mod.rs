@@ -1,20 +1,28 @@
 //! The roles of `swell`: each file wires one together from the crates. Contains no rules.
 
 pub mod agent;
+mod child;
 pub mod dev;
 mod dev_tokens;
 pub mod gateway;
 mod local_tokens;
 pub mod options;
+pub mod runner;
 pub mod server;
 
-use std::{io::IsTerminal as _, path::Path, time::Duration};
+use std::{fs::File, io::IsTerminal as _, path::Path, time::Duration};
 
-use anyhow::{Context as _, Result};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use anyhow::{Context as _, Result, anyhow};
+use nix::{
+    errno::Errno,
+    fcntl::{Flock, FlockArg},
+    sys::resource::{Resource, getrlimit, setrlimit},
+};
 use swell_agent::AgentError;
 use swell_cli::Exit;
 use swell_gateway::GatewayError;
+use swell_git::Mirrors;
+use swell_system::memory::memory_bytes;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
@@ -46,6 +54,12 @@ const STOP_WITHIN: Duration = Duration::from_secs(40);
 
 /// The limit of open files that most systems begin with.
 const OPEN_FILES_USUAL: u64 = 1024;
+
+/// How often mirrors that nobody uses are removed.
+const REMOVE_MIRRORS_EVERY: Duration = Duration::from_secs(3600);
+
+/// The memory of a machine that does not tell, in bytes.
+const MEMORY_UNKNOWN: u64 = 4 << 30;
 
 /// Sets up logging and the async runtime, and runs `role` until it ends or receives SIGTERM or SIGINT.
 pub fn run<F>(json: bool, role: impl FnOnce(CancellationToken) -> F) -> Result<()>
@@ -119,6 +133,36 @@ fn created(path: &Path, created: std::io::Result<()>) -> Result<()> {
         format!("failed to create the folder {}; {hint}", path.display())
     });
     created.map_err(misconfigured)
+}
+
+/// Locks a data folder against a second process of `role`.
+fn lock_folder(data: &Path, role: &str) -> Result<Flock<File>> {
+    let path = data.join(format!("{role}.lock"));
+    let file = File::options().create(true).truncate(false).write(true).open(&path);
+    let file = file.with_context(|| format!("failed to open {}", path.display()))?;
+    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| match error {
+        Errno::EWOULDBLOCK => {
+            let data = data.display();
+            misconfigured(anyhow!("another `swell {role}` is running on {data}; stop it, or name another folder with --data"))
+        }
+        error => anyhow!("failed to lock {}: {error}", path.display()),
+    })
+}
+
+/// Removes mirrors that nobody uses until `stop`.
+async fn remove_unused_mirrors(mirrors: Mirrors, stop: CancellationToken) {
+    while stop.run_until_cancelled(tokio::time::sleep(REMOVE_MIRRORS_EVERY)).await.is_some() {
+        match mirrors.remove_unused().await {
+            Ok(0) => {}
+            Ok(removed) => tracing::info!(removed, "removed unused mirrors of repositories"),
+            Err(error) => tracing::warn!(%error, "failed to remove unused mirrors"),
+        }
+    }
+}
+
+/// The memory of this machine, in bytes.
+fn memory() -> u64 {
+    memory_bytes().unwrap_or(MEMORY_UNKNOWN)
 }
 
 /// Binds `address`, or fails with how to find the program that uses it.

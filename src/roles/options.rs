@@ -6,28 +6,41 @@ use anyhow::{Context as _, Result, bail};
 use swell_agent::{AgentOptions, Policy};
 use swell_cli::{
     Globals,
-    roles::{AgentArgs, DevArgs, GatewayArgs, ServerArgs, Tuning, Upstream, default_data_dir},
+    roles::{AgentArgs, DevArgs, GatewayArgs, RunnerArgs, ServerArgs, Tuning, Upstream, default_data_dir},
 };
 use swell_gateway::{GatewayConfig, Listener, SessionConfig};
 use swell_model::{build::Resources, fleet::TargetInfo, ids::TargetName, principal::Role};
+use swell_runner::service::Membership;
 
-use super::{dev, server};
+use super::{dev, runner, server};
 
 /// The options of `swell server`.
-pub fn server(args: ServerArgs) -> Result<server::Options> {
+pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
     args.check().map_err(anyhow::Error::msg)?;
     let runner = if args.runner {
-        let mut resources = server::default_capacity();
-        if let Some(cpu) = args.cpu {
-            resources.cpu_millis = (cpu * 1000.0) as u32;
-        }
-        let resources = Resources { memory: args.memory.unwrap_or(resources.memory), ..resources };
         let name = host_name()?.parse().context("this machine's host name is not a valid name for a runner")?;
-        Some(server::RunnerOptions { name, resources, allow_unisolated: args.allow_unisolated })
+        Some(server::RunnerOptions {
+            name,
+            config: args.runner_config,
+            json: globals.json,
+            allow_unisolated: args.allow_unisolated,
+        })
     } else {
         None
     };
     Ok(server::Options { data: args.data.unwrap_or_else(|| default_data_dir("server")), listen: args.listen, id: 1, runner })
+}
+
+/// The options of `swell runner`.
+pub fn runner(args: RunnerArgs, globals: &Globals) -> Result<runner::Options> {
+    let all = runner::default_capacity();
+    let cpu_millis = args.cpu.map_or(all.cpu_millis, |cpu| (cpu * 1000.0) as u32);
+    let resources = Resources { cpu_millis, memory: args.memory.unwrap_or(all.memory) };
+    Ok(runner::Options {
+        data: args.data.unwrap_or_else(|| default_data_dir("runner")),
+        membership: Membership { servers: args.servers, token: token(globals, Role::Runner)?, resources },
+        allow_unisolated: args.allow_unisolated,
+    })
 }
 
 /// The options of `swell dev`.

@@ -1,45 +1,39 @@
 //! `swell server`: wires state, content store, actors and the API together.
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use swell_actors::LocalRunner;
 use swell_artifacts::store::{ContentStore, Embedded, EmbeddedOptions, scrubbing::scrub_next};
 use swell_git::Mirrors;
 use swell_http::Api;
 use swell_model::{
     archive::decide::ArchiveSettings,
-    build::Resources,
-    digest::Digest,
     ids::RunnerName,
-    interfaces::{ArtifactRecords, LogSource, Proposer, SessionSink},
+    interfaces::{Proposer, SessionSink},
     principal::Role,
-    release::Artifact,
-    tables::{ReadTables as _, TablesError, key},
-    units::ByteSize,
 };
 use swell_raft::Node;
 use swell_repositories::{Commits, HostedRepositories, RaftPushSink};
-use swell_runner::{Attempts, AttemptsOptions};
-use swell_sandbox::{isolation, runtime::ShimRuntime};
 use swell_security::running_server;
-use swell_system::memory::memory_bytes;
 use tokio_util::sync::CancellationToken;
 
-use super::{bind, local_tokens, misconfigured, open_files_max, private_folder};
+use super::{
+    bind,
+    child::{ChildProcess, keep},
+    local_tokens, memory, open_files_max, private_folder, remove_unused_mirrors,
+};
 
 /// How often the content store is swept of leftovers of deletions.
 const SWEEP_EVERY: Duration = Duration::from_secs(600);
 /// Bytes that are checked against their digests with each sweep: a terabyte a month.
 const SCRUBBED_PER_SWEEP: u64 = 256 << 20;
 
-/// How often mirrors that nobody uses are removed.
-const REMOVE_MIRRORS_EVERY: Duration = Duration::from_secs(3600);
-
-/// The memory of a machine that does not tell, in bytes.
-const MEMORY_UNKNOWN: u64 = 4 << 30;
-
-/// Open files besides the API's connections: databases, builds, connections to others.
+/// Open files besides the API's connections: databases, git, connections to others.
 const OTHER_FILES: u64 = 1536;
 
 /// Options of a server.
@@ -59,8 +53,10 @@ pub struct Options {
 #[derive(Debug, Clone)]
 pub struct RunnerOptions {
     pub name: RunnerName,
-    /// Capacity offered to builds.
-    pub resources: Resources,
+    /// Its configuration file, unless it is the usual one.
+    pub config: Option<PathBuf>,
+    /// Whether it logs JSON, as the server does.
+    pub json: bool,
     /// Run builds as plain processes where this machine forbids namespaces; only for `swell dev`.
     pub allow_unisolated: bool,
 }
@@ -87,12 +83,11 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     let mirrors = Mirrors::open(folder("mirrors")).await?;
     tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
     let runner = match &options.runner {
-        Some(runner) => Some(local_runner(runner, &options, &content, &mirrors, &node).await?),
+        Some(runner) => {
+            let token_file = local_tokens::keep(&node, &options.data, Role::Runner, runner.name.as_str(), &stop).await?;
+            Some(runner_process(runner, &folder("runner"), listener.local_addr()?, &token_file)?)
+        }
         None => None,
-    };
-    let logs: Arc<dyn LogSource> = match &runner {
-        Some(runner) => Arc::new(runner.attempts.clone()),
-        None => Arc::new(NoLogs),
     };
     let mut tree = swell_actors::start(swell_actors::Options {
         node: node.clone(),
@@ -102,7 +97,6 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         repositories: repositories.clone(),
         mirrors: mirrors.clone(),
         archive: ArchiveSettings::default(),
-        runner,
     })
     .await?;
     let sessions: Arc<dyn SessionSink> = Arc::new(tree.sessions());
@@ -111,17 +105,25 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         proposer,
         content,
         sessions,
-        logs,
+        logs: tree.sessions().build_logs(),
         git: Some(repositories),
         commits: Commits::new(node.clone(), Some(mirrors)),
         options: swell_http::Options { limits, agent_threads: tree.agent_threads(), ..swell_http::Options::default() },
     };
     tracing::info!(address = %listener.local_addr()?, data = %options.data.display(), agents_max, "server is ready");
+    let stop_runner = stop.child_token();
+    let runner = runner.map(|runner| tokio::spawn(keep(runner, stop_runner.clone())));
     let ended = tokio::select! {
         () = swell_http::serve(listener, api, stop.cancelled_owned()) => Ok(()),
         () = tree.failed() => bail!("the root actor failed, so no build or rollout would make progress; restart the server"),
         why = node.stopped() => Err(anyhow!("this server has stopped: {why}")),
     };
+    stop_runner.cancel();
+    if let Some(runner) = runner
+        && runner.await.is_err()
+    {
+        tracing::warn!("supervision of the runner panicked");
+    }
     tree.stop().await;
     let closed = node.shutdown().await;
     // The reason of the stop comes before errors that follow from it.
@@ -143,88 +145,18 @@ async fn maintain_content_store(store: Embedded, stop: CancellationToken) {
     }
 }
 
-/// Removes mirrors that nobody uses until `stop`.
-async fn remove_unused_mirrors(mirrors: Mirrors, stop: CancellationToken) {
-    while stop.run_until_cancelled(tokio::time::sleep(REMOVE_MIRRORS_EVERY)).await.is_some() {
-        match mirrors.remove_unused().await {
-            Ok(0) => {}
-            Ok(removed) => tracing::info!(removed, "removed unused mirrors of repositories"),
-            Err(error) => tracing::warn!(%error, "failed to remove unused mirrors"),
-        }
+/// The command of the runner beside a server that listens on `server`. Its server, folder and token override those of its file.
+fn runner_process(options: &RunnerOptions, data: &Path, mut server: SocketAddr, token_file: &Path) -> Result<ChildProcess> {
+    if server.ip().is_unspecified() {
+        server.set_ip(if server.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
     }
-}
-
-async fn local_runner(
-    runner: &RunnerOptions,
-    options: &Options,
-    content: &Arc<dyn ContentStore>,
-    mirrors: &Mirrors,
-    node: &Node,
-) -> Result<LocalRunner> {
-    let report = tokio::task::spawn_blocking(isolation::probe).await?;
-    if let isolation::Level::None { why } = &report.level {
-        if !runner.allow_unisolated {
-            let fixes: Vec<&str> =
-                report.checks.iter().filter(|check| check.required).filter_map(|check| check.fix.as_deref()).collect();
-            let fixes = fixes.join("; ");
-            let error = anyhow!("builds cannot be isolated on this machine ({why}): {fixes}; `swell doctor` shows every check");
-            return Err(misconfigured(error));
-        }
-        tracing::warn!(
-            why,
-            "BUILDS ARE NOT ISOLATED: they run as plain processes of this user and can read and change what it can"
-        );
-    }
-    let attempts = AttemptsOptions {
-        data_dir: options.data.join("runner"),
-        runner: runner.name.clone(),
-        shim: ShimRuntime::default(),
-        isolation: report.level,
-        allow_unisolated: runner.allow_unisolated,
-    };
-    let (proposer, artifacts) = (Arc::new(node.clone()), Arc::new(ArtifactsOf(node.clone())));
-    let attempts = Attempts::open(attempts, Arc::clone(content), mirrors.clone(), proposer, artifacts).await?;
-    Ok(LocalRunner {
-        name: runner.name.clone(),
-        resources: runner.resources,
-        attempts,
-        threads: tokio::runtime::Handle::current(),
-    })
-}
-
-/// The default capacity for builds: all CPUs, and three quarters of the memory.
-pub fn default_capacity() -> Resources {
-    let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u32;
-    Resources { cpu_millis: cpus * 1000, memory: ByteSize(memory() / 4 * 3) }
-}
-
-/// The memory of this machine, in bytes.
-fn memory() -> u64 {
-    memory_bytes().unwrap_or(MEMORY_UNKNOWN)
-}
-
-/// The artifacts in a server's state.
-struct ArtifactsOf(Node);
-
-impl ArtifactRecords for ArtifactsOf {
-    fn manifest(&self, artifact: Digest) -> Result<Option<Digest>, TablesError> {
-        let artifact: Option<Artifact> = self.0.view().get(&key(artifact.hex().as_str()))?;
-        Ok(artifact.map(|artifact| artifact.manifest))
-    }
-}
-
-/// A server without a runner has no logs of running builds.
-struct NoLogs;
-
-impl LogSource for NoLogs {
-    fn follow(
-        &self,
-        _: swell_model::ids::BuildId,
-        _: u32,
-        _: u64,
-    ) -> Option<futures::stream::BoxStream<'static, swell_model::interfaces::LogChunk>> {
-        None
-    }
+    let mut arguments = vec!["runner".to_owned(), format!("--server={server}"), format!("--data={}", data.display())];
+    arguments.push(format!("--token-file={}", token_file.display()));
+    arguments.extend(options.config.as_ref().map(|file| format!("--config={}", file.display())));
+    arguments.extend(options.json.then(|| "--json".to_owned()));
+    arguments.extend(options.allow_unisolated.then(|| "--allow-unisolated".to_owned()));
+    let program = std::env::current_exe().context("failed to find the path of this program")?;
+    Ok(ChildProcess { name: "runner".to_owned(), program, arguments, environment: Vec::new() })
 }
 
 #[cfg(test)]

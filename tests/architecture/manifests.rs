@@ -22,10 +22,10 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("artifacts", &["model", "security", "system"]),
     ("git", &["model", "security", "system"]),
     ("repositories", &["model", "security", "git", "artifacts", "raft", "system"]),
-    ("runner", &["model", "security", "artifacts", "git", "sandbox", "system"]),
+    ("runner", &["model", "security", "session", "artifacts", "git", "sandbox", "system"]),
     ("agent", &["model", "security", "session", "artifacts", "sandbox", "system"]),
     ("gateway", &["model", "security", "session", "artifacts", "system"]),
-    ("actors", &["model", "analysis", "raft", "projections", "artifacts", "git", "repositories", "runner", "security", "system"]),
+    ("actors", &["model", "analysis", "raft", "projections", "artifacts", "git", "repositories", "security", "system"]),
     ("http", &["model", "analysis", "raft", "projections", "artifacts", "repositories", "security", "system", "ui"]),
     ("cli", &["model", "analysis", "security", "system"]),
 ];

@@ -35,6 +35,7 @@ pub fn number_from(name: &str, otherwise: u64) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Victim {
     Server,
+    Runner,
     Gateway,
     Agent,
     Shim,
@@ -42,11 +43,12 @@ pub enum Victim {
 }
 
 impl Victim {
-    pub const ALL: [Self; 5] = [Self::Server, Self::Gateway, Self::Agent, Self::Shim, Self::Instance];
+    pub const ALL: [Self; 6] = [Self::Server, Self::Runner, Self::Gateway, Self::Agent, Self::Shim, Self::Instance];
 
     pub const fn name(self) -> &'static str {
         match self {
             Self::Server => "killed server",
+            Self::Runner => "killed runner",
             Self::Gateway => "killed gateway",
             Self::Agent => "killed agent",
             Self::Shim => "killed shim",
@@ -59,6 +61,7 @@ impl Victim {
         let folder = dev.data().join("agents").join(target);
         let pid = match self {
             Self::Server => dev.role("server", ""),
+            Self::Runner => dev.role("runner", ""),
             Self::Gateway => {
                 spare.kill(dev);
                 return true;

@@ -328,7 +328,11 @@ impl Dev {
 
     /// The number of the process that plays `role` in this cluster; `name` tells agents apart.
     pub fn role(&self, role: &str, name: &str) -> Option<i32> {
-        let data = self.data().join(if role == "agent" { format!("agents/{name}") } else { role.to_owned() });
+        let data = self.data().join(match role {
+            "agent" => format!("agents/{name}"),
+            "runner" => "server/runner".to_owned(),
+            _ => role.to_owned(),
+        });
         let exact = |pid: &i32| {
             let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             let mut words = line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned());

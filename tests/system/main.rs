@@ -16,6 +16,8 @@ mod policy;
 mod push;
 mod pusher;
 mod refusals;
+mod runner_token;
+mod runners;
 mod scene;
 mod spare_gateway;
 mod switch_outage;

@@ -2,9 +2,8 @@
 //! carry out is made in `model`. They may not know of HTTP.
 //!
 //! ```text
-//! Sessions                   on every server: tasks that serve the agents and gateways connected to it
+//! Sessions                   on every server: tasks that serve the agents, gateways and runners connected to it
 //! Node                       on every server
-//! ├─ Runner (where enabled)  one task for each running attempt
 //! └─ Leader                  only while this server leads
 //!    ├─ Scheduler            assigns queued builds to runners
 //!    ├─ Archiver             seals old events and records, merges segments of the archive
@@ -38,8 +37,8 @@ mod reconciler;
 mod restored_state;
 mod retention;
 mod rollout;
-mod runner;
 mod runner_liveness;
+mod runner_sessions;
 mod scheduler;
 mod sessions;
 mod skipped_pushes;
@@ -50,5 +49,4 @@ mod threads;
 
 pub use archiver::{ArchiveError, ArchiveSource, Archiver, Propose};
 pub use node::{Handle, Options, start};
-pub use runner::LocalRunner;
 pub use sessions::Sessions;

@@ -1,4 +1,4 @@
-//! The root of a node's tree: keeps the runner and, while this server leads, the leader alive; the sessions' tasks keep themselves.
+//! The root of a node's tree: keeps the leader alive while this server leads; the sessions' tasks keep themselves.
 
 use std::{
     path::PathBuf,
@@ -6,13 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
+use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
 
 use super::{
     leader::{Leader, LeaderMessage},
     leader_context::LeaderArguments,
-    runner::{LocalRunner, RunnerActor, RunnerArguments, RunnerMessage},
-    runner_liveness::RunnerLiveness,
     sessions::{SessionTasks, Sessions},
     supervise::Failures,
     threads::Threads,
@@ -42,8 +40,6 @@ pub struct Options {
     pub mirrors: Mirrors,
     /// When events and records go to the archive.
     pub archive: ArchiveSettings,
-    /// The runner on this server, where it is one.
-    pub runner: Option<LocalRunner>,
 }
 
 /// A running tree.
@@ -57,7 +53,7 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Where `http` hands over the sessions of agents and gateways.
+    /// Where `http` hands over the sessions of agents, gateways and runners.
     pub fn sessions(&self) -> Sessions {
         self.sessions.clone()
     }
@@ -101,23 +97,15 @@ struct NodeActor;
 
 enum NodeMessage {
     Leadership(Leadership),
-    Restart(Child),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Child {
-    Runner,
-    Leader,
+    RestartLeader,
 }
 
 struct NodeState {
     options: Options,
     sessions: Sessions,
-    runners: Arc<RunnerLiveness>,
     leads: Option<u64>,
-    runner: Option<ActorRef<RunnerMessage>>,
     leader: Option<ActorRef<LeaderMessage>>,
-    failures: [Failures; 2],
+    failures: Failures,
     watcher: tokio::task::JoinHandle<()>,
 }
 
@@ -137,19 +125,8 @@ impl Actor for NodeActor {
         myself: ActorRef<NodeMessage>,
         (options, sessions): Self::Arguments,
     ) -> Result<NodeState, ActorProcessingErr> {
-        let watcher = tokio::spawn(watch_leadership(options.node.clone(), myself.clone()));
-        let mut state = NodeState {
-            options,
-            sessions,
-            runners: Arc::new(RunnerLiveness::new()),
-            leads: None,
-            runner: None,
-            leader: None,
-            failures: Default::default(),
-            watcher,
-        };
-        state.start(Child::Runner, &myself).await;
-        Ok(state)
+        let watcher = tokio::spawn(watch_leadership(options.node.clone(), myself));
+        Ok(NodeState { options, sessions, leads: None, leader: None, failures: Failures::default(), watcher })
     }
 
     async fn handle(
@@ -169,9 +146,9 @@ impl Actor for NodeActor {
                     tracing::info!(term = leadership.term, "leadership lost");
                     leader.stop(Some("another leadership has begun".to_owned()));
                 }
-                state.start(Child::Leader, &myself).await;
+                state.start(&myself).await;
             }
-            NodeMessage::Restart(child) => state.start(child, &myself).await,
+            NodeMessage::RestartLeader => state.start(&myself).await,
         }
         swell_system::crash::panic_point("node");
         Ok(())
@@ -189,8 +166,9 @@ impl Actor for NodeActor {
             _ => return Ok(()),
         };
         // A leader that was stopped on purpose was forgotten before.
-        let Some(child) = state.forget(cell.get_id()) else { return Ok(()) };
-        state.restart_later(child, &why, myself);
+        if state.leader.take_if(|leader| leader.get_id() == cell.get_id()).is_some() {
+            state.restart_later(&why, myself);
+        }
         Ok(())
     }
 }
@@ -206,28 +184,12 @@ async fn watch_leadership(node: Node, root: ActorRef<NodeMessage>) {
 }
 
 impl NodeState {
-    async fn start(&mut self, child: Child, myself: &ActorRef<NodeMessage>) {
-        let started = match child {
-            Child::Runner if self.runner.is_none() => self.start_runner(myself).await,
-            Child::Leader if self.leader.is_none() => self.start_leader(myself).await,
-            _ => Ok(()),
-        };
-        if let Err(error) = started {
-            self.restart_later(child, &error.to_string(), myself.clone());
+    async fn start(&mut self, myself: &ActorRef<NodeMessage>) {
+        if self.leader.is_none()
+            && let Err(error) = self.start_leader(myself).await
+        {
+            self.restart_later(&error.to_string(), myself.clone());
         }
-    }
-
-    async fn start_runner(&mut self, myself: &ActorRef<NodeMessage>) -> Result<(), SpawnErr> {
-        let Some(local) = self.options.runner.clone() else { return Ok(()) };
-        let arguments = RunnerArguments {
-            local,
-            node: self.options.node.clone(),
-            repositories: self.options.repositories.clone(),
-            liveness: Arc::clone(&self.runners),
-        };
-        let (runner, _) = Actor::spawn_linked(None, RunnerActor, arguments, myself.get_cell()).await?;
-        self.runner = Some(runner);
-        Ok(())
     }
 
     async fn start_leader(&mut self, myself: &ActorRef<NodeMessage>) -> Result<(), SpawnErr> {
@@ -237,7 +199,7 @@ impl NodeState {
             epoch: Epoch(term),
             server: self.options.server,
             sessions: self.sessions.clone(),
-            runners: Arc::clone(&self.runners),
+            runners: self.sessions.runner_liveness(),
             content: Arc::clone(&self.options.content),
             repositories: self.options.repositories.clone(),
             mirrors: self.options.mirrors.clone(),
@@ -248,21 +210,13 @@ impl NodeState {
         Ok(())
     }
 
-    /// Which child that was; it is started again later.
-    fn forget(&mut self, id: ActorId) -> Option<Child> {
-        if self.runner.take_if(|runner| runner.get_id() == id).is_some() {
-            return Some(Child::Runner);
-        }
-        self.leader.take_if(|leader| leader.get_id() == id).map(|_| Child::Leader)
-    }
-
-    fn restart_later(&mut self, child: Child, reason: &str, myself: ActorRef<NodeMessage>) {
-        let delay = self.failures[child as usize].count(Instant::now());
-        tracing::error!(?child, reason, retry_in_ms = delay.as_millis() as u64, "actor failed, restarting it");
+    fn restart_later(&mut self, reason: &str, myself: ActorRef<NodeMessage>) {
+        let delay = self.failures.count(Instant::now());
+        tracing::error!(reason, retry_in_ms = delay.as_millis() as u64, "leader failed, restarting it");
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
-            if myself.send_message(NodeMessage::Restart(child)).is_err() {
-                tracing::debug!(?child, "the node stopped before a child could be started again");
+            if myself.send_message(NodeMessage::RestartLeader).is_err() {
+                tracing::debug!("the node stopped before its leader could be started again");
             }
         });
     }

@@ -9,19 +9,21 @@ use std::{
 
 use super::awake_clock;
 use swell_model::{
-    build::decide::LastHeartbeat,
+    build::{decide::LastHeartbeat, messages::RUNNER_HEARTBEAT_EVERY},
     ids::{BuildId, RunnerName},
     units::Millis,
 };
 
 /// Interval between heartbeats of a runner, which list its attempts.
-pub(super) const HEARTBEAT_EVERY: Duration = Duration::from_secs(5);
+pub(super) const HEARTBEAT_EVERY: Duration = Duration::from_millis(RUNNER_HEARTBEAT_EVERY.0);
 
 #[derive(Debug, Clone)]
 struct Heartbeat {
     at: Duration,
     attempts: BTreeSet<(BuildId, u32)>,
     accepts_work: bool,
+    /// Whether the session that it came with is still open.
+    is_connected: bool,
 }
 
 /// The last heartbeat of each runner.
@@ -40,7 +42,14 @@ impl RunnerLiveness {
     /// Records a heartbeat of `runner` with its `attempts`. A runner that does not accept work is assigned no others.
     pub fn heartbeat(&self, runner: &RunnerName, attempts: BTreeSet<(BuildId, u32)>, accepts_work: bool) {
         let mut heartbeats = self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner);
-        heartbeats.insert(runner.clone(), Heartbeat { at: awake_clock::now(), attempts, accepts_work });
+        heartbeats.insert(runner.clone(), Heartbeat { at: awake_clock::now(), attempts, accepts_work, is_connected: true });
+    }
+
+    /// Records that the session of `runner` has ended: it is assigned nothing, and the grace of its attempts runs.
+    pub fn disconnect(&self, runner: &RunnerName) {
+        if let Some(last) = self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner).get_mut(runner) {
+            (last.is_connected, last.accepts_work) = (false, false);
+        }
     }
 
     /// Returns the last heartbeat of `runner`, as far as it concerns `attempt`.
@@ -48,6 +57,7 @@ impl RunnerLiveness {
         let heartbeats = self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner);
         match heartbeats.get(runner) {
             None => LastHeartbeat::Missing(millis(awake_clock::now().saturating_sub(self.since))),
+            Some(last) if !last.is_connected => LastHeartbeat::Missing(millis(awake_clock::now().saturating_sub(last.at))),
             Some(last) if last.attempts.contains(&attempt) => match awake_clock::now().saturating_sub(last.at) {
                 silent if silent > HEARTBEAT_EVERY * 2 => LastHeartbeat::Missing(millis(silent)),
                 _ => LastHeartbeat::WithAttempt,
@@ -73,6 +83,15 @@ fn millis(length: Duration) -> Millis {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn runner_whose_session_ended_is_left_out_and_has_the_grace_also_for_what_it_never_listed() {
+        let (liveness, runner) = (RunnerLiveness::new(), "r1".parse().unwrap());
+        liveness.heartbeat(&runner, BTreeSet::new(), true);
+        liveness.disconnect(&runner);
+        assert_eq!(liveness.available(), BTreeSet::new());
+        assert!(matches!(liveness.last_heartbeat(&runner, (BuildId(1), 1)), LastHeartbeat::Missing(_)));
+    }
 
     #[test]
     fn runner_that_accepts_no_work_keeps_its_attempts_and_is_left_out() {

@@ -31,6 +31,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     gateway_sessions::{GATEWAY_GRACE, GatewaySessions},
+    runner_liveness::RunnerLiveness,
+    runner_sessions::RunnerSessions,
     supervise::keep_running,
     threads::Threads,
 };
@@ -40,7 +42,9 @@ use routed::AwaitedRoutes;
 use shared::Shared;
 use swell_artifacts::store::ContentStore;
 use swell_model::{
-    interfaces::{Link, Proposer, SessionSink},
+    build::messages::{RunnerToServer, ServerToRunner},
+    ids::RunnerName,
+    interfaces::{Link, LogSource, Proposer, SessionSink},
     routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
     service_logs::LogRequest,
     wire::{AgentToServer, ServerToAgent},
@@ -49,11 +53,12 @@ use swell_raft::Node;
 use table::SessionTable;
 use view::FleetView;
 
-/// Takes over the sessions of agents and gateways. Cheap to clone.
+/// Takes over the sessions of agents, gateways and runners. Cheap to clone.
 #[derive(Clone)]
 pub struct Sessions {
     agents: Arc<Shared>,
     gateways: GatewaySessions,
+    runners: Arc<RunnerSessions>,
 }
 
 /// The tasks behind [`Sessions`]; dropping them ends them.
@@ -93,8 +98,10 @@ impl Sessions {
             opening: Semaphore::new(agent::OPENING_MAX),
             is_in_touch: in_touch,
         });
-        let this = Self { agents, gateways: gateways.clone() };
+        let runners = Arc::new(RunnerSessions::new(node.clone()));
+        let this = Self { agents, gateways: gateways.clone(), runners: Arc::clone(&runners) };
         let tasks = vec![
+            threads.enter(|| keep_running("assignments of runners", move || Arc::clone(&runners).follow_changes())),
             threads.enter(|| {
                 let node = node.clone();
                 keep_running("routes", move || gateways.clone().publish(node.clone()))
@@ -129,6 +136,16 @@ impl Sessions {
         (this, SessionTasks { _tasks: tasks })
     }
 
+    /// The logs of the attempts whose runners are connected to this server.
+    pub fn build_logs(&self) -> Arc<dyn LogSource> {
+        self.runners.clone()
+    }
+
+    /// The last heartbeats of the runners.
+    pub(super) fn runner_liveness(&self) -> Arc<RunnerLiveness> {
+        Arc::clone(&self.runners.liveness)
+    }
+
     /// Records which agents are connected to this server, whose number is `server`, by now. Otherwise that is done once a second.
     pub(super) async fn record_presence(&self, server: u64) -> Result<(), PresenceError> {
         recorder::record_changes(&self.agents.node, server, &self.agents.sessions).await
@@ -142,6 +159,10 @@ impl SessionSink for Sessions {
 
     fn request_logs(&self, target: u32, request: LogRequest) -> bool {
         self.agents.sessions.outbox(target).is_some_and(|outbox| outbox.request_logs(request))
+    }
+
+    fn runner<'s>(&'s self, name: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {
+        Box::pin(self.runners.serve(name, link))
     }
 
     fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()> {

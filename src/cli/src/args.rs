@@ -8,7 +8,7 @@ use super::{
         pipeline, plan, reconfigure, repo, restart, rollback, status, token, undeploy, validate, why,
     },
     globals::Globals,
-    roles::{AgentArgs, DevArgs, GatewayArgs, ServerArgs},
+    roles::{AgentArgs, DevArgs, GatewayArgs, RunnerArgs, ServerArgs},
 };
 
 /// What stands below the list of commands in `swell --help`.
@@ -47,6 +47,8 @@ pub enum Command {
     Dev(DevArgs),
     /// Runs a server of the cluster
     Server(ServerArgs),
+    /// Runs builds on this machine
+    Runner(RunnerArgs),
     /// Makes this machine a target that releases are deployed to
     Agent(AgentArgs),
     /// Forwards users' requests to healthy instances

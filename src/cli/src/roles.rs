@@ -54,10 +54,45 @@ pub struct ServerArgs {
     /// Address that the API listens on
     #[arg(long, default_value = "127.0.0.1:7400", value_name = "ADDR")]
     pub listen: SocketAddr,
-    /// Run builds on this machine
+    /// Start a runner beside the server, as a child process
     #[arg(long)]
     pub runner: bool,
     // `requires = "runner"` would not see values of the configuration file, which are defaults to clap: `ServerArgs::check` does.
+    /// Configuration file of that runner [default: /etc/swell/runner.toml, if it exists]
+    #[arg(long, value_name = "FILE")]
+    pub runner_config: Option<PathBuf>,
+    /// Run builds as plain processes where this machine forbids containers; only for `swell dev`
+    #[arg(long, hide = true)]
+    pub allow_unisolated: bool,
+}
+
+impl ServerArgs {
+    /// Checks settings that depend on each other, wherever each comes from. The error says what to change.
+    pub fn check(&self) -> Result<(), String> {
+        let given = [("runner-config", self.runner_config.is_some()), ("allow-unisolated", self.allow_unisolated)];
+        match given.iter().find(|(_, is_given)| *is_given && !self.runner) {
+            Some((name, _)) => Err(format!("{name} needs --runner: add it (`runner = true` in the file), or remove {name}")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Options of `swell runner`, whose name is that of its token
+#[derive(Debug, Clone, Args)]
+pub struct RunnerArgs {
+    /// Address of a server; repeat it for each server, which are tried in turn
+    #[arg(
+        long = "server",
+        env = "SWELL_SERVERS",
+        value_delimiter = ',',
+        default_value = "127.0.0.1:7400",
+        value_name = "HOST:PORT",
+        value_parser = host_port
+    )]
+    pub servers: Vec<String>,
+    /// Folder for running builds and mirrors of repositories
+    #[arg(long, env = "SWELL_DATA", value_name = "DIR")]
+    pub data: Option<PathBuf>,
     /// CPUs that builds may use [default: all]
     #[arg(long, value_name = "N", value_parser = cpus)]
     pub cpu: Option<f64>,
@@ -67,17 +102,6 @@ pub struct ServerArgs {
     /// Run builds as plain processes where this machine forbids containers; only for `swell dev`
     #[arg(long, hide = true)]
     pub allow_unisolated: bool,
-}
-
-impl ServerArgs {
-    /// Checks settings that depend on each other, wherever each comes from. The error says what to change.
-    pub fn check(&self) -> Result<(), String> {
-        let given = [("cpu", self.cpu.is_some()), ("memory", self.memory.is_some()), ("allow-unisolated", self.allow_unisolated)];
-        match given.iter().find(|(_, is_given)| *is_given && !self.runner) {
-            Some((name, _)) => Err(format!("{name} needs --runner: add it (`runner = true` in the file), or remove {name}")),
-            None => Ok(()),
-        }
-    }
 }
 
 /// The connection of an agent or gateway to the servers.

@@ -77,6 +77,7 @@ pub(super) fn parse_with(
     let cli = parse(command())?;
     let role = match &cli.command {
         Command::Server(_) => "server",
+        Command::Runner(_) => "runner",
         Command::Agent(_) => "agent",
         Command::Gateway(_) => "gateway",
         Command::Dev(_) if cli.globals.config_file.is_some() => {
@@ -135,7 +136,7 @@ pub(super) async fn dispatch(context: &Context, command: Command) -> Result<Exit
 
 async fn execute(context: &Context, command: Command) -> Result<Exit> {
     match command {
-        Command::Dev(_) | Command::Server(_) | Command::Agent(_) | Command::Gateway(_) => {
+        Command::Dev(_) | Command::Server(_) | Command::Runner(_) | Command::Agent(_) | Command::Gateway(_) => {
             Err(Failure::new(Exit::Failed, "role", "a role was passed to the client; this is a bug in swell"))
         }
         Command::Init(args) => init::run(context, args),

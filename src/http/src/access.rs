@@ -87,7 +87,11 @@ fn allow(app: &App, rule: &Rule, method: Method, request: &Request) -> Result<Op
                 return Err(Problem::invalid(detail, "write the name of the repository without escapes"));
             }
             let sub_path = path.splitn(4, '/').nth(3).unwrap_or_default();
-            if HostedRepositories::is_push(sub_path, request.uri().query()) { &[Role::Developer] } else { &[Role::Viewer] }
+            if HostedRepositories::is_push(sub_path, request.uri().query()) {
+                &[Role::Developer]
+            } else {
+                &[Role::Viewer, Role::Runner]
+            }
         }
     };
     let sender = authenticate(app, request, rule.needs == Needs::Git)?;

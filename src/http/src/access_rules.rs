@@ -14,7 +14,7 @@ pub enum Needs {
     Nothing,
     /// A token that allows one of these roles.
     OneOf(&'static [Role]),
-    /// A viewer's token to fetch, a developer's to push; git sends it as the password.
+    /// A viewer's or runner's token to fetch, a developer's to push; git sends it as the password.
     Git,
 }
 
@@ -34,7 +34,7 @@ pub struct Rule {
 pub const READ: Needs = Needs::OneOf(&[Role::Viewer]);
 pub const WORK: Needs = Needs::OneOf(&[Role::Developer]);
 pub const ADMIN: Needs = Needs::OneOf(&[Role::Admin]);
-pub const CONTENT: Needs = Needs::OneOf(&[Role::Viewer, Role::Agent, Role::Runner]);
+pub const CONTENT: Needs = Needs::OneOf(&[Role::Viewer, Role::Agent]);
 
 /// The access rules, by path.
 pub struct Rules(HashMap<String, Vec<Rule>>);

@@ -16,6 +16,7 @@ use tokio::{runtime::Handle, sync::Semaphore};
 
 use super::{
     access_rules::Rules,
+    attempt_uploads::AttemptUploads,
     caller::Caller,
     denials::Denials,
     input::Guards,
@@ -55,7 +56,7 @@ pub struct Api {
     pub proposer: Arc<dyn Proposer>,
     /// The bytes of artifacts, logs and failures' output.
     pub content: Arc<dyn ContentStore>,
-    /// Handles the sessions of agents and gateways.
+    /// Handles the sessions of agents, gateways and runners.
     pub sessions: Arc<dyn SessionSink>,
     /// The logs of running builds.
     pub logs: Arc<dyn LogSource>,
@@ -109,6 +110,7 @@ pub struct App {
     pub(super) denials: Arc<Denials>,
     pub(super) events: SharedEventTail,
     pub(super) request_slots: Arc<RequestSlots>,
+    pub(super) attempt_uploads: Arc<AttemptUploads>,
     pub(super) waits: Arc<Waits>,
     pub(super) log_relay: Arc<LogRelay>,
     /// Bounds how many requests read the archive at a time.
@@ -138,6 +140,7 @@ impl App {
             denials,
             events,
             request_slots,
+            attempt_uploads: Arc::default(),
             waits,
             log_relay: Arc::default(),
             archive_reads,

@@ -13,7 +13,7 @@ use super::{
     app::App,
     request_classes::RequestClass,
     resources::{
-        artifact_imports, artifacts, audit, blobs, builds, cluster, environments, events, git, health, lifecycle, logs,
+        artifact_imports, artifacts, attempts, audit, blobs, builds, cluster, environments, events, git, health, lifecycle, logs,
         pipelines, plans, reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners, service_logs,
         sessions, targets, tokens, why,
     },
@@ -30,7 +30,7 @@ pub struct Documented {
     pub routes: UtoipaMethodRouter<App>,
 }
 
-/// An endpoint that OpenAPI cannot describe: a WebSocket, git's protocol.
+/// An endpoint that OpenAPI cannot describe: a WebSocket, the protocols of git and of runners.
 pub struct Undocumented {
     pub methods: &'static [Method],
     pub path: &'static str,
@@ -40,6 +40,7 @@ pub struct Undocumented {
 }
 
 const GET: &[Method] = &[Method::GET];
+const POST: &[Method] = &[Method::POST];
 const GET_AND_POST: &[Method] = &[Method::GET, Method::POST];
 
 fn of(needs: Needs, routes: UtoipaMethodRouter<App>) -> Documented {
@@ -92,7 +93,7 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(artifacts::get)),
         on(RequestClass::Content, CONTENT, routes!(artifacts::content)),
         on(RequestClass::Content, CONTENT, routes!(artifacts::manifest)),
-        on(RequestClass::Output, Needs::OneOf(&[Role::Agent, Role::Runner]), routes!(blobs::create)),
+        on(RequestClass::Output, Needs::OneOf(&[Role::Agent]), routes!(blobs::create)),
         on(RequestClass::Content, READ, routes!(blobs::get)),
         of(READ, routes!(releases::list)),
         of(READ, routes!(releases::get)),
@@ -162,6 +163,27 @@ pub fn undocumented() -> Vec<Undocumented> {
             needs: Needs::OneOf(&[Role::Gateway]),
             class: RequestClass::Gateways,
             routes: routing::get(sessions::gateway),
+        },
+        Undocumented {
+            methods: GET,
+            path: "/v1/runners/session",
+            needs: Needs::OneOf(&[Role::Runner]),
+            class: RequestClass::Runners,
+            routes: routing::get(sessions::runner),
+        },
+        Undocumented {
+            methods: POST,
+            path: "/v1/attempts/{build}/{attempt}/reports",
+            needs: Needs::OneOf(&[Role::Runner]),
+            class: RequestClass::Change,
+            routes: routing::post(attempts::report),
+        },
+        Undocumented {
+            methods: POST,
+            path: "/v1/attempts/{build}/{attempt}/uploads/{kind}/{digest}",
+            needs: Needs::OneOf(&[Role::Runner]),
+            class: RequestClass::Transfer,
+            routes: routing::post(attempts::upload),
         },
         Undocumented {
             methods: GET_AND_POST,

@@ -23,6 +23,7 @@ mod access_rules;
 mod admission;
 mod app;
 mod archive;
+mod attempt_uploads;
 mod authentication;
 mod caller;
 mod connections;

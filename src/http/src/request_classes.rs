@@ -30,6 +30,8 @@ pub enum RequestClass {
     Agents,
     /// Sessions of gateways.
     Gateways,
+    /// Sessions of runners.
+    Runners,
     /// Bytes of artifacts and of output.
     Content,
     /// Pushes, uploads and fetches of git, which take as long as they are large.
@@ -45,7 +47,11 @@ impl RequestClass {
     fn retry_after_s(self) -> u16 {
         match self {
             RequestClass::Change | RequestClass::Read => 1,
-            RequestClass::Agents | RequestClass::Gateways | RequestClass::Content | RequestClass::Output => 5,
+            RequestClass::Agents
+            | RequestClass::Gateways
+            | RequestClass::Runners
+            | RequestClass::Content
+            | RequestClass::Output => 5,
             RequestClass::Watch | RequestClass::Transfer => 10,
         }
     }
@@ -57,6 +63,7 @@ impl RequestClass {
             RequestClass::Watch => "streams",
             RequestClass::Agents => "sessions of agents",
             RequestClass::Gateways => "sessions of gateways",
+            RequestClass::Runners => "sessions of runners",
             RequestClass::Content => "downloads",
             RequestClass::Transfer => "uploads",
             RequestClass::Output => "uploads of output",
@@ -91,6 +98,8 @@ pub struct Limits {
     pub agents: usize,
     /// Sessions of gateways; 1,088, more than are served at once, so that one that is refused hears why.
     pub gateways: usize,
+    /// Sessions of runners; 1,024.
+    pub runners: usize,
     /// 128: they fill a link of 10 Gbit/s, and at 1 Gbit/s each piece still arrives within its time-out.
     pub contents: usize,
     /// Uploads and fetches of git under way; 128.
@@ -128,6 +137,7 @@ impl Default for Limits {
             watches: 4096,
             agents: 100_000,
             gateways: 1088,
+            runners: 1024,
             contents: 128,
             transfers: 128,
             outputs: 8,
@@ -138,7 +148,7 @@ impl Default for Limits {
 
 impl Limits {
     /// Limits that `machine` can hold. Agents give way first, because another server may take them, until there is only room for
-    /// [`AGENTS_WANTED`]; then everything else but changes: of 20,000 descriptors agents have 17,072.
+    /// [`AGENTS_WANTED`]; then everything else but changes: of 20,000 descriptors agents have 17,040.
     #[must_use]
     pub fn within(self, machine: Machine) -> Self {
         let by_memory = usize::try_from(machine.memory / AGENTS_MEMORY_PART / AGENT_BYTES).unwrap_or(usize::MAX);
@@ -153,14 +163,14 @@ impl Limits {
         }
         let (reads, watches, gateways) = (self.reads.min(128), self.watches.min(128), self.gateways.min(32));
         let (contents, transfers, waiting) = (self.contents.min(64), self.transfers.min(64), self.waiting.min(320));
-        with_agents(Self { reads, watches, gateways, contents, transfers, waiting, ..self })
+        with_agents(Self { reads, watches, gateways, runners: self.runners.min(32), contents, transfers, waiting, ..self })
     }
 
     /// What is open at the most.
     fn descriptors(&self) -> usize {
-        let Self { changes, reads, watches, agents, gateways, contents, transfers, outputs, waiting } = self;
+        let Self { changes, reads, watches, agents, gateways, runners, contents, transfers, outputs, waiting } = self;
         // A content's or transfer's file is open beside its connection.
-        changes + reads + watches + agents + gateways + 2 * (contents + transfers + outputs) + waiting
+        changes + reads + watches + agents + gateways + runners + 2 * (contents + transfers + outputs) + waiting
     }
 
     fn of(&self, class: RequestClass) -> usize {
@@ -170,6 +180,7 @@ impl Limits {
             RequestClass::Watch => self.watches,
             RequestClass::Agents => self.agents,
             RequestClass::Gateways => self.gateways,
+            RequestClass::Runners => self.runners,
             RequestClass::Content => self.contents,
             RequestClass::Transfer => self.transfers,
             RequestClass::Output => self.outputs,
@@ -188,8 +199,8 @@ pub struct RequestSlots([Arc<Semaphore>; RequestClass::COUNT]);
 impl RequestSlots {
     /// All places are free.
     pub fn new(limits: &Limits) -> Self {
-        use RequestClass::{Agents, Change, Content, Gateways, Output, Read, Transfer, Watch};
-        let classes = [Change, Read, Watch, Agents, Gateways, Content, Transfer, Output];
+        use RequestClass::{Agents, Change, Content, Gateways, Output, Read, Runners, Transfer, Watch};
+        let classes = [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, Output];
         Self(classes.map(|class| Arc::new(Semaphore::new(limits.of(class)))))
     }
 

@@ -4,17 +4,17 @@ use std::pin::Pin;
 
 use futures::{Sink, future::BoxFuture, stream::BoxStream};
 
+pub use crate::build::messages::LogChunk;
 use crate::{
+    build::messages::{RunnerToServer, ServerToRunner},
     cluster::Epoch,
     command::{Action, Outcome},
     digest::Digest,
-    ids::BuildId,
+    ids::{BuildId, RunnerName},
     principal::Principal,
     rejection::Rejection,
     routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
     service_logs::LogRequest,
-    tables::TablesError,
-    units::Timestamp,
     wire::{AgentToServer, ServerToAgent},
 };
 
@@ -79,15 +79,6 @@ pub trait Proposer: Send + Sync {
     fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, ProposeError>>;
 }
 
-/// Reads what state has of artifacts.
-pub trait ArtifactRecords: Send + Sync {
-    /// Returns the manifest of an artifact. None if state does not know the artifact. Blocks for a read of the disk at most.
-    ///
-    /// # Errors
-    /// When state cannot be read.
-    fn manifest(&self, artifact: Digest) -> Result<Option<Digest>, TablesError>;
-}
-
 /// The frames of a session. Whoever holds them reads and writes the connection itself, so that a frame wakes one task and is queued nowhere.
 pub struct Link<In, Out> {
     /// Frames from the agent or gateway, until the connection ends.
@@ -111,29 +102,16 @@ pub trait SessionSink: Send + Sync {
     /// Sends `request` to the agent of `target`. Returns false where it has no session here, or has not taken earlier requests.
     fn request_logs(&self, target: u32, request: LogRequest) -> bool;
 
+    /// Serves the session of the runner whose token has `name`, until it ends.
+    fn runner<'s>(&'s self, name: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()>;
+
     /// Serves a gateway's session until it ends.
     fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()>;
 }
 
-/// Lines of a build's log that were written together.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct LogChunk {
-    /// Byte offset in the attempt's raw log.
-    pub start: u64,
-    /// Byte offset of the next chunk.
-    pub end: u64,
-    /// Time at which the phase wrote it.
-    pub at: Timestamp,
-    /// Whether it was written to standard error.
-    pub stderr: bool,
-    pub phase: String,
-    /// The lines, with replacement characters for bytes that are not UTF-8.
-    pub text: String,
-}
-
 /// Reads the logs of live attempts.
 pub trait LogSource: Send + Sync {
-    /// Streams the log from byte `start` on until the attempt ends. None if this server does not have it.
+    /// Streams the log from byte `start` on until the attempt ends. None if it cannot be read now.
     fn follow(&self, build: BuildId, attempt: u32, start: u64) -> Option<BoxStream<'static, LogChunk>>;
 }
 

@@ -8,11 +8,9 @@
 //! - `open_rollouts`: rollouts at work, by pipeline and by target
 //! - `targets`: targets by name and by address
 //! - `build_queue`: queued builds, and what runners and pipelines have at work
-//! - `assigned_attempts`: the live attempts of one runner
 //! - `moved_refs`: refs of hosted repositories that moved lately
 //! - `event_tail`: the newest events, for streams
 
-pub mod assigned_attempts;
 pub mod assignments;
 pub mod build_queue;
 pub mod event_tail;

@@ -24,7 +24,6 @@ use swell_model::{
 };
 
 use crate::{
-    assigned_attempts::AssignedAttempts,
     assignments::Assignments,
     build_queue::BuildQueue,
     event_tail::{EventTail, Read},
@@ -242,7 +241,6 @@ struct Projections {
     targets: Targets,
     rollouts: OpenRollouts,
     queue: BuildQueue,
-    assigned: AssignedAttempts,
     moved_refs: MovedRefs,
 }
 
@@ -255,7 +253,6 @@ impl Projections {
             targets: Targets::from_tables(&world.tables).unwrap(),
             rollouts: OpenRollouts::from_tables(&world.tables).unwrap(),
             queue: BuildQueue::from_tables(&world.tables).unwrap(),
-            assigned: AssignedAttempts::from_tables(&world.tables, &name("r1")).unwrap(),
             moved_refs: MovedRefs::from_tables(&world.tables).unwrap(),
         }
     }
@@ -275,7 +272,6 @@ fn projections_that_are_updated_equal_projections_that_start_over() {
         held.targets.update(batch);
         held.rollouts.update(batch);
         held.queue.update(batch);
-        held.assigned.update(batch);
         if !is_last {
             return;
         }
@@ -290,7 +286,6 @@ fn projections_that_are_updated_equal_projections_that_start_over() {
         assert_eq!(held.targets, fresh.targets, "seed {seed}, {batch:?}");
         assert_eq!(held.rollouts, fresh.rollouts, "seed {seed}, {batch:?}");
         assert_eq!(held.queue, fresh.queue, "seed {seed}, {batch:?}");
-        assert_eq!(held.assigned, fresh.assigned, "seed {seed}, {batch:?}");
     });
     assert!(compared > 1000 && moved > 500 && rollouts_seen > 500, "{compared} {moved} {rollouts_seen}");
 }

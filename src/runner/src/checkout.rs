@@ -6,6 +6,7 @@ use super::{
     GitSource,
     folder::{CheckedOut, now},
     run::{Run, Stop, lost},
+    transfer::fetch_hosted,
 };
 use swell_git::GitError;
 use swell_model::{
@@ -26,7 +27,7 @@ impl Run {
         let line = format!("checking out {} of {}", build.commit.short(), build.git_ref);
         self.line(Phase::Checkout, &line)?;
         swell_system::crash::point("attempt::before_checkout");
-        let source = self.job.source.clone().map_err(|why| lost(format!("the repository cannot be read now: {why}")))?;
+        let source = self.job.source.clone();
         let folder = self.folder.clone();
         self.aside(move || folder.clear_workspace()).await??;
         let done = self.unless_stopped(self.fetch(source)).await??;
@@ -40,14 +41,16 @@ impl Run {
 
     async fn fetch(&self, source: GitSource) -> Result<CheckedOut, Stop> {
         let commit = self.job.build.commit.clone();
+        let is_hosted = source.token.is_some();
         let mirror = self.inner.mirrors.of(&source.url, source.token).await.map_err(stop_for)?;
-        mirror.fetch_commit(&commit).await.map_err(stop_for)?;
+        let fetched = if is_hosted { fetch_hosted(&mirror, &commit).await } else { mirror.fetch_commit(&commit).await };
+        fetched.map_err(stop_for)?;
         let path = self.job.file.as_str();
         // Before the rest is laid out, so that a mistake in it is told at once.
         let bytes = mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;
         let file = read_file(path, &bytes).map_err(|failure| Stop::End(AttemptEnd::Failed(failure)))?;
         let checkout = mirror.checkout(&commit, &self.folder.workspace()).await.map_err(stop_for)?;
-        Ok(CheckedOut { committed_at_s: checkout.committed_at_s, file })
+        Ok(CheckedOut { committed_at_s: checkout.committed_at_s, file, text: String::from_utf8_lossy(&bytes).into_owned() })
     }
 }
 

@@ -17,6 +17,7 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+pub(super) use swell_model::build::assignment::AttemptKey;
 use swell_model::{
     build::{AttemptEnd, Build, Phase, PhaseRecord},
     command::StoredArtifact,
@@ -54,6 +55,8 @@ pub(super) struct CheckedOut {
     pub committed_at_s: u64,
     /// The pipeline file of the commit.
     pub file: PipelineFile,
+    /// Its text, which the server parses for itself.
+    pub text: String,
 }
 
 /// A phase whose shim was, or is about to be, started.
@@ -124,12 +127,9 @@ impl Record {
 /// How an attempt ended, as state is told.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Ending {
-    Succeeded { artifact: StoredArtifact, file: Box<PipelineFile>, log: Option<Digest> },
+    Succeeded { artifact: StoredArtifact, file: String, log: Option<Digest> },
     Ended { end: AttemptEnd, log: Option<Digest> },
 }
-
-/// Which attempt: a build, and the attempt's number from 1.
-pub(super) type AttemptKey = (BuildId, u32);
 
 /// The machine's clock: for what people see, never for what is decided.
 pub(super) fn now() -> Timestamp {
@@ -334,7 +334,7 @@ mod tests {
             boot_id: boot_id(),
             phases: vec![phase],
             spent: Millis(17),
-            checkout: Some(CheckedOut { committed_at_s: 99, file: file.clone() }),
+            checkout: Some(CheckedOut { committed_at_s: 99, file: file.clone(), text: String::new() }),
             running: Some(Running { phase: Phase::Build, segment: "002-build".into() }),
             artifact: Some(artifact.clone()),
         };
@@ -342,7 +342,7 @@ mod tests {
         let kept = folder.read_record().unwrap().unwrap();
         assert_eq!((kept.artifact, kept.phases, kept.running), (record.artifact, record.phases, record.running));
         assert_eq!(kept.checkout.unwrap().file.build, file.build);
-        folder.write_end(&Ending::Succeeded { artifact, file: Box::new(file), log: None }).unwrap();
+        folder.write_end(&Ending::Succeeded { artifact, file: String::new(), log: None }).unwrap();
         assert!(matches!(folder.read_end().unwrap(), Some(Ending::Succeeded { .. })) && folder.has_ended());
         fs::write(folder.record_path(), "x").unwrap();
         assert!(matches!(folder.read_record(), Err(FolderError::Damaged { .. })));

@@ -1,6 +1,8 @@
-//! One attempt of a build, from the checkout to the artifact: runs its phases, tells state how it stands, survives the death of the
-//! server it runs in. Must not know how attempts are assigned, nor of Raft: it proposes through a narrow trait.
+//! A runner: runs the attempts that a server assigns, from the checkout to the artifact, and survives its own death and the server's.
+//! Must not know how attempts are assigned, nor of Raft.
 //!
+//! - `service`: the whole runner; `converge`: keeps what runs in step with the assignments
+//! - `session`, `log_readers`, `client`: the way to the servers; `cluster`, `transfer`: all that an attempt knows of it
 //! - `folder`: what an attempt leaves on disk
 //! - `run`: the attempt from its beginning, or from where it stood, to its end
 //! - `checkout`, `phase`, `upload`: what it does on the way; `verdict`: what a phase's end means
@@ -8,7 +10,7 @@
 //! - `report`: telling state, in order, again while no server leads
 //! - `host`: a fingerprint of this machine
 //!
-//! After `kill -9` of the server at any moment the phase that ran goes on in its shim; [`Attempts::run`] with the same job adopts it. A phase that
+//! After `kill -9` of the runner at any moment the phase that ran goes on in its shim; [`Attempts::run`] with the same job adopts it. A phase that
 //! ended is not run again. A checkout that was not finished is made anew. Storing is repeated: content has one name. That the attempt ended
 //! is on disk before state is told, and is told until it is answered.
 //!
@@ -21,13 +23,20 @@
 //! `attempt::log_stored`, `attempt::end_recorded`, `attempt::end_told`; and `attempt::discarding` (the folder has lost its name).
 
 mod checkout;
+mod client;
+pub mod cluster;
+mod converge;
 mod folder;
 mod follow;
 mod host;
 mod log;
+mod log_readers;
 mod phase;
 mod report;
 mod run;
+pub mod service;
+mod session;
+mod transfer;
 mod upload;
 mod verdict;
 
@@ -46,16 +55,16 @@ use tokio::{
 
 pub use self::folder::FolderError;
 use self::{
+    cluster::Cluster,
     folder::{AttemptKey, Folder},
     follow::FollowedLogs,
     run::Run,
 };
-use swell_artifacts::store::ContentStore;
 use swell_git::Mirrors;
 use swell_model::{
     build::Build,
-    ids::{BuildId, RunnerName},
-    interfaces::{ArtifactRecords, LogChunk, LogSource, Proposer},
+    ids::BuildId,
+    interfaces::{LogChunk, LogSource},
 };
 pub use swell_sandbox::isolation::Level;
 use swell_sandbox::runtime::{self, ShimRuntime};
@@ -73,7 +82,7 @@ const DISCARD_AGAIN_AFTER: Duration = Duration::from_secs(2);
 pub struct GitSource {
     /// A path or an address that git can fetch from.
     pub url: String,
-    /// What gives access, where that takes something.
+    /// The runner's token, for a repository that its server hosts.
     pub token: Option<String>,
 }
 
@@ -86,8 +95,7 @@ pub struct AttemptJob {
     pub attempt: u32,
     /// The path of the pipeline file in the repository.
     pub file: String,
-    /// Where the commit comes from, or why that is not known now.
-    pub source: Result<GitSource, String>,
+    pub source: GitSource,
 }
 
 /// How attempts are run on this machine.
@@ -95,8 +103,6 @@ pub struct AttemptJob {
 pub struct AttemptsOptions {
     /// Where they are kept: in `attempts/` below. Belongs to one process at a time.
     pub data_dir: PathBuf,
-    /// This runner's name, as state knows it.
-    pub runner: RunnerName,
     /// Starts the shims that run phases.
     pub shim: ShimRuntime,
     /// What this machine allows: see [`swell_sandbox::isolation::probe`].
@@ -135,10 +141,8 @@ struct Inner {
     root: PathBuf,
     /// Tells this runner's control groups from those of another on the same machine.
     tag: String,
-    content: Arc<dyn ContentStore>,
     mirrors: Mirrors,
-    proposer: Arc<dyn Proposer>,
-    artifacts: Arc<dyn ArtifactRecords>,
+    cluster: Arc<dyn Cluster>,
     /// One at a time works on an attempt. As many entries as there are attempts on disk.
     holds: Mutex<HashMap<AttemptKey, Arc<tokio::sync::Mutex<()>>>>,
     logs: FollowedLogs,
@@ -150,13 +154,7 @@ impl Attempts {
     ///
     /// # Errors
     /// Where builds cannot be isolated and that is not allowed; where the folder cannot be used.
-    pub async fn open(
-        options: AttemptsOptions,
-        content: Arc<dyn ContentStore>,
-        mirrors: Mirrors,
-        proposer: Arc<dyn Proposer>,
-        artifacts: Arc<dyn ArtifactRecords>,
-    ) -> Result<Self, AttemptError> {
+    pub async fn open(options: AttemptsOptions, mirrors: Mirrors, cluster: Arc<dyn Cluster>) -> Result<Self, AttemptError> {
         let unisolated = match &options.isolation {
             Level::Full => None,
             Level::None { why } if options.allow_unisolated => Some(why.clone()),
@@ -177,7 +175,7 @@ impl Attempts {
         drop(spawn_blocking(move || folder::remove_leftovers(&leftovers)));
         let tag = swell_model::digest::Digest::of(root.as_os_str().as_encoded_bytes()).hex()[..8].to_owned();
         let (holds, logs) = (Mutex::default(), FollowedLogs::default());
-        Ok(Self { inner: Arc::new(Inner { options, unisolated, root, tag, content, mirrors, proposer, artifacts, holds, logs }) })
+        Ok(Self { inner: Arc::new(Inner { options, unisolated, root, tag, mirrors, cluster, holds, logs }) })
     }
 
     /// The attempts of which something is on disk, such as after a restart, in order. Reads one folder.
@@ -188,17 +186,19 @@ impl Attempts {
         keys
     }
 
-    /// Runs an attempt to its end, from its beginning or from where it stood, and tells state. Returns when state knows how it ended, when
-    /// state says that it is not the live one (then nothing of it is left), or when nobody could be told: then call again.
+    /// Runs an attempt to its end, from its beginning or from where it stood, and tells state. Returns true when state knows how it ended or
+    /// says that it is not the live one (then nothing of it is left), and false when nobody could be told: then call again.
     ///
     /// `stopped` becoming true stops it: what runs is asked to end, then killed, and state is told that it was canceled.
-    pub async fn run(&self, job: AttemptJob, stopped: watch::Receiver<bool>) {
+    pub async fn run(&self, job: AttemptJob, stopped: watch::Receiver<bool>) -> bool {
         let key = (job.build.id, job.attempt);
         let hold = self.hold(key).await;
         let (build, attempt) = key;
         if let Err(why) = Run::new(self.inner.clone(), job, stopped, hold).until_its_end().await {
             tracing::warn!(%build, attempt, reason = why, "failed to report an attempt, taking it up again");
+            return false;
         }
+        true
     }
 
     /// Ends whatever runs of an attempt at once, and removes everything that it left.

@@ -1,4 +1,4 @@
-//! One phase in its own container, through a shim that outlives the server: started, or adopted after a restart. Must not know which
+//! One phase in its own container, through a shim that outlives the runner: started, or adopted after a restart. Must not know which
 //! phases there are nor what their ends mean.
 
 use std::{
@@ -40,7 +40,7 @@ const OPEN_FILES_MAX: u64 = 65_536;
 const WORKSPACE: &str = "/workspace";
 const OUT: &str = "/out";
 
-/// How long a shim that was being started when the server died may take to show itself.
+/// How long a shim that was being started when the runner died may take to show itself.
 const APPEAR_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often the files of a phase are measured at the most; seldom enough to take a twentieth of the time.

@@ -1,5 +1,5 @@
-//! Proposes the commands of one attempt in order, repeats them while no server leads, and does not hold up the phases meanwhile. Knows
-//! nothing of what the commands say.
+//! Sends the reports of one attempt in order, repeats them while no server leads, and does not hold up the phases meanwhile. Knows
+//! nothing of what the reports say.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,75 +9,71 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use swell_model::{
-    command::BuildAction,
-    interfaces::{Proposal, ProposeError, Proposer},
-    principal::Principal,
-    rejection::Rejection,
-};
+use super::cluster::{Cluster, ClusterError};
+use swell_model::build::{assignment::AttemptKey, report::AttemptReport};
 
-/// First and longest pause before a proposal is repeated.
+/// First and longest pause before a report is repeated.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
-/// Time-out of one proposal.
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time-out of one report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The most waiting commands, which is more than an attempt ever has: two for each phase, and two more.
+/// The most waiting reports, which is more than an attempt ever has: two for each phase, and two more.
 const WAITING_MAX: usize = 16;
 
-/// Progress of the proposals.
+/// Progress of the reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Progress {
-    /// Number of answered commands.
+    /// Number of answered reports.
     answered: u64,
     /// Whether the attempt is not, or no longer, the live one.
     fenced: bool,
-    /// Whether the last command was rejected for good.
+    /// Whether the last report was rejected for good.
     refused: bool,
 }
 
-/// Outcome of a command.
+/// Outcome of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answer {
     Applied,
     /// The rules reject it, now and later.
     Refused,
-    /// The attempt is not the live one, so that none of its commands is applied.
+    /// The attempt is not the live one, so that none of its reports is applied.
     Fenced,
     /// There was no answer in time.
     Silence,
 }
 
-/// Proposes the commands of one attempt. Dropping it drops those that wait.
+/// Sends the reports of one attempt. Dropping it drops those that wait.
 pub(super) struct Reporter {
-    queue: mpsc::Sender<BuildAction>,
+    queue: mpsc::Sender<AttemptReport>,
     queued: u64,
     progress: watch::Receiver<Progress>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Reporter {
-    pub fn start(proposer: Arc<dyn Proposer>, principal: Principal) -> Self {
+    pub fn start(cluster: Arc<dyn Cluster>, attempt: AttemptKey) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
         let (updates, progress) = watch::channel(Progress::default());
-        let task = tokio::spawn(report(proposer, principal, waiting, updates));
+        let task = tokio::spawn(send_all(cluster, attempt, waiting, updates));
         Self { queue, queued: 0, progress, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Queues a command, which is proposed once the one before is answered. Waits while [`WAITING_MAX`] are queued.
-    pub async fn report(&mut self, action: BuildAction) {
-        // The queue is closed only once the attempt is fenced, when its commands no longer matter.
-        if self.queue.send(action).await.is_ok() {
+    /// Queues a report, which is sent once the one before is answered. Waits while [`WAITING_MAX`] are queued.
+    pub async fn report(&mut self, report: AttemptReport) {
+        // The queue is closed only once the attempt is fenced, when its reports no longer matter.
+        if self.queue.send(report).await.is_ok() {
             self.queued += 1;
         }
     }
 
-    /// Waits until every command is answered, at most for `patience`, and returns the answer to the last one.
+    /// Waits until every report is answered, at most for `patience`, and returns the answer to the last one.
     pub async fn answer(&mut self, patience: Duration) -> Answer {
         self.answer_to(self.queued, patience).await
     }
 
-    /// Waits until the first command is answered, at most for `patience`.
+    /// Waits until the first report is answered, at most for `patience`.
     pub async fn first_answer(&mut self, patience: Duration) -> Answer {
         self.answer_to(1, patience).await
     }
@@ -92,7 +88,7 @@ impl Reporter {
         }
     }
 
-    /// Waits until a command is refused because the attempt is not the live one.
+    /// Waits until a report is refused because the attempt is not the live one.
     pub fn fenced(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut progress = self.progress.clone();
         async move {
@@ -103,14 +99,14 @@ impl Reporter {
     }
 }
 
-async fn report(
-    proposer: Arc<dyn Proposer>,
-    principal: Principal,
-    mut waiting: mpsc::Receiver<BuildAction>,
+async fn send_all(
+    cluster: Arc<dyn Cluster>,
+    attempt: AttemptKey,
+    mut waiting: mpsc::Receiver<AttemptReport>,
     progress: watch::Sender<Progress>,
 ) {
-    while let Some(action) = waiting.recv().await {
-        let answer = propose(&*proposer, action, &principal).await;
+    while let Some(report) = waiting.recv().await {
+        let answer = send(&*cluster, attempt, report).await;
         let fenced = answer == Answer::Fenced;
         progress.send_modify(|progress| {
             *progress = Progress { answered: progress.answered + 1, fenced, refused: answer == Answer::Refused };
@@ -121,33 +117,21 @@ async fn report(
     }
 }
 
-/// Proposes until there is an answer.
-async fn propose(proposer: &dyn Proposer, action: BuildAction, principal: &Principal) -> Answer {
-    let proposal = Proposal { idempotency_key: key_of(&action), ..Proposal::new(action, principal.clone()) };
+/// Sends a report until there is an answer.
+async fn send(cluster: &dyn Cluster, attempt: AttemptKey, report: AttemptReport) -> Answer {
     let mut pause = RETRY_AFTER.0;
     loop {
-        match timeout(PROPOSE_TIMEOUT, proposer.propose(proposal.clone())).await {
-            Ok(Ok(_)) => return Answer::Applied,
-            // The pipeline was removed with its builds, or another attempt took over.
-            Ok(Err(ProposeError::Rejected(Rejection::StaleAttempt(..) | Rejection::NotFound(_)))) => return Answer::Fenced,
-            Ok(Err(ProposeError::Rejected(rejection))) if !rejection.retryable() => {
-                tracing::warn!(%rejection, action = ?proposal.action, "report of an attempt rejected");
+        match timeout(REPORT_TIMEOUT, cluster.report(attempt, report.clone())).await {
+            Ok(Ok(())) => return Answer::Applied,
+            Ok(Err(ClusterError::Fenced)) => return Answer::Fenced,
+            Ok(Err(ClusterError::Refused(reason))) => {
+                tracing::warn!(build = %attempt.0, attempt = attempt.1, reason, "report of an attempt refused");
                 return Answer::Refused;
             }
-            Ok(Err(error)) => tracing::debug!(%error, "failed to report an attempt, trying again"),
+            Ok(Err(ClusterError::Unavailable(error))) => tracing::debug!(error, "failed to report an attempt, trying again"),
             Err(_) => tracing::debug!("no answer to the report of an attempt, trying again"),
         }
         sleep(pause).await;
         pause = (pause * 2).min(RETRY_AFTER.1);
-    }
-}
-
-/// Only ends have one: a phase told twice is the same phase, and there are many of them.
-fn key_of(action: &BuildAction) -> Option<String> {
-    match action {
-        BuildAction::Succeed { build, attempt, .. } | BuildAction::EndAttempt { build, attempt, .. } => {
-            Some(format!("attempt-end-{build}-{attempt}"))
-        }
-        _ => None,
     }
 }

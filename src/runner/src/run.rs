@@ -8,26 +8,24 @@ use std::{
     time::Duration,
 };
 
-use futures::StreamExt;
-use tokio::{sync::watch, task::spawn_blocking};
-use tokio_util::io::ReaderStream;
+use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
 use super::{
     AttemptJob, Hold, Inner, chain,
+    cluster::ClusterError,
     folder::{AttemptKey, Ending, Folder, FolderError, Record, now},
     log::{Found, LogReader, LogWriter},
     report::{Answer, Reporter},
+    transfer::{digest_of_file, stream_of_file, upload},
 };
-use swell_artifacts::{
-    log::LogEncoder,
-    store::{ByteStream, StoreError},
-};
+use swell_artifacts::log::LogEncoder;
 use swell_model::{
-    build::{AttemptEnd, LossReason, Phase, PhaseRecord},
-    command::{BuildAction, StoredArtifact},
+    build::{
+        AttemptEnd, LossReason, Phase, PhaseRecord,
+        report::{AttemptReport, UploadKind},
+    },
+    command::StoredArtifact,
     digest::Digest,
-    pipeline_file::PipelineFile,
-    principal::{Principal, Role},
     units::Millis,
 };
 use swell_sandbox::shim::boot_id;
@@ -36,12 +34,8 @@ use swell_system::files::failed;
 /// How long to wait for an answer of state before giving up until called again: longer than electing a leader takes.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Bytes of a file that are read at once on its way into the content store.
-const READ_BYTES: usize = 256 << 10;
-
-/// How often storing is tried where trying again may help, and how long between.
-const STORE_TRIES: u32 = 3;
-const STORE_AGAIN_AFTER: Duration = Duration::from_millis(500);
+/// How long storing the log may take, also while no server answers.
+const STORE_LOG_WITHIN: Duration = Duration::from_secs(30 * 60);
 
 /// Why an attempt does not go on.
 #[derive(Debug)]
@@ -80,14 +74,13 @@ pub(super) struct Run {
 impl Run {
     pub fn new(inner: Arc<Inner>, job: AttemptJob, stopped: watch::Receiver<bool>, hold: Hold) -> Self {
         let folder = inner.folder((job.build.id, job.attempt));
-        let principal = Principal::new(Role::Runner, inner.options.runner.as_str());
-        let reporter = Reporter::start(inner.proposer.clone(), principal);
+        let reporter = Reporter::start(inner.cluster.clone(), (job.build.id, job.attempt));
         let record = Record::new(&job.build, job.attempt);
         let log = LogWriter::open(folder.log());
         Self { inner, job, folder, record, log, stopped, reporter, hold }
     }
 
-    fn key(&self) -> AttemptKey {
+    pub fn key(&self) -> AttemptKey {
         (self.job.build.id, self.job.attempt)
     }
 
@@ -95,7 +88,7 @@ impl Run {
     pub async fn until_its_end(mut self) -> Result<(), String> {
         let (build, attempt) = self.key();
         let unisolated = self.inner.unisolated.clone();
-        self.reporter.report(BuildAction::Acknowledge { build, attempt, unisolated }).await;
+        self.reporter.report(AttemptReport::Acknowledged { unisolated }).await;
         swell_system::crash::point("attempt::acknowledging");
         let reported = match self.ending().await {
             Ok(ending) => self.tell(ending).await,
@@ -123,7 +116,7 @@ impl Run {
         match self.work().await {
             Ok((artifact, file)) => {
                 let log = self.store_log().await;
-                self.keep(Ending::Succeeded { artifact, file: Box::new(file), log }).await
+                self.keep(Ending::Succeeded { artifact, file, log }).await
             }
             Err(stop) => self.conclude(stop).await,
         }
@@ -183,7 +176,7 @@ impl Run {
     }
 
     /// Everything from the checkout to the stored artifact; what was done already is passed over.
-    async fn work(&mut self) -> Result<(StoredArtifact, PipelineFile), Stop> {
+    async fn work(&mut self) -> Result<(StoredArtifact, String), Stop> {
         let checkout = self.check_out().await?;
         let file = checkout.file;
         let scripts = [
@@ -202,7 +195,7 @@ impl Run {
             }
         }
         let artifact = self.upload(checkout.committed_at_s).await?;
-        Ok((artifact, file))
+        Ok((artifact, checkout.text))
     }
 
     /// Ends what was begun, and keeps how the attempt ended.
@@ -237,20 +230,19 @@ impl Run {
 
     /// Tells state how it ended, until there is an answer.
     async fn tell(&mut self, ending: Ending) -> Result<(), Stop> {
-        let (build, attempt) = self.key();
         let log = match &ending {
             Ending::Succeeded { log, .. } | Ending::Ended { log, .. } => *log,
         };
-        let action = match ending {
-            Ending::Succeeded { artifact, file, log } => BuildAction::Succeed { build, attempt, artifact, file, log },
-            Ending::Ended { end, log } => BuildAction::EndAttempt { build, attempt, end, log },
+        let report = match ending {
+            Ending::Succeeded { artifact, file, log } => AttemptReport::Succeeded { artifact, file, log },
+            Ending::Ended { end, log } => AttemptReport::Ended { end, log },
         };
-        self.reporter.report(action).await;
+        self.reporter.report(report).await;
         let mut answer = self.reporter.answer(ANSWER_PATIENCE).await;
         if answer == Answer::Refused {
-            let reason = "state refused how the attempt ended; this is a defect, the server's log has more".to_owned();
+            let reason = "the server refused how the attempt ended; the runner's log says why".to_owned();
             let end = AttemptEnd::Lost(LossReason::Reported(reason));
-            self.reporter.report(BuildAction::EndAttempt { build, attempt, end, log }).await;
+            self.reporter.report(AttemptReport::Ended { end, log }).await;
             answer = self.reporter.answer(ANSWER_PATIENCE).await;
         }
         swell_system::crash::point("attempt::end_told");
@@ -302,8 +294,7 @@ impl Run {
     }
 
     pub async fn say_phase(&mut self, phase: PhaseRecord) {
-        let (build, attempt) = self.key();
-        self.reporter.report(BuildAction::RecordPhase { build, attempt, phase }).await;
+        self.reporter.report(AttemptReport::Phase(phase)).await;
     }
 
     pub async fn keep_record(&self) -> Result<(), Stop> {
@@ -355,35 +346,21 @@ impl Run {
         }
     }
 
-    /// Stores a file under `digest`, or under whatever it has.
-    pub async fn store_file(&self, path: std::path::PathBuf, digest: Option<Digest>) -> Result<Digest, StoreError> {
-        let mut tries = 1;
-        loop {
-            let file = tokio::fs::File::open(&path).await;
-            let file = file.map_err(|source| StoreError::Io { action: "open", path: path.clone(), source })?;
-            let content: ByteStream = ReaderStream::with_capacity(file, READ_BYTES).boxed();
-            match self.inner.content.put(content, digest).await {
-                Ok(stored) => return Ok(stored.digest),
-                Err(error) if error.retryable() && tries < STORE_TRIES => {
-                    tracing::warn!(error = %chain(&error), path = %path.display(), "failed to store a file, trying again");
-                }
-                Err(error) => return Err(error),
-            }
-            tries += 1;
-            tokio::time::sleep(STORE_AGAIN_AFTER).await;
-        }
-    }
-
     /// Stores the whole log. A log that cannot be stored ends no build.
     async fn store_log(&mut self) -> Option<Digest> {
         let (folder, path) = (self.folder.clone(), self.folder.part("log"));
         let to = path.clone();
         let written = self.aside(move || write_log(folder, &to)).await;
         let why = match written {
-            Ok(Ok(())) => match self.store_file(path, None).await {
-                Ok(digest) => return Some(digest),
-                Err(error) => chain(&error),
-            },
+            Ok(Ok(digest)) => {
+                let stored = upload(&*self.inner.cluster, self.key(), UploadKind::Log, digest, || stream_of_file(&path));
+                match timeout(STORE_LOG_WITHIN, stored).await {
+                    Ok(Ok(())) => return Some(digest),
+                    Ok(Err(ClusterError::Fenced)) => return None,
+                    Ok(Err(error)) => error.to_string(),
+                    Err(_) => format!("no server took it within {STORE_LOG_WITHIN:?}"),
+                }
+            }
             Ok(Err(error)) => chain(&error),
             Err(_) => return None,
         };
@@ -393,7 +370,7 @@ impl Run {
     }
 }
 
-fn write_log(folder: Folder, path: &std::path::Path) -> Result<(), FolderError> {
+fn write_log(folder: Folder, path: &std::path::Path) -> Result<Digest, FolderError> {
     let failed = |source| FolderError::from(failed("write", path)(source));
     let file = BufWriter::new(File::create(path).map_err(failed)?);
     let mut encoder = LogEncoder::new(file).map_err(failed)?;
@@ -408,7 +385,7 @@ fn write_log(folder: Folder, path: &std::path::Path) -> Result<(), FolderError> 
             encoder.push(&chunk).map_err(failed)?;
         }
         if found != Found::More {
-            return encoder.finish().and_then(|mut file| file.flush()).map_err(failed);
+            return encoder.finish().and_then(|mut file| file.flush()).and_then(|()| digest_of_file(path)).map_err(failed);
         }
     }
 }

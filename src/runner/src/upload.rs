@@ -16,17 +16,19 @@ use tokio::time::timeout;
 
 use super::{
     chain,
+    cluster::ClusterError,
     folder::now,
     host,
     run::{Run, Stop, lost, new_phase},
+    transfer::{stream_of_file, upload},
 };
 use swell_artifacts::{
     manifest::{Manifest, Origin},
     pack::{self, PackError, PackOptions, Packed},
-    store::{StoreError, is_lost, stream_of},
+    store::{ByteStream, stream_of},
 };
 use swell_model::{
-    build::{AttemptEnd, BuildFailure, Phase, PhaseRecord},
+    build::{AttemptEnd, BuildFailure, Phase, PhaseRecord, report::UploadKind},
     command::StoredArtifact,
     digest::Digest,
     pipeline_file::{Image, PipelineFile},
@@ -37,13 +39,10 @@ use swell_model::{
 const UPLOAD_WITHIN_MIN: Duration = Duration::from_secs(5 * 60);
 
 impl Run {
-    /// Packs and stores, unless that was done before and is still there: what nothing named may have been deleted meanwhile.
+    /// Packs and stores, unless that was done before. The server checks that it is still there when the attempt ends.
     pub(super) async fn upload(&mut self, committed_at_s: u64) -> Result<StoredArtifact, Stop> {
         if let Some(stored) = self.record.artifact.clone() {
-            if self.lease(stored.digest).await? && self.lease(stored.manifest).await? {
-                return Ok(stored);
-            }
-            self.record.artifact = None;
+            return Ok(stored);
         }
         let Some(file) = self.record.checkout.as_ref().map(|checkout| checkout.file.clone()) else {
             return Err(lost("the record of the checkout is missing"));
@@ -56,10 +55,11 @@ impl Run {
         }
     }
 
-    /// Keeps `digest` from being deleted until state names it; false where it is gone.
-    async fn lease(&self, digest: Digest) -> Result<bool, Stop> {
-        let content = Arc::clone(&self.inner.content);
-        self.unless_stopped(content.lease(digest)).await?.map_err(not_stored)
+    async fn store(&self, kind: UploadKind, digest: Digest, open: impl Fn() -> io::Result<ByteStream>) -> Result<(), Stop> {
+        self.unless_stopped(upload(&*self.inner.cluster, self.key(), kind, digest, open)).await?.map_err(|error| match error {
+            ClusterError::Fenced => Stop::Fenced,
+            error => lost(format!("the {} could not be stored: {error}", kind.name())),
+        })
     }
 
     async fn pack_and_store(&mut self, file: &PipelineFile, committed_at_s: u64) -> Result<StoredArtifact, Stop> {
@@ -74,14 +74,13 @@ impl Run {
         let files = if packed.files == 1 { "1 file".to_owned() } else { format!("{} files", packed.files) };
         self.line(Phase::Upload, &format!("packed {files}, {}, {}", ByteSize(packed.size), packed.digest))?;
         let archive = self.folder.part("artifact");
-        self.unless_stopped(self.store_file(archive.clone(), Some(packed.digest))).await?.map_err(not_stored)?;
+        self.store(UploadKind::Artifact, packed.digest, || stream_of_file(&archive)).await?;
         swell_system::crash::point("attempt::artifact_stored");
         let (digest, size, unpacked_size) = (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
         let manifest = self.store_manifest(packed, file, begun.started_at).await?;
         swell_system::crash::point("attempt::manifest_stored");
         self.line(Phase::Upload, "stored; the build is done")?;
-        let lost_manifest = self.lost_manifest(digest).await?;
-        let stored = StoredArtifact { digest, size, unpacked_size, manifest, lost_manifest };
+        let stored = StoredArtifact { digest, size, unpacked_size, manifest, lost_manifest: None };
         self.record.artifact = Some(stored.clone());
         let ended_at = now();
         let took = ended_at.since(begun.started_at);
@@ -116,17 +115,8 @@ impl Run {
         };
         let bytes = Manifest::new(packed, origin).to_bytes();
         let digest = Digest::of(&bytes);
-        let put = self.inner.content.put(stream_of(bytes), Some(digest));
-        Ok(self.unless_stopped(put).await?.map_err(not_stored)?.digest)
-    }
-
-    /// The manifest that state has for an artifact that was built before, if the content store has lost it.
-    async fn lost_manifest(&self, artifact: Digest) -> Result<Option<Digest>, Stop> {
-        let records = Arc::clone(&self.inner.artifacts);
-        let known = self.aside(move || records.manifest(artifact)).await?;
-        let Some(known) = known.map_err(|error| lost(chain(&error)))? else { return Ok(None) };
-        let is_lost = self.unless_stopped(is_lost(&*self.inner.content, known)).await?.map_err(not_stored)?;
-        Ok(is_lost.then_some(known))
+        self.store(UploadKind::Manifest, digest, || Ok(stream_of(bytes.clone()))).await?;
+        Ok(digest)
     }
 }
 
@@ -175,8 +165,4 @@ fn not_packed(error: PackError) -> Stop {
     };
     let (reason, hint) = (chain(&error), hint.to_owned());
     Stop::End(AttemptEnd::Failed(BuildFailure { phase: Phase::Package, reason, hint, output: String::new() }))
-}
-
-fn not_stored(error: StoreError) -> Stop {
-    lost(format!("the artifact could not be stored: {}", chain(&error)))
 }

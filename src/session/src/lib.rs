@@ -1,4 +1,4 @@
-//! The client's side of a session with a server, for agents, gateways and their simulations: connects, shows the token, and carries messages
+//! The client's side of a session with a server, for agents, gateways, runners and their simulations: connects, shows the token, and carries messages
 //! within their time-outs. Must not know what they say, nor when to try again.
 //!
 //! The protocol: a WebSocket with a bearer token, each of whose binary frames is one message in MessagePack.
@@ -61,6 +61,9 @@ impl Client {
     /// Gateways accept routes of a whole fleet at once.
     pub const GATEWAY: Self =
         Self { role: Role::Gateway, path: "/v1/gateways/session", message_bytes_max: ROUTES_BYTES_MAX, ..Self::AGENT };
+
+    /// Runners get their assignments, which are small.
+    pub const RUNNER: Self = Self { role: Role::Runner, path: "/v1/runners/session", ..Self::AGENT };
 
     fn config(&self) -> WebSocketConfig {
         let config = WebSocketConfig::default()

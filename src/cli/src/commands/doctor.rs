@@ -76,7 +76,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         checks.extend(services(client).await);
         let runners = cluster.runners;
         checks.push(if runners == 0 {
-            Check::failed("runners", "none registered, so builds stay queued", "start a server with --runner")
+            Check::failed("runners", "none registered, so builds stay queued", "start `swell runner`, or a server with --runner")
         } else {
             Check::passed("runners", format!("{runners} registered"))
         });

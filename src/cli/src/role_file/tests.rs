@@ -100,15 +100,15 @@ fn flag_takes_precedence_over_variable_over_file_over_default() {
 
 #[test]
 fn dependent_settings_are_checked_across_sources() {
-    let place = Place::with("server", "runner = true\ncpu = 2");
+    let place = Place::with("server", "runner = true\nrunner_config = '/file'");
     let args = place.server(&[]);
-    assert_eq!((args.runner, args.cpu, args.check()), (true, Some(2.0), Ok(())));
-    let args = place.server(&["--cpu", "1.5", "--memory", "8GiB"]);
-    assert_eq!((args.cpu, args.check()), (Some(1.5), Ok(())));
-    let place = Place::with("server", "cpu = 0.5");
+    assert_eq!((args.runner, args.check(), args.runner_config), (true, Ok(()), Some("/file".into())));
+    let args = place.server(&["--runner-config", "/flag"]);
+    assert_eq!((args.check(), args.runner_config), (Ok(()), Some("/flag".into())));
+    let place = Place::with("server", "runner_config = '/file'");
     assert!(place.server(&[]).check().unwrap_err().contains("runner = true"));
     assert_eq!(place.server(&["--runner"]).check(), Ok(()));
-    assert!(Place::with("server", "runner = false").server(&["--memory", "1GiB"]).check().is_err());
+    assert!(Place::with("server", "runner = false").server(&["--runner-config", "/flag"]).check().is_err());
 }
 
 #[test]
@@ -153,8 +153,8 @@ fn wrong_setting_is_refused_with_file_key_and_hint() {
         ("gateway", "limit = {}", ["unknown key `limit`", "`limits`?"]),
         ("agent", "zone = 3", ["`zone` is a number, and must be a string", "`zone = \"3\"`"]),
         ("server", "runner = 'yes'", ["`runner` is a string, and must be true or false", "`runner = true`"]),
-        ("server", "cpu = '2'", ["`cpu` is a string, and must be a number", "`cpu = 2`"]),
-        ("server", "cpu = 0", ["`cpu` is `0`", "0.1 to 4096"]),
+        ("runner", "cpu = '2'", ["`cpu` is a string, and must be a number", "`cpu = 2`"]),
+        ("runner", "cpu = 0", ["`cpu` is `0`", "0.1 to 4096"]),
         ("agent", "server = []", ["`server` is an empty list", "remove the line"]),
         ("agent", "server = [1]", ["`server` is a list that holds more", "[\"…\"]"]),
         ("agent", "label = { role = 1 }", ["`label` is a table that holds more", "{ role = \"web\" }"]),
@@ -194,7 +194,7 @@ fn made(text: &str) -> String {
 
 #[test]
 fn example_files_set_nothing_and_show_every_flag_with_its_default() {
-    for role in ["server", "agent", "gateway"] {
+    for role in ["server", "runner", "agent", "gateway"] {
         let text = example(&format!("{role}.toml"));
         assert_eq!(text.parse::<toml::Table>().unwrap(), toml::Table::new(), "{role}.toml must set nothing");
         let made = made(&text);

@@ -70,6 +70,7 @@ fn top_level_help_matches_snapshot() {
     Commands:
       dev          Runs everything on this machine: a server with a runner, a gateway and a few agents
       server       Runs a server of the cluster
+      runner       Runs builds on this machine
       agent        Makes this machine a target that releases are deployed to
       gateway      Forwards users' requests to healthy instances
       init         Writes a commented swell.toml for the current repository

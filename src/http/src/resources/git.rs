@@ -7,6 +7,7 @@ use axum::{
 };
 use hyper::StatusCode;
 
+use super::attempts;
 use crate::{app::App, caller::Caller, input::At, problem::Problem};
 use swell_model::{ids::RepositoryName, principal::Role};
 use swell_repositories::Access;
@@ -26,6 +27,9 @@ pub async fn serve(
         name.strip_suffix(".git").unwrap_or(&name).parse().map_err(|error: swell_model::ids::IdError| {
             Problem::invalid(error.to_string(), "check the name in the repository's address")
         })?;
+    if caller.role == Role::Runner {
+        attempts::check_fetch(&app, &caller, name.clone()).await?;
+    }
     // From the verified role, however the guard classified the request.
     let access = if caller.role.allows(Role::Developer) { Access::Write { pusher: caller } } else { Access::Read };
     Ok(hosted.serve(&name, &sub_path, access, request).await.map(Body::new).into_response())

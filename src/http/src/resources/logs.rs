@@ -93,9 +93,8 @@ pub async fn log(State(app): State<App>, At(id): At<BuildId>, Params(query): Par
         return Err(no_log(format!("the log of {id}, attempt {}, was not stored", attempt.number), "run the build again"));
     }
     let Some(live) = app.logs.follow(id, attempt.number, query.start) else {
-        let detail = format!("this server does not have the log of {id}, attempt {}, yet", attempt.number);
-        let hint = format!("retry in a moment, or use the server of runner {}", attempt.runner);
-        return Err(no_log(detail, &hint).retryable());
+        let detail = format!("runner {} has the log of {id}, and is not connected or has too many readers", attempt.runner);
+        return Err(no_log(detail, "retry in a moment").retryable());
     };
     let chunks = stream::once(async move {
         let mut live = live.fuse().boxed();
@@ -132,13 +131,12 @@ async fn before_silence(live: &mut BoxStream<'static, LogChunk>) -> Option<LogCh
 /// Reads the log of a running attempt up to the present, and returns its last `count` lines.
 async fn last_lines(live: &mut BoxStream<'static, LogChunk>, count: u64) -> VecDeque<LogChunk> {
     let (asked_at, mut last, mut lines, mut bytes) = (unix_ms(), VecDeque::new(), 0, 0);
-    let size = |chunk: &LogChunk| size_of::<LogChunk>() + chunk.phase.len() + chunk.text.len();
     while let Some(chunk) = before_silence(live).await {
         let (is_present, its_lines) = (chunk.at.0 >= asked_at, line_count(&chunk));
-        (lines, bytes) = (lines + its_lines, bytes + size(&chunk));
+        (lines, bytes) = (lines + its_lines, bytes + chunk.bytes());
         last.push_back((its_lines, chunk));
         while let Some((gone, first)) = last.front().filter(|(first, _)| lines - first >= count || bytes > LIVE_TAIL_BYTES_MAX) {
-            (lines, bytes) = (lines - gone, bytes - size(first));
+            (lines, bytes) = (lines - gone, bytes - first.bytes());
             last.pop_front();
         }
         if is_present {

@@ -2,6 +2,7 @@
 
 pub mod artifact_imports;
 pub mod artifacts;
+pub mod attempts;
 pub mod audit;
 pub mod blobs;
 pub mod builds;

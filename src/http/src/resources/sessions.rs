@@ -1,4 +1,4 @@
-//! `/v1/agents/session`, `/v1/gateways/session`: WebSockets with one MessagePack message a frame, handed over as a [`Link`].
+//! `/v1/{agents,gateways,runners}/session`: WebSockets with one MessagePack message a frame, handed over as a [`Link`].
 //! Knows nothing of what the messages mean but the first, which is held to the token.
 
 use std::{future::ready, time::Duration};
@@ -16,6 +16,7 @@ use hyper::StatusCode;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
+use super::attempts::runner_of;
 use crate::{admission::Admission, app::App, caller::Caller, problem::Problem, request_classes::Slot};
 use swell_model::{
     interfaces::{Link, LinkClosed, Outgoing},
@@ -26,6 +27,9 @@ use swell_model::{
 /// What is read at once, in bytes; larger frames take several reads. The buffer is cleared whenever a session's task runs: most sessions are
 /// at rest and receive nothing but heartbeats.
 const READ_BYTES: usize = 1024;
+
+/// The same for runners, which are few and send logs.
+const RUNNER_READ_BYTES: usize = 32 << 10;
 
 /// What is buffered before it is written without a flush, in bytes.
 const WRITE_BYTES: usize = 4096;
@@ -50,6 +54,22 @@ pub async fn agent(
         if Box::pin(admission.agent(&app, &mut link)).await {
             app.sessions.agent(&mut link).await;
         }
+        end(link.outgoing).await;
+    }))
+}
+
+/// A runner's session, under the name of its token.
+pub async fn runner(
+    State(app): State<App>,
+    caller: Caller,
+    Extension(slot): Extension<Slot>,
+    upgrade: Upgrade,
+) -> Result<Response, Problem> {
+    let name = runner_of(&caller.0)?;
+    Ok(bounded(upgrade, FRAME_BYTES_MAX)?.read_buffer_size(RUNNER_READ_BYTES).on_upgrade(move |socket| async move {
+        let _slot = slot;
+        let mut link = link(socket, FRAME_BYTES_MAX);
+        app.sessions.runner(name, &mut link).await;
         end(link.outgoing).await;
     }))
 }
@@ -81,7 +101,7 @@ pub async fn gateway(
 /// Received frames are bounded by [`FRAME_BYTES_MAX`], sent ones by `sent_bytes_max`. Buffers begin small: most sessions are at rest.
 fn bounded(upgrade: Upgrade, sent_bytes_max: usize) -> Result<WebSocketUpgrade, Problem> {
     let upgrade = upgrade.map_err(|rejection| {
-        let hint = "agents and gateways connect here by themselves";
+        let hint = "agents, gateways and runners connect here by themselves";
         Problem::new(StatusCode::UPGRADE_REQUIRED, "not_a_websocket", rejection.body_text(), hint)
     })?;
     let upgrade = upgrade.read_buffer_size(READ_BYTES).write_buffer_size(WRITE_BYTES);

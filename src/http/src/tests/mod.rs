@@ -28,9 +28,10 @@ use serde_json::Value;
 use super::{Api, Options, serve};
 use swell_artifacts::store::{ContentStore, Embedded, EmbeddedOptions};
 use swell_model::{
+    build::messages::{RunnerToServer, ServerToRunner},
     command::{Action, Outcome},
     fleet::TargetInfo,
-    ids::BuildId,
+    ids::{BuildId, RunnerName},
     interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer, SessionSink},
     principal::{Principal, Role},
     routing::{
@@ -191,6 +192,10 @@ pub struct Sessions {
 }
 
 impl SessionSink for Sessions {
+    fn runner<'s>(&'s self, _: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {
+        Box::pin(async { while link.incoming.next().await.is_some() {} })
+    }
+
     fn agent<'s>(&'s self, link: &'s mut Link<AgentToServer, ServerToAgent>) -> BoxFuture<'s, ()> {
         let mut serving = Box::pin(async move {
             while let Some(said) = link.incoming.next().await {

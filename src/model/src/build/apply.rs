@@ -21,6 +21,7 @@ use crate::{
     ids::{BuildId, PipelineName},
     pipeline::{ConsideredRef, ConsideredRefByCommit, Retention, considered_key},
     pipeline_file::PipelineFile,
+    principal::Role,
     rejection::{RefusedStep, Rejection, RuleError},
     release::{Artifact, ArtifactExpiry, REF_MOVED, Release, default, put_artifact, uses},
     repository::CommitId,
@@ -428,10 +429,11 @@ fn cancel<T: Tables>(context: &mut Context<'_, T>, id: BuildId, why: Option<&Str
     save(context, build)
 }
 
-/// Reads a build whose live attempt is `attempt`.
+/// Reads a build whose live attempt is `attempt`. To a runner, no attempt is live but its own.
 fn live<T: Tables>(context: &Context<'_, T>, id: BuildId, attempt: u32) -> Result<Build, RuleError> {
     let build = context.build(id)?;
-    match build.live_attempt() {
+    let by = &context.principal;
+    match build.live_attempt().filter(|live| by.role != Role::Runner || by.name == live.runner.as_str()) {
         Some(live) if live.number == attempt || !is_enforced(Check::Fence) => Ok(build),
         _ => Err(Rejection::StaleAttempt(Subject::Build(id), attempt).into()),
     }

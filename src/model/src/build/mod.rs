@@ -2,9 +2,12 @@
 
 pub(crate) mod apply;
 mod assign;
+pub mod assignment;
 pub mod decide;
 pub(crate) mod index;
+pub mod messages;
 pub mod queue;
+pub mod report;
 pub mod schedule;
 mod state;
 

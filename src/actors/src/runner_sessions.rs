@@ -1,0 +1,209 @@
+//! The runners connected to this server: assignments down, heartbeats up. Each session is one task, which the change feed wakes when a
+//! build concerns its runner. Knows nothing of how attempts run.
+//!
+//! - `logs`: live logs, read from a runner for whoever follows them
+
+mod logs;
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    convert::Infallible,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures::{SinkExt as _, StreamExt as _, stream::BoxStream};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout, timeout_at},
+};
+
+use super::{
+    runner_liveness::{HEARTBEAT_EVERY, RunnerLiveness},
+    supervise::blocking,
+};
+use logs::LogRelay;
+use swell_model::{
+    build::{
+        Build,
+        assignment::{affected_runners, assignments},
+        messages::{RunnerRefusal, RunnerToServer, ServerToRunner},
+    },
+    change::Change,
+    command::FleetAction,
+    ids::{BuildId, RunnerName},
+    interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer as _},
+    principal::{Principal, Role},
+    tables::{ReadTables as _, TablesError, key},
+    wire::PROTOCOL_VERSION,
+};
+use swell_raft::{FeedItem, Node};
+
+/// Time without a frame after which a session ends. Half the grace: a runner whose connection broke unnoticed finds its name free in time.
+const SILENCE_MAX: Duration = HEARTBEAT_EVERY.saturating_mul(3);
+
+type RunnerLink = Link<RunnerToServer, ServerToRunner>;
+
+/// Why the session of a runner ended.
+#[derive(Debug, thiserror::Error)]
+enum SessionEnd {
+    #[error("the connection was closed")]
+    Closed,
+    #[error("the runner was silent, or took no frames")]
+    Silent,
+    #[error("the runner sent what it was not asked for")]
+    Unexpected,
+    #[error("the runner was refused: {0:?}")]
+    Refused(RunnerRefusal),
+    #[error("failed to register the runner: {0}")]
+    Register(#[from] ProposeError),
+    #[error(transparent)]
+    Tables(#[from] TablesError),
+}
+
+/// The sessions of all runners, at most one for each name.
+pub(super) struct RunnerSessions {
+    node: Node,
+    pub liveness: Arc<RunnerLiveness>,
+    connected: Mutex<BTreeMap<RunnerName, Connected>>,
+}
+
+/// The ways to reach a session from outside.
+#[derive(Clone)]
+struct Connected {
+    assignments_changed: Arc<Notify>,
+    logs: Arc<LogRelay>,
+}
+
+/// Holds a runner's name until its session is dropped.
+struct Registration<'s> {
+    sessions: &'s RunnerSessions,
+    name: &'s RunnerName,
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.sessions.liveness.disconnect(self.name);
+        self.sessions.connected().remove(self.name);
+    }
+}
+
+impl RunnerSessions {
+    pub fn new(node: Node) -> Self {
+        Self { node, liveness: Arc::new(RunnerLiveness::new()), connected: Mutex::default() }
+    }
+
+    fn connected(&self) -> MutexGuard<'_, BTreeMap<RunnerName, Connected>> {
+        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Wakes the sessions whose assignments may have changed, until the node stops.
+    pub async fn follow_changes(self: Arc<Self>) -> Result<(), Infallible> {
+        let mut feed = self.node.changes();
+        let wake = |session: &Connected| session.assignments_changed.notify_one();
+        while let Some(item) = feed.next().await {
+            let connected = self.connected();
+            let FeedItem::Applied(batch) = item else {
+                connected.values().for_each(wake);
+                continue;
+            };
+            for change in &batch.changes {
+                if let Change::Build(build) = change {
+                    affected_runners(build).filter_map(|runner| connected.get(runner)).for_each(wake);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Serves a runner's session until it ends.
+    pub async fn serve(&self, runner: RunnerName, link: &mut RunnerLink) {
+        let Err(reason) = self.converse(&runner, link).await;
+        tracing::info!(%runner, %reason, "runner disconnected");
+    }
+
+    async fn converse(&self, name: &RunnerName, link: &mut RunnerLink) -> Result<Infallible, SessionEnd> {
+        let RunnerToServer::Hello { version, resources } = receive(link, Instant::now()).await? else {
+            return Err(SessionEnd::Unexpected);
+        };
+        if version != PROTOCOL_VERSION {
+            return refuse(link, RunnerRefusal::Version { server: PROTOCOL_VERSION }).await;
+        }
+        let (logs, mut log_requests) = LogRelay::new();
+        let session = Connected { assignments_changed: Arc::default(), logs };
+        let Some(_registration) = self.register(name, &session) else { return refuse(link, RunnerRefusal::NameInUse).await };
+        // Once this is applied, so is all before it: a runner deletes the attempts that older state would leave out.
+        let action = FleetAction::RegisterRunner { name: name.clone(), resources };
+        self.node.propose(Proposal::new(action, Principal::new(Role::Runner, name.as_str()))).await?;
+        tracing::info!(runner = %name, "runner connected");
+        self.send_assignments(name, link).await?;
+        let mut received_at = Instant::now();
+        loop {
+            tokio::select! {
+                () = session.assignments_changed.notified() => self.send_assignments(name, link).await?,
+                Some(request) = log_requests.recv() => send(link, request).await?,
+                message = receive(link, received_at) => {
+                    received_at = Instant::now();
+                    self.handle(name, &session, message?, link).await?;
+                }
+            }
+        }
+    }
+
+    /// Takes the name for a session. None while another has it: two machines with one token would both run each attempt.
+    fn register<'s>(&'s self, name: &'s RunnerName, session: &Connected) -> Option<Registration<'s>> {
+        match self.connected().entry(name.clone()) {
+            Entry::Vacant(free) => free.insert(session.clone()),
+            Entry::Occupied(_) => return None,
+        };
+        Some(Registration { sessions: self, name })
+    }
+
+    async fn handle(
+        &self,
+        name: &RunnerName,
+        session: &Connected,
+        message: RunnerToServer,
+        link: &mut RunnerLink,
+    ) -> Result<(), SessionEnd> {
+        match message {
+            RunnerToServer::Heartbeat(status) => {
+                self.liveness.heartbeat(name, status.attempts, status.accepts_work);
+                send(link, ServerToRunner::Heartbeat).await
+            }
+            RunnerToServer::Log { reader, chunks } => {
+                session.logs.deliver(reader, chunks).then_some(()).ok_or(SessionEnd::Unexpected)
+            }
+            RunnerToServer::Hello { .. } => Err(SessionEnd::Unexpected),
+        }
+    }
+
+    async fn send_assignments(&self, name: &RunnerName, link: &mut RunnerLink) -> Result<(), SessionEnd> {
+        let (view, name) = (self.node.view(), name.clone());
+        let assigned = blocking(move || assignments(&view, &name)).await.ok_or(SessionEnd::Closed)??;
+        send(link, ServerToRunner::Assignments(assigned)).await
+    }
+}
+
+impl LogSource for RunnerSessions {
+    fn follow(&self, build: BuildId, attempt: u32, start: u64) -> Option<BoxStream<'static, LogChunk>> {
+        let read = self.node.view().get::<Build>(&key(build.0));
+        let attempts = read.inspect_err(|error| tracing::error!(%build, %error, "failed to read a build")).ok()??.attempts;
+        let runner = attempts.into_iter().find(|known| known.number == attempt)?.runner;
+        let logs = Arc::clone(&self.connected().get(&runner)?.logs);
+        logs.follow((build, attempt), start)
+    }
+}
+
+async fn receive(link: &mut RunnerLink, silent_since: Instant) -> Result<RunnerToServer, SessionEnd> {
+    timeout_at(silent_since + SILENCE_MAX, link.incoming.next()).await.map_err(|_| SessionEnd::Silent)?.ok_or(SessionEnd::Closed)
+}
+
+async fn send(link: &mut RunnerLink, message: ServerToRunner) -> Result<(), SessionEnd> {
+    timeout(SILENCE_MAX, link.outgoing.send(message)).await.map_err(|_| SessionEnd::Silent)?.map_err(|_| SessionEnd::Closed)
+}
+
+async fn refuse(link: &mut RunnerLink, refusal: RunnerRefusal) -> Result<Infallible, SessionEnd> {
+    send(link, ServerToRunner::Refused(refusal)).await?;
+    Err(SessionEnd::Refused(refusal))
+}

@@ -1,0 +1,117 @@
+//! All that a runner can say of an attempt, and the command that follows from it. A runner executes what anybody pushes, so none of
+//! it is taken on trust. Knows nothing of how reports travel.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    build::{AttemptEnd, LossReason, PhaseRecord, assignment::AttemptKey},
+    command::{BuildAction, StoredArtifact},
+    digest::Digest,
+    pipeline_file::{FILE_BYTES_MAX, PipelineFile},
+    rejection::Rejection,
+};
+
+/// The largest encoded report, in bytes: a pipeline file, and what stands around it.
+pub const REPORT_BYTES_MAX: usize = FILE_BYTES_MAX + (64 << 10);
+
+/// The most bytes of each text of a report that reach the log of commands.
+const TEXT_BYTES_MAX: usize = 8 << 10;
+
+/// A runner's report on one attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AttemptReport {
+    /// The runner has accepted the attempt.
+    Acknowledged {
+        /// Reason why its phases run without isolation. None if they are isolated.
+        unisolated: Option<String>,
+    },
+    /// A phase began or ended.
+    Phase(PhaseRecord),
+    /// The artifact and its manifest are uploaded.
+    Succeeded {
+        artifact: StoredArtifact,
+        /// Text of the pipeline file. The server parses it, since the rules rely on what parsing checks.
+        file: String,
+        log: Option<Digest>,
+    },
+    /// The attempt ended without an artifact.
+    Ended { end: AttemptEnd, log: Option<Digest> },
+}
+
+impl AttemptReport {
+    /// Makes the action that records this report, with texts cut to their bound.
+    ///
+    /// # Errors
+    /// When the pipeline file is invalid.
+    pub fn into_action(self, (build, attempt): AttemptKey) -> Result<BuildAction, Rejection> {
+        Ok(match self {
+            Self::Acknowledged { mut unisolated } => {
+                unisolated.iter_mut().for_each(cut);
+                BuildAction::Acknowledge { build, attempt, unisolated }
+            }
+            Self::Phase(phase) => BuildAction::RecordPhase { build, attempt, phase },
+            Self::Succeeded { artifact, file, log } => {
+                let file = PipelineFile::parse_supported(&file).map_err(|found| {
+                    let why = found.into_iter().next().map(|first| first.message).unwrap_or_default();
+                    Rejection::Invalid { what: "pipeline file".into(), why }
+                })?;
+                BuildAction::Succeed { build, attempt, artifact, file: Box::new(file), log }
+            }
+            Self::Ended { mut end, log } => {
+                match &mut end {
+                    AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => {
+                        [&mut failure.reason, &mut failure.hint, &mut failure.output].into_iter().for_each(cut);
+                    }
+                    AttemptEnd::Lost(LossReason::Reported(text)) => cut(text),
+                    AttemptEnd::Lost(_) | AttemptEnd::Succeeded | AttemptEnd::Canceled => {}
+                }
+                BuildAction::EndAttempt { build, attempt, end, log }
+            }
+        })
+    }
+}
+
+fn cut(text: &mut String) {
+    text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+}
+
+/// Kind of an object that a runner uploads for an attempt. Each kind has its own bound.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UploadKind {
+    Artifact,
+    Manifest,
+    Log,
+}
+
+impl UploadKind {
+    /// The stable name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Artifact => "artifact",
+            Self::Manifest => "manifest",
+            Self::Log => "log",
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::{
+        apply::testing::{FILE, artifact},
+        ids::BuildId,
+    };
+
+    #[test]
+    fn texts_are_cut_and_an_invalid_pipeline_file_is_rejected() {
+        let (build, attempt) = (BuildId(1), 1);
+        let lost = |count| AttemptEnd::Lost(LossReason::Reported("€".repeat(count)));
+        let action = AttemptReport::Ended { end: lost(100_000), log: None }.into_action((build, attempt));
+        assert_eq!(action, Ok(BuildAction::EndAttempt { build, attempt, end: lost(TEXT_BYTES_MAX / 3), log: None }));
+        let with = |file: &str| AttemptReport::Succeeded { artifact: artifact(1), file: file.into(), log: None };
+        assert!(with(FILE).into_action((build, attempt)).is_ok());
+        assert_eq!(with("[deploy.production]\nwaves = []").into_action((build, attempt)).unwrap_err().code(), "invalid");
+    }
+}

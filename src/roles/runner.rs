@@ -1,0 +1,83 @@
+//! `swell runner`: runs builds on this machine, for the servers that it connects to.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Result, anyhow};
+use swell_git::Mirrors;
+use swell_model::{build::Resources, units::ByteSize};
+use swell_runner::{
+    AttemptsOptions,
+    service::{self, Membership, RunnerError},
+};
+use swell_sandbox::{isolation, runtime::ShimRuntime};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::{lock_folder, memory, misconfigured, open_files_max, private_folder, remove_unused_mirrors};
+
+/// How long the runner of a server that was killed may take to leave the data folder, and how often that is looked at.
+const LOCK_WITHIN: Duration = Duration::from_secs(3);
+const LOCK_EVERY: Duration = Duration::from_millis(50);
+
+/// Options of a runner.
+pub struct Options {
+    /// Folder for attempts and mirrors; one runner at a time may use it.
+    pub data: PathBuf,
+    pub membership: Membership,
+    /// Run builds as plain processes where this machine forbids namespaces; only for `swell dev`.
+    pub allow_unisolated: bool,
+}
+
+/// Runs a runner until `stop`. Phases that it started keep running.
+pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
+    let Options { data, membership, allow_unisolated } = options;
+    open_files_max();
+    private_folder(&data)?;
+    lock_until_exit(&data).await?;
+    let isolation = probe_isolation(allow_unisolated).await?;
+    let mirrors = Mirrors::open(data.join("mirrors")).await?;
+    tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
+    let attempts = AttemptsOptions { data_dir: data, shim: ShimRuntime::default(), isolation, allow_unisolated };
+    service::run(membership, attempts, mirrors, stop).await.map_err(|error| match error {
+        RunnerError::Token(_) => misconfigured(error.into()),
+        error => error.into(),
+    })
+}
+
+/// Locks the data folder for the life of the process: work on the disk goes on for a moment after the role has returned.
+async fn lock_until_exit(data: &Path) -> Result<()> {
+    let deadline = Instant::now() + LOCK_WITHIN;
+    loop {
+        match lock_folder(data, "runner") {
+            Err(_) if Instant::now() < deadline => sleep(LOCK_EVERY).await,
+            locked => return locked.map(std::mem::forget),
+        }
+    }
+}
+
+async fn probe_isolation(allow_unisolated: bool) -> Result<isolation::Level> {
+    let report = tokio::task::spawn_blocking(isolation::probe).await?;
+    if let isolation::Level::None { why } = &report.level {
+        if !allow_unisolated {
+            let fixes: Vec<&str> =
+                report.checks.iter().filter(|check| check.required).filter_map(|check| check.fix.as_deref()).collect();
+            let fixes = fixes.join("; ");
+            let error = anyhow!("builds cannot be isolated on this machine ({why}): {fixes}; `swell doctor` shows every check");
+            return Err(misconfigured(error));
+        }
+        tracing::warn!(
+            why,
+            "BUILDS ARE NOT ISOLATED: they run as plain processes of this user and can read and change what it can"
+        );
+    }
+    Ok(report.level)
+}
+
+/// The default capacity for builds: all CPUs, and three quarters of the memory.
+pub fn default_capacity() -> Resources {
+    let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u32;
+    Resources { cpu_millis: cpus * 1000, memory: ByteSize(memory() / 4 * 3) }
+}

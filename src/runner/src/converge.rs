@@ -1,0 +1,177 @@
+//! Keeps what runs in step with the assignments: starts or adopts what is assigned, stops what is canceled, deletes the rest. Keeps
+//! nothing that it could not read again from the disk, and must not know where assignments come from.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::{sync::watch, task::JoinSet, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{AttemptJob, Attempts, client::ApiClient};
+use swell_model::build::{
+    assignment::{Assignment, AttemptKey},
+    messages::RunnerStatus,
+};
+
+/// How often attempts that broke off are taken up again. Nothing else waits for it.
+const TICK: Duration = Duration::from_secs(1);
+
+/// State of an attempt on this runner.
+enum Local {
+    /// It is on the disk, and nothing works on it.
+    Idle,
+    /// A task runs it, until true is sent.
+    Running(watch::Sender<bool>),
+    /// It could not report its end, and is idle from the next tick on.
+    Interrupted,
+    /// The cluster has its end, which the assignments may not show yet.
+    Settled,
+    /// Being deleted, which takes as long as its folder is large.
+    Discarding,
+}
+
+struct Converger {
+    attempts: Attempts,
+    client: Arc<ApiClient>,
+    local: BTreeMap<AttemptKey, Local>,
+    /// Given up while this runner was away. It begins nothing new before they are gone.
+    fenced: BTreeSet<AttemptKey>,
+    /// Each ends with the next state of its attempt; None where nothing is left of it.
+    tasks: JoinSet<(AttemptKey, Option<Local>)>,
+}
+
+/// Converges on `assignments` until their sender is gone, and says in `status` what it works on. Before the first it touches nothing.
+pub(super) async fn converge(
+    attempts: Attempts,
+    client: Arc<ApiClient>,
+    mut assignments: watch::Receiver<Option<Vec<Assignment>>>,
+    status: watch::Sender<Option<RunnerStatus>>,
+) {
+    let local = attempts.on_disk().into_iter().map(|attempt| (attempt, Local::Idle)).collect();
+    let mut this = Converger { attempts, client, local, fenced: BTreeSet::new(), tasks: JoinSet::new() };
+    let mut tick = Box::pin(sleep(TICK));
+    loop {
+        if let Some(assigned) = &*assignments.borrow_and_update() {
+            this.stop_unwanted(assigned);
+            this.start_missing(assigned);
+            let now = this.status();
+            status.send_if_modified(|last| last.replace(now) != *last);
+        }
+        if !this.tasks.is_empty() {
+            swell_system::crash::panic_point("runner");
+        }
+        tokio::select! {
+            changed = assignments.changed() => if changed.is_err() { return },
+            Some(Ok((attempt, next))) = this.tasks.join_next() => this.finish(attempt, next),
+            () = &mut tick => {
+                tick.set(sleep(TICK));
+                this.local.values_mut().filter(|local| matches!(local, Local::Interrupted)).for_each(|local| *local = Local::Idle);
+            }
+        }
+    }
+}
+
+impl Converger {
+    fn stop_unwanted(&mut self, assigned: &[Assignment]) {
+        let is_canceled: BTreeMap<_, _> = assigned.iter().map(|one| (one.key(), one.build.cancel_requested)).collect();
+        for (&attempt, local) in &mut self.local {
+            match (&*local, is_canceled.get(&attempt)) {
+                (Local::Running(stop), None | Some(true)) => {
+                    stop.send_replace(true);
+                }
+                (Local::Idle | Local::Settled, None) => {
+                    self.fenced.extend(matches!(local, Local::Idle).then_some(attempt));
+                    *local = Local::Discarding;
+                    let attempts = self.attempts.clone();
+                    self.tasks.spawn(async move {
+                        contained(attempt, async move { attempts.discard(attempt.0, attempt.1).await }).await;
+                        (attempt, None)
+                    });
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn start_missing(&mut self, assigned: &[Assignment]) {
+        for assignment in assigned {
+            match self.local.get(&assignment.key()) {
+                Some(Local::Idle) => self.start(assignment.clone()),
+                None if self.fenced.is_empty() => self.start(assignment.clone()),
+                _ => {}
+            }
+        }
+    }
+
+    fn start(&mut self, Assignment { build, attempt, source, file }: Assignment) {
+        let key = (build.id, attempt);
+        let (stop, stopped) = watch::channel(build.cancel_requested);
+        self.local.insert(key, Local::Running(stop));
+        let (attempts, job) =
+            (self.attempts.clone(), AttemptJob { build, attempt, file, source: self.client.git_source(&source) });
+        self.tasks.spawn(async move {
+            let is_settled = contained(key, async move { attempts.run(job, stopped).await }).await.unwrap_or(false);
+            (key, Some(if is_settled { Local::Settled } else { Local::Interrupted }))
+        });
+    }
+
+    fn finish(&mut self, attempt: AttemptKey, next: Option<Local>) {
+        self.fenced.remove(&attempt);
+        match next {
+            Some(next) => self.local.insert(attempt, next),
+            None => self.local.remove(&attempt),
+        };
+    }
+
+    fn status(&self) -> RunnerStatus {
+        let at_work = self.local.iter().filter(|(_, local)| matches!(local, Local::Running(_) | Local::Interrupted));
+        RunnerStatus { attempts: at_work.map(|(attempt, _)| *attempt).collect(), accepts_work: self.fenced.is_empty() }
+    }
+}
+
+/// Runs `work` in a task of its own, so that a panic ends the work on this attempt and on no other.
+async fn contained<T: Send + 'static>((build, attempt): AttemptKey, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    let done = AbortOnDropHandle::new(tokio::spawn(work)).await;
+    done.inspect_err(|error| tracing::error!(%build, attempt, %error, "work on an attempt failed within the runner")).ok()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::{AttemptsOptions, Level};
+    use swell_git::Mirrors;
+    use swell_model::ids::BuildId;
+
+    const PATIENCE: Duration = Duration::from_secs(30);
+
+    #[tokio::test]
+    async fn runner_has_a_status_but_accepts_no_work_while_a_fenced_attempt_takes_long_to_delete() {
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, shim) = (dir.path().to_owned(), Default::default());
+        let options = AttemptsOptions { data_dir, shim, isolation: Level::Full, allow_unisolated: false };
+        let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap();
+        let client = Arc::new(ApiClient::new(String::new()).unwrap());
+        let attempts = Attempts::open(options, mirrors, client.clone()).await.unwrap();
+        std::fs::create_dir(dir.path().join("attempts/b1-1")).unwrap();
+        // Deleting it waits for this.
+        let hold = attempts.hold((BuildId(1), 1)).await;
+
+        let ((_assign, assignments), (status, mut statuses)) = (watch::channel(Some(Vec::new())), watch::channel(None));
+        let _task = AbortOnDropHandle::new(tokio::spawn(converge(attempts.clone(), client, assignments, status)));
+        let mut until = async |accepts_work| {
+            let wanted = Some(RunnerStatus { attempts: BTreeSet::new(), accepts_work });
+            timeout(PATIENCE, statuses.wait_for(|status| *status == wanted)).await.unwrap().unwrap();
+        };
+        until(false).await;
+        assert_eq!(attempts.on_disk(), [(BuildId(1), 1)]);
+        drop(hold);
+        until(true).await;
+        assert_eq!(attempts.on_disk(), []);
+    }
+}

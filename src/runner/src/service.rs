@@ -1,0 +1,67 @@
+//! A whole runner: its attempts, what keeps them in step with its assignments, and its session. Knows nothing of flags or signals.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{AttemptError, Attempts, AttemptsOptions, client::ApiClient, converge::converge, session::Connection};
+use swell_git::Mirrors;
+use swell_model::build::Resources;
+use swell_session::SessionError;
+
+/// The pause after a panic, before the attempts are adopted again.
+const RESTART_AFTER: Duration = Duration::from_millis(500);
+
+/// A runner's place in the cluster.
+pub struct Membership {
+    /// Addresses of the servers as HOST:PORT, tried in turn.
+    pub servers: Vec<String>,
+    /// Proves the runner's name.
+    pub token: String,
+    /// Capacity offered to the scheduler; a build that asks for more is never assigned here.
+    pub resources: Resources,
+}
+
+/// Why a runner did not start, or ended.
+#[derive(Debug, thiserror::Error)]
+pub enum RunnerError {
+    #[error(transparent)]
+    Attempts(#[from] AttemptError),
+    #[error("failed to set up an HTTP client")]
+    Client(#[from] reqwest::Error),
+    /// The token is wrong, revoked or expired. The next start reads its file anew.
+    #[error(transparent)]
+    Token(SessionError),
+}
+
+/// Runs what the servers assign until `stop`. Phases go on in their shims afterwards, and the next start adopts them.
+///
+/// # Errors
+/// As [`Attempts::open`], and when a server refuses the token.
+pub async fn run(
+    membership: Membership,
+    options: AttemptsOptions,
+    mirrors: Mirrors,
+    stop: CancellationToken,
+) -> Result<(), RunnerError> {
+    let Membership { servers, token, resources } = membership;
+    let client = Arc::new(ApiClient::new(token)?);
+    let attempts = Attempts::open(options, mirrors, client.clone()).await?;
+    let (assignments, status) = (watch::Sender::new(None), watch::Sender::new(None));
+    let connection = Connection { client, resources, logs: Arc::new(attempts.clone()), assignments, status };
+    tokio::select! {
+        () = stop.cancelled() => {}
+        ended = connection.keep(&servers) => ended.map_err(RunnerError::Token)?,
+        () = keep_converging(&attempts, &connection) => {}
+    }
+    Ok(())
+}
+
+async fn keep_converging(attempts: &Attempts, Connection { client, assignments, status, .. }: &Connection) {
+    let start = || tokio::spawn(converge(attempts.clone(), Arc::clone(client), assignments.subscribe(), status.clone()));
+    while let Err(error) = AbortOnDropHandle::new(start()).await {
+        tracing::error!(%error, "runner failed, adopting its attempts again");
+        tokio::time::sleep(RESTART_AFTER).await;
+    }
+}

@@ -1,0 +1,127 @@
+//! The runner's session with one of the servers: passes assignments on, sends heartbeats, serves live logs. Attempts go on without one.
+//! Must not know how they run.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::{client::ApiClient, log_readers::LogReaders};
+use swell_model::{
+    build::{
+        Resources,
+        assignment::Assignment,
+        messages::{RUNNER_HEARTBEAT_EVERY, RunnerRefusal, RunnerStatus, RunnerToServer, ServerToRunner},
+    },
+    interfaces::LogSource,
+    wire::{PROTOCOL_VERSION, Refusal},
+};
+use swell_session::{Client, Session, SessionError, refusal_text};
+
+/// First and longest pause between two tries. The longest is well within the grace that a restarted server gives.
+const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+type RunnerSession = Session<ServerToRunner, RunnerToServer>;
+
+/// Why a session ended or never began.
+#[derive(Debug, thiserror::Error)]
+enum SessionEnd {
+    #[error(transparent)]
+    Session(#[from] SessionError),
+    #[error("the server refused this runner: another one of its name is connected; give each runner a token of its own")]
+    NameInUse,
+    #[error("the server refused this runner: {}", refusal_text(&Refusal::Version { server: *.0 }, "runner"))]
+    Version(u16),
+}
+
+/// Everything of a runner that its sessions work with.
+pub(super) struct Connection {
+    pub client: Arc<ApiClient>,
+    pub resources: Resources,
+    pub logs: Arc<dyn LogSource>,
+    /// None until a server has said what should run.
+    pub assignments: watch::Sender<Option<Vec<Assignment>>>,
+    /// None while it may not yet take the assignments of this session into account.
+    pub status: watch::Sender<Option<RunnerStatus>>,
+}
+
+impl Connection {
+    /// Keeps a session with one of `servers`, trying them in turn. Fails when one refuses the token.
+    pub async fn keep(&self, servers: &[String]) -> Result<(), SessionError> {
+        let mut pause = RETRY_AFTER.0;
+        for server in servers.iter().cycle() {
+            let began = Instant::now();
+            let Err(error) = self.converse(server).await;
+            if let SessionEnd::Session(error @ SessionError::Token { .. }) = error {
+                return Err(error);
+            }
+            pause = if began.elapsed() > RETRY_AFTER.1 { RETRY_AFTER.0 } else { (pause * 2).min(RETRY_AFTER.1) };
+            let wait = pause.mul_f64(0.5 + fastrand::f64() / 2.0);
+            tracing::warn!(%server, %error, retry_in_ms = wait.as_millis() as u64, "no session, keeping builds running");
+            sleep(wait).await;
+        }
+        Ok(())
+    }
+
+    async fn converse(&self, server: &str) -> Result<Infallible, SessionEnd> {
+        let mut session = self.open(server).await?;
+        let (mut status, mut readers) = (self.status.subscribe(), LogReaders::default());
+        let mut heartbeat_at = Instant::now();
+        loop {
+            tokio::select! {
+                frame = session.receive() => self.handle(server, session.decode(&frame?)?, &mut readers)?,
+                Some((reader, chunks)) = readers.next() => {
+                    session.send(&RunnerToServer::Log { reader, chunks }).await?;
+                }
+                Ok(()) = status.changed() => heartbeat_at = Instant::now(),
+                () = sleep_until(heartbeat_at) => {
+                    heartbeat_at = Instant::now() + RUNNER_HEARTBEAT_EVERY.as_duration();
+                    let Some(status) = status.borrow_and_update().clone() else { continue };
+                    session.send(&RunnerToServer::Heartbeat(status)).await?;
+                }
+            }
+        }
+    }
+
+    /// Opens a session and passes its first assignments on.
+    async fn open(&self, server: &str) -> Result<RunnerSession, SessionEnd> {
+        let mut session = RunnerSession::connect(&Client::RUNNER, server, &self.client.token).await?;
+        session.send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, resources: self.resources }).await?;
+        let frame = session.receive().await?;
+        let assigned = match session.decode(&frame)? {
+            ServerToRunner::Assignments(assigned) => assigned,
+            ServerToRunner::Refused(RunnerRefusal::NameInUse) => return Err(SessionEnd::NameInUse),
+            ServerToRunner::Refused(RunnerRefusal::Version { server }) => return Err(SessionEnd::Version(server)),
+            _ => return Err(unexpected(server, "the session does not begin with assignments")),
+        };
+        tracing::info!(%server, attempts = assigned.len(), "runner is ready");
+        self.client.server.send_replace(server.to_owned());
+        // At once: a heartbeat without what was assigned in the runner's absence would lose those attempts.
+        self.assignments.send_modify(|assignments| {
+            *assignments = Some(assigned);
+            self.status.send_replace(None);
+        });
+        Ok(session)
+    }
+
+    fn handle(&self, server: &str, message: ServerToRunner, readers: &mut LogReaders) -> Result<(), SessionEnd> {
+        match message {
+            ServerToRunner::Assignments(assigned) => drop(self.assignments.send_replace(Some(assigned))),
+            ServerToRunner::Heartbeat => {}
+            ServerToRunner::ReadLog { reader, attempt, start } => {
+                if !readers.request(&*self.logs, reader, attempt, start) {
+                    return Err(unexpected(server, "it reads too many logs at once"));
+                }
+            }
+            ServerToRunner::CloseLog { reader } => readers.close(reader),
+            ServerToRunner::Refused(_) => return Err(unexpected(server, "it refuses a session that is open")),
+        }
+        Ok(())
+    }
+}
+
+fn unexpected(server: &str, reason: &str) -> SessionEnd {
+    SessionError::message(server, reason.to_owned()).into()
+}

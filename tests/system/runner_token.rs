@@ -1,0 +1,193 @@
+//! Somebody who has broken out of a build and holds the runner's token: gets the attempts of that runner, and nothing else.
+
+use reqwest::Method;
+use serde_json::Value;
+use swell_artifacts::{
+    manifest::{MANIFEST_BYTES_MAX, Manifest, Origin},
+    pack::{PackOptions, Packed, pack},
+};
+use swell_model::{
+    build::{
+        AttemptEnd, Build, Phase, PhaseRecord, Resources,
+        messages::{RUNNER_HEARTBEAT_EVERY, RunnerRefusal, RunnerStatus, RunnerToServer, ServerToRunner},
+        report::{AttemptReport, REPORT_BYTES_MAX},
+    },
+    command::{BuildAction, StoredArtifact},
+    digest::Digest,
+    ids::BuildId,
+    units::{ByteSize, Timestamp},
+    wire::PROTOCOL_VERSION,
+};
+use swell_session::{Client, Session};
+use tokio::{runtime::Runtime, sync::watch, time::timeout};
+
+use crate::{
+    harness::{Dev, PATIENCE, example, isolation_is_here},
+    runners::{TOO_LARGE_FOR_DEV, push_build},
+};
+
+/// Stands for an answer that is no problem.
+const ACCEPTED: &str = "accepted";
+
+/// The holder of a token, who speaks the protocol of runners by hand.
+struct Intruder {
+    server: String,
+    token: String,
+    runtime: Runtime,
+}
+
+impl Intruder {
+    fn new(dev: &Dev, token: String) -> Self {
+        Self { server: dev.api.to_string(), token, runtime: Runtime::new().unwrap() }
+    }
+
+    /// Opens a session, and returns it with the server's first message.
+    fn hello(&self, version: u16) -> (Session<ServerToRunner, RunnerToServer>, ServerToRunner) {
+        self.runtime.block_on(async {
+            let client = Client { step_timeout: PATIENCE, ..Client::RUNNER };
+            let mut session = Session::connect(&client, &self.server, &self.token).await.unwrap();
+            let resources = Resources { cpu_millis: 1_000_000, memory: ByteSize(1 << 40) };
+            session.send(&RunnerToServer::Hello { version, resources }).await.unwrap();
+            let frame = session.receive().await.unwrap();
+            let first = session.decode(&frame).unwrap();
+            (session, first)
+        })
+    }
+
+    /// Offers to work, and claims the first attempt of the first build from now on. Returns that build once it is assigned.
+    fn take_build(&self) -> Build {
+        let ((mut session, _), (assign, mut assigned)) = (self.hello(PROTOCOL_VERSION), watch::channel(None));
+        self.runtime.spawn(async move {
+            let heartbeat = RunnerToServer::Heartbeat(RunnerStatus { attempts: [(BuildId(1), 1)].into(), accepts_work: true });
+            while session.send(&heartbeat).await.is_ok() {
+                while let Ok(frame) = timeout(RUNNER_HEARTBEAT_EVERY.as_duration(), session.receive()).await {
+                    let Ok(frame) = frame else { return };
+                    if let ServerToRunner::Assignments(mut all) = session.decode(&frame).unwrap() {
+                        assign.send_replace(all.pop());
+                    }
+                }
+            }
+        });
+        let first = async { timeout(PATIENCE, assigned.wait_for(Option::is_some)).await.unwrap().unwrap().clone() };
+        self.runtime.block_on(first).unwrap().build
+    }
+
+    /// The code of the problem that a request gets, or [`ACCEPTED`].
+    fn ask(&self, method: Method, path: &str, body: Vec<u8>) -> String {
+        self.runtime.block_on(async {
+            let request = reqwest::Client::new().request(method, format!("http://{}{path}", self.server)).timeout(PATIENCE);
+            let answer = request.bearer_auth(&self.token).body(body).send().await.unwrap();
+            if answer.status().is_success() {
+                return ACCEPTED.to_owned();
+            }
+            answer.json::<Value>().await.unwrap()["code"].as_str().unwrap().to_owned()
+        })
+    }
+
+    fn git(&self, repository: &str, service: &str) -> String {
+        self.ask(Method::GET, &format!("/git/{repository}/info/refs?service=git-{service}-pack"), Vec::new())
+    }
+
+    fn post(&self, path: &str, body: Vec<u8>) -> String {
+        self.ask(Method::POST, &format!("/v1/attempts/b1/1/{path}"), body)
+    }
+
+    fn report(&self, report: &AttemptReport) -> String {
+        self.post("reports", rmp_serde::to_vec_named(report).unwrap())
+    }
+
+    fn upload(&self, kind: &str, bytes: &[u8]) -> String {
+        self.post(&format!("uploads/{kind}/{}", Digest::of(bytes)), bytes.to_vec())
+    }
+
+    /// Uploads a manifest which says that `build` made `packed`.
+    fn describe(&self, packed: Packed, build: &Build) -> StoredArtifact {
+        let (digest, size, unpacked_size) = (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
+        let origin = Origin {
+            pipeline: build.pipeline.clone(),
+            build: Some(build.id),
+            commit: build.commit.to_string(),
+            git_ref: None,
+            created_at: Timestamp(0),
+            host_fingerprint: None,
+            provenance: None,
+        };
+        let manifest = Manifest::new(packed, origin).to_bytes();
+        assert_eq!(self.upload("manifest", &manifest), ACCEPTED);
+        StoredArtifact { digest, size, unpacked_size, manifest: Digest::of(&manifest), lost_manifest: None }
+    }
+
+    #[track_caller]
+    fn assert_shut_out(&self, code: &str) {
+        assert_eq!(self.report(&AttemptReport::Ended { end: AttemptEnd::Canceled, log: None }), code);
+        assert_eq!(self.upload("log", b"forged"), code);
+    }
+}
+
+#[test]
+fn token_of_a_runner_reaches_only_its_own_attempts_and_only_while_they_are_live() {
+    if !isolation_is_here() {
+        return;
+    }
+    let dev = Dev::start(1);
+    let [owner, other] = ["owner", "other"].map(|name| Intruder::new(&dev, dev.create_token(&[name, "--role", "runner"])));
+    dev.ok(&["repo", "create", "secret"]);
+    push_build(&dev, "shop", TOO_LARGE_FOR_DEV);
+    let build = owner.take_build();
+
+    assert_eq!(owner.hello(PROTOCOL_VERSION).1, ServerToRunner::Refused(RunnerRefusal::NameInUse));
+    assert_eq!(other.hello(0).1, ServerToRunner::Refused(RunnerRefusal::Version { server: PROTOCOL_VERSION }));
+    assert_eq!(other.hello(PROTOCOL_VERSION).1, ServerToRunner::Assignments(Vec::new()));
+    other.assert_shut_out("stale_attempt");
+    Intruder::new(&dev, dev.create_token(&["owner", "--role", "admin"])).assert_shut_out("forbidden");
+
+    assert_eq!(owner.git("shop", "upload"), ACCEPTED);
+    assert_eq!([other.git("shop", "upload"), owner.git("secret", "upload"), owner.git("shop", "receive")], ["forbidden"; 3]);
+    let command = rmp_serde::to_vec_named(&BuildAction::Cancel { build: build.id, why: None }).unwrap();
+    assert_eq!([owner.post("reports", command), owner.post("reports", vec![0; REPORT_BYTES_MAX + 1])], ["invalid"; 2]);
+
+    let artifact = succeed_after_forgeries(&owner, &build);
+    assert_eq!(dev.ended_build("b1")["artifact"], artifact.to_string());
+    owner.assert_shut_out("stale_attempt");
+    assert_eq!(owner.git("shop", "upload"), "forbidden");
+    for path in ["/v1/builds", "/v1/builds/b1/log", "/v1/agents/session", &format!("/v1/artifacts/{artifact}/content")] {
+        assert_eq!(owner.ask(Method::GET, path, Vec::new()), "forbidden", "{path}");
+    }
+    for path in ["/v1/blobs", "/v1/rollouts", "/v1/pipelines/shop/artifacts"] {
+        assert_eq!(owner.ask(Method::POST, path, Vec::new()), "forbidden", "{path}");
+    }
+    assert_eq!(dev.try_get(&format!("/v1/blobs/{}", Digest::of(b"forged"))), None, "nothing that was refused is stored");
+}
+
+/// Tries to make a release of what is none, then makes a real one. Returns its artifact.
+fn succeed_after_forgeries(owner: &Intruder, build: &Build) -> Digest {
+    assert_eq!(owner.report(&AttemptReport::Acknowledged { unisolated: None }), ACCEPTED);
+    for phase in Phase::ALL {
+        let (started_at, skipped) = (Timestamp(0), false);
+        let record =
+            PhaseRecord { phase, started_at, ended_at: None, skipped, exit_code: None, memory_peak: None, cpu_time: None };
+        assert_eq!(owner.report(&AttemptReport::Phase(record)), ACCEPTED);
+    }
+    let succeed = |artifact, file: &str| owner.report(&AttemptReport::Succeeded { artifact, file: file.into(), log: None });
+    let (mut archive, file) = (Vec::new(), "[package]\nrun = 'true'");
+    let packed = pack(&example("hello"), &mut archive, PackOptions { mtime_secs: 0 }).unwrap();
+    let artifact = owner.describe(packed.clone(), build);
+
+    assert_eq!(owner.post(&format!("uploads/artifact/{}", packed.digest), b"forged".to_vec()), "broken_upload");
+    assert_eq!(owner.upload("manifest", &vec![0; MANIFEST_BYTES_MAX + 1]), "too_large");
+    assert_eq!(succeed(artifact.clone(), file), "wrong_artifact", "it is not stored");
+    let bundle = b"# v2 git bundle";
+    assert_eq!([owner.upload("artifact", &archive), owner.upload("artifact", bundle)], [ACCEPTED; 2]);
+    for forged in [
+        StoredArtifact { size: ByteSize(1), ..artifact.clone() },
+        StoredArtifact { manifest: packed.digest, ..artifact.clone() },
+        owner.describe(packed.clone(), &Build { id: BuildId(2), ..build.clone() }),
+        owner.describe(Packed { digest: Digest::of(bundle), size: bundle.len() as u64, ..packed.clone() }, build),
+    ] {
+        assert_eq!(succeed(forged.clone(), file), "wrong_artifact", "{forged:?}");
+    }
+    assert_eq!(succeed(artifact.clone(), "[deploy.production]\nwaves = []"), "invalid");
+    assert!((0..20).any(|number| owner.upload("log", &[number]) == "too_many_uploads"));
+    assert_eq!(succeed(artifact, file), ACCEPTED);
+    packed.digest
+}
