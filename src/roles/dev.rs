@@ -115,6 +115,7 @@ impl ChildProcess {
             "gateway",
             "--listen",
             &options.gateway.to_string(),
+            "--all-envs",
             "--admin",
             &options.gateway_admin.to_string(),
             "--server",

@@ -100,6 +100,9 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<GatewayConfig> {
     if let Some(service) = args.service {
         config.listeners.iter_mut().for_each(|listener| listener.service = Some(service.clone()));
     }
+    args.hosts.iter().try_for_each(|(host, service)| config.hosts.name(host, service)).map_err(anyhow::Error::msg)?;
+    config.hosts.environments.extend(args.environments);
+    config.hosts.all_environments = args.all_envs;
     config.admin = args.admin.or(config.admin);
     config.zone = args.zone.unwrap_or(config.zone);
     config.session = Some(SessionConfig { servers: args.upstream.servers, token: token(globals, Role::Gateway)? });

@@ -50,7 +50,7 @@ impl Drop for SpareGateway {
 fn spawn(dev: &Dev, address: SocketAddr, admin: SocketAddr) -> Child {
     let log = dev.log_file();
     Command::new(SWELL)
-        .args(["gateway", "--name", "spare", "--config", "/dev/null"])
+        .args(["gateway", "--name", "spare", "--env", "production", "--config", "/dev/null"])
         .args(["--listen", &address.to_string(), "--admin", &admin.to_string(), "--server", &dev.api.to_string()])
         .args(["--data".as_ref(), dev.data().join("spare-gateway").as_os_str()])
         .env("SWELL_TOKEN", dev.create_token(&["spare", "--role", "gateway", "--all-envs"]))

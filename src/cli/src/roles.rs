@@ -5,7 +5,7 @@ use std::{net::SocketAddr, path::PathBuf};
 use clap::Args;
 
 use super::flag_values::{cpus, host_port, key_value, port_range};
-use swell_model::{fleet::PortRange, routing::table::ServiceKey, units::ByteSize};
+use swell_model::{fleet::PortRange, ids::EnvironmentName, routing::table::ServiceKey, units::ByteSize};
 
 /// The default data folder of a role: below `/var/lib/swell` for root, else below the user's state folder.
 pub fn default_data_dir(role: &str) -> PathBuf {
@@ -173,6 +173,15 @@ pub struct GatewayArgs {
     /// Address to serve requests on, routed by host, such as 0.0.0.0:80; repeat it for each address
     #[arg(long, value_name = "ADDR")]
     pub listen: Vec<SocketAddr>,
+    /// Host name and its service, such as shop.example.com=shop/production/web; repeat it for each host
+    #[arg(long = "host", value_name = "HOST=SERVICE", value_parser = key_value)]
+    pub hosts: Vec<(String, String)>,
+    /// Environment whose services are all served, as SERVICE.PIPELINE.ENVIRONMENT; repeat it for each environment
+    #[arg(long = "env", value_name = "NAME")]
+    pub environments: Vec<EnvironmentName>,
+    /// Serve every service of every environment in that way
+    #[arg(long)]
+    pub all_envs: bool,
     /// Service that receives every request, whatever its host
     #[arg(long, value_name = "PIPELINE/ENVIRONMENT/SERVICE")]
     pub service: Option<ServiceKey>,

@@ -10,12 +10,13 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use super::hosts::Hosts;
 use swell_model::{
     routing::{messages::ServedServices, table::ServiceKey},
     units::{ByteSize, Millis},
 };
 
-/// Configuration of a gateway. Every part has a default, so an empty table is valid.
+/// Configuration of a gateway. Every part has a default, but by default nothing is served.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GatewayConfig {
@@ -26,6 +27,9 @@ pub struct GatewayConfig {
     /// Where it accepts requests; at least one. The default is `127.0.0.1:7480`, routed by host.
     #[serde(rename = "listener")]
     pub listeners: Vec<Listener>,
+    /// The services of listeners that route by host.
+    #[serde(skip)]
+    pub hosts: Hosts,
     /// Address of the admin endpoints; `None` for none. Loopback unless set.
     pub admin: Option<SocketAddr>,
     /// File of the last table, so that the gateway serves after a restart without any server; `None` to keep it in memory only.
@@ -44,6 +48,7 @@ impl Default for GatewayConfig {
             name: "gateway".into(),
             zone: String::new(),
             listeners: vec![Listener { address: (Ipv4Addr::LOCALHOST, 7480).into(), service: None }],
+            hosts: Hosts::default(),
             admin: Some((Ipv4Addr::LOCALHOST, 7481).into()),
             table_file: None,
             session: None,
@@ -54,10 +59,13 @@ impl Default for GatewayConfig {
 }
 
 impl GatewayConfig {
-    /// Services that requests can come for: those of the listeners, or all when one of them routes by host.
+    /// Services whose routes it asks the servers for: at least those that requests can come for.
     pub fn serves(&self) -> ServedServices {
-        let services: Option<_> = self.listeners.iter().map(|listener| listener.service.clone()).collect();
-        services.map_or(ServedServices::All, ServedServices::Only)
+        if self.hosts.all_environments || !self.hosts.environments.is_empty() {
+            return ServedServices::All;
+        }
+        let pinned = self.listeners.iter().filter_map(|listener| listener.service.as_ref());
+        ServedServices::Only(pinned.chain(self.hosts.named.values()).cloned().collect())
     }
 
     /// Checks what the types cannot say.
@@ -67,6 +75,17 @@ impl GatewayConfig {
     pub fn check(&self) -> Result<(), String> {
         if self.listeners.is_empty() {
             return Err("there is no listener; add a [[listener]] with an address".into());
+        }
+        let by_host = self.listeners.iter().find(|listener| listener.service.is_none());
+        match (by_host, self.hosts == Hosts::default()) {
+            (Some(Listener { address, .. }), true) => {
+                return Err(format!(
+                    "nothing would be served on {address}; name a host with --host shop.example.com=shop/production/web, or a \
+                     whole environment with --env production (`host` and `env` in the file)"
+                ));
+            }
+            (None, false) => return Err("hosts are named, but `service` takes every request; remove one of them".into()),
+            _ => {}
         }
         if self.limits.header_bytes_max.0 < 8 << 10 {
             return Err("`header_bytes_max` is below 8 KiB, the least".into());
@@ -222,7 +241,7 @@ mod tests {
     fn server_address_with_scheme_is_refused_with_the_way_to_write_it() {
         let check = |server: &str| {
             let session = SessionConfig { servers: vec![server.to_owned()], token: String::new() };
-            GatewayConfig { session: Some(session), ..GatewayConfig::default() }.check()
+            GatewayConfig { session: Some(session), ..crate::tests::support::config() }.check()
         };
         for good in ["10.0.0.1:7400", "[::1]:7400", "swell.example:7400"] {
             assert_eq!(check(good), Ok(()));
@@ -235,14 +254,16 @@ mod tests {
     }
 
     #[test]
-    fn gateway_serves_all_services_unless_every_listener_has_one() {
-        let listener = |service: Option<&str>| Listener {
-            address: (Ipv4Addr::LOCALHOST, 0).into(),
-            service: service.map(|service| service.parse().unwrap()),
-        };
-        let serves = |listeners| GatewayConfig { listeners, ..GatewayConfig::default() }.serves();
-        assert_eq!(serves(vec![listener(Some("shop/production/web")), listener(None)]), ServedServices::All);
-        let ServedServices::Only(services) = serves(vec![listener(Some("shop/production/web"))]) else { panic!("all") };
-        assert_eq!(services.into_iter().map(|service| service.to_string()).collect::<Vec<_>>(), ["shop/production/web"]);
+    fn gateway_needs_something_to_serve_and_asks_for_those_routes() {
+        let mut config = GatewayConfig::default();
+        assert!(config.check().unwrap_err().starts_with("nothing would be served on 127.0.0.1:7480"));
+        let [shop, blog]: [ServiceKey; 2] = ["shop/prod/web", "blog/test/web"].map(|key| key.parse().unwrap());
+        config.listeners.push(Listener { address: (Ipv4Addr::LOCALHOST, 0).into(), service: Some(shop.clone()) });
+        config.hosts.name("blog.example", "blog/test/web").unwrap();
+        assert_eq!((config.check(), config.serves()), (Ok(()), ServedServices::Only([shop, blog].into())));
+        config.hosts.environments.insert("prod".parse().unwrap());
+        assert!(["other/prod/web", "blog/test/web"].iter().all(|key| config.serves().contains(&key.parse().unwrap())));
+        config.listeners.remove(0);
+        assert!(config.check().unwrap_err().contains("takes every request"));
     }
 }

@@ -118,8 +118,10 @@ pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: SocketAd
     }
 
     if !trust_forwarded {
-        headers.remove(X_FORWARDED_FOR);
-        headers.remove(header::FORWARDED);
+        let claims: Vec<HeaderName> = headers.keys().filter(|name| is_of_a_proxy(name)).cloned().collect();
+        for name in claims {
+            headers.remove(name);
+        }
     }
     let ip = peer.ip().to_canonical();
     if let Ok(address) = HeaderValue::from_str(&ip.to_string()) {
@@ -143,6 +145,15 @@ pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: SocketAd
     if let Ok(value) = HeaderValue::from_str(&forwarded) {
         append_to_list(headers, header::FORWARDED, value);
     }
+}
+
+/// Whether services take this field for the word of a proxy. CGI, WSGI and PHP read `_` as `-`.
+fn is_of_a_proxy(name: &HeaderName) -> bool {
+    let spelled = || name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
+    let is = |whole: &str| spelled().eq(whole.bytes());
+    let family = "x-forwarded-";
+    spelled().take(family.len()).eq(family.bytes())
+        || ["forwarded", "x-real-ip", "client-ip", "x-client-ip", "true-client-ip"].into_iter().any(is)
 }
 
 fn join_with(values: &[HeaderValue], separator: &[u8]) -> Option<HeaderValue> {
@@ -202,6 +213,9 @@ mod tests {
             ("host", "Shop.example:8080"),
             ("x-forwarded-for", "9.9.9.9"),
             ("x-forwarded-proto", "https"),
+            ("x-forwarded-port", "1"),
+            ("x_forwarded_for", "9.9.9.9"),
+            ("x-real-ip", "9.9.9.9"),
             ("forwarded", "for=9.9.9.9;proto=https"),
         ]);
         let host = host_of(&request).unwrap().unwrap();
@@ -219,6 +233,7 @@ mod tests {
             assert_eq!(headers["x-forwarded-host"], "Shop.example:8080");
             assert_eq!(headers["x-forwarded-proto"], proto);
             assert_eq!(headers["forwarded"], forwarded);
+            assert_eq!(["x-forwarded-port", "x_forwarded_for", "x-real-ip"].map(|name| headers.contains_key(name)), [trust; 3]);
         }
     }
 

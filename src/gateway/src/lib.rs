@@ -4,7 +4,7 @@
 //! The life of a request: [`listen`] (connection) → [`proxy`] (service, instance, attempts) → [`headers`] and [`body`] (what is
 //! passed on) → [`upgrade`] (tunnels). Beside it: [`table`] (the routes, swapped as a whole, in maps of [`shared_map`]), [`balance`]
 //! and [`endpoint`] (choice of an instance), [`retry`], [`measure`] (counts), [`admin`] (endpoints for probes and people),
-//! [`session`] (updates of the table) and [`table_file`] (the table on disk).
+//! [`hosts`] (what is served), [`session`] (updates of the table) and [`table_file`] (the table on disk).
 
 pub mod admin;
 pub mod balance;
@@ -12,6 +12,7 @@ pub mod body;
 pub mod config;
 pub mod endpoint;
 pub mod headers;
+pub mod hosts;
 pub mod listen;
 pub mod measure;
 pub mod problem;

@@ -82,7 +82,7 @@ impl Gateway {
     pub async fn bind(config: GatewayConfig) -> Result<Self, GatewayError> {
         config.check().map_err(GatewayError::Configured)?;
         let meters = Arc::new(Meters::default());
-        let table = TableHandle::new(config.zone.clone(), Arc::clone(&meters));
+        let table = TableHandle::new(config.zone.clone(), config.hosts.clone(), Arc::clone(&meters));
         let saved = match config.table_file.clone() {
             Some(path) => load(path).await,
             None => None,

@@ -228,19 +228,15 @@ impl Proxy {
 
     fn service(&self, host: Option<&Host>, pinned: Option<&ServiceKey>) -> Result<Arc<LiveService>, Refusal> {
         let table = self.table.load();
-        let found = match (pinned, host) {
-            (Some(key), _) => table.service(key),
-            (None, Some(host)) => table.service_for_host(&host.name),
-            (None, None) => None,
-        };
-        if let Some(service) = found {
+        let wanted = pinned.or_else(|| table.key_for_host(&host?.name));
+        if let Some(service) = wanted.and_then(|key| table.service(key)) {
             return Ok(Arc::clone(service));
         }
         if table.state_version == StateVersion::default() {
             let detail = "this gateway has no routes yet, it waits for a server; try again in a second";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail));
         }
-        Err(match pinned {
+        Err(match wanted {
             Some(key) => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("the service {key} is not deployed; deploy it")),
             None => Refusal::new(StatusCode::NOT_FOUND, unknown_host(host.map_or("", |host| host.name.as_str()), &table)),
         })
@@ -426,9 +422,14 @@ impl Proxy {
     }
 }
 
+/// The same words whether or not the cluster has such a service.
 fn unknown_host(host: &str, table: &LiveTable) -> String {
-    let known = if table.examples.is_empty() { "none, nothing is deployed".to_owned() } else { table.examples.join(", ") };
-    format!("no service has the host {host}; known: {known}")
+    let known = if table.examples.is_empty() {
+        "none, nothing is deployed in its environments".to_owned()
+    } else {
+        table.examples.join(", ")
+    };
+    format!("no service has the host {host}; known: {known}; `host` and `env` in this gateway's file say what it serves")
 }
 
 fn is_garbled(error: &(dyn std::error::Error + 'static)) -> bool {

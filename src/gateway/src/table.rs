@@ -22,6 +22,7 @@ use swell_model::{
 use super::{
     balance::{Candidate, Candidates},
     endpoint::{Endpoint, InFlight, now_ms},
+    hosts::Hosts,
     measure::{Meters, unix_second},
     retry::RetryBudget,
     shared_map::SharedMap,
@@ -40,8 +41,6 @@ pub struct LiveService {
     /// Instances that take new requests.
     pub candidates: Candidates,
     pub budget: Arc<RetryBudget>,
-    /// Its host names besides the prefix, in lower case.
-    hosts: Vec<String>,
 }
 
 /// A table, ready to be looked up.
@@ -49,11 +48,11 @@ pub struct LiveService {
 pub struct LiveTable {
     pub state_version: StateVersion,
     pub hash: RoutesHash,
-    /// Host prefixes of the first services, and `…` if there are more than [`EXAMPLES_MAX`].
+    /// The first hosts that are served, and `…` if there are more than [`EXAMPLES_MAX`].
     pub examples: Vec<String>,
     by_key: SharedMap<ServiceKey, Arc<LiveService>>,
-    /// Of several services with one host name the last counts.
-    by_host: SharedMap<String, BTreeSet<ServiceKey>>,
+    hosts: Arc<Hosts>,
+    /// Only the services that `hosts` serves under their prefix.
     by_prefix: SharedMap<String, ServiceKey>,
 }
 
@@ -65,10 +64,8 @@ impl LiveTable {
 
     /// Looks up the service of a host (lower case, without port): by configured host names first, then by
     /// [`ServiceKey::host_prefix`].
-    pub fn service_for_host(&self, host: &str) -> Option<&Arc<LiveService>> {
-        let configured = self.by_host.get(host).and_then(BTreeSet::last);
-        let key = configured.or_else(|| host_candidates(host).find_map(|name| self.by_prefix.get(name)));
-        key.and_then(|key| self.by_key.get(key))
+    pub fn key_for_host(&self, host: &str) -> Option<&ServiceKey> {
+        self.hosts.named.get(host).or_else(|| host_candidates(host).find_map(|name| self.by_prefix.get(name)))
     }
 
     /// Returns all services, in no order.
@@ -76,25 +73,14 @@ impl LiveTable {
         self.by_key.values()
     }
 
-    /// Replaces a service, or removes it.
-    fn set(&mut self, key: &ServiceKey, service: Option<Arc<LiveService>>) {
-        let before = self.by_key.get(key).cloned();
-        for host in before.iter().flat_map(|before| &before.hosts) {
-            self.change_host(host, |services| services.remove(key));
-        }
-        for host in service.iter().flat_map(|service| &service.hosts) {
-            self.change_host(host, |services| services.insert(key.clone()));
-        }
-        if before.is_some() != service.is_some() {
+    /// Replaces a service, or removes it. Returns whether a host came or went with it.
+    fn set(&mut self, key: &ServiceKey, service: Option<Arc<LiveService>>) -> bool {
+        let changes_hosts = self.hosts.serves_prefix_of(key) && self.by_key.get(key).is_some() != service.is_some();
+        if changes_hosts {
             self.by_prefix.set(&key.host_prefix(), service.is_some().then(|| key.clone()));
         }
         self.by_key.set(key, service);
-    }
-
-    fn change_host(&mut self, host: &String, change: impl FnOnce(&mut BTreeSet<ServiceKey>) -> bool) {
-        let mut services = self.by_host.get(host).cloned().unwrap_or_default();
-        change(&mut services);
-        self.by_host.set(host, Some(services).filter(|services| !services.is_empty()));
+        changes_hosts
     }
 }
 
@@ -132,10 +118,12 @@ struct Unsaved {
 }
 
 impl TableHandle {
-    /// An empty table of the default state version, for a gateway in `zone`.
-    pub fn new(zone: String, meters: Arc<Meters>) -> Self {
+    /// An empty table of the default state version, for a gateway in `zone` that serves `hosts`.
+    pub fn new(zone: String, hosts: Hosts, meters: Arc<Meters>) -> Self {
+        let examples = examples(&hosts, &RouteTable::default());
+        let live = ArcSwap::from_pointee(LiveTable { examples, hosts: Arc::new(hosts), ..LiveTable::default() });
         let (state_version, _) = watch::channel(StateVersion::default());
-        Self(Arc::new(Shared { live: ArcSwap::default(), zone, meters, source: Mutex::default(), state_version }))
+        Self(Arc::new(Shared { live, zone, meters, source: Mutex::default(), state_version }))
     }
 
     /// Puts the table after `update`, which is complete, in force at once for every request that has not been given to an instance
@@ -149,13 +137,16 @@ impl TableHandle {
         let is_whole = update.from.is_none();
         let changed = source.routes.update(update)?;
         let mut live = LiveTable::clone(&self.0.live.load());
+        let mut has_other_hosts = false;
         for key in &changed {
             let route = source.routes.services().get(key).map(Arc::clone);
             let service = route.map(|route| self.compile(key, &route, live.service(key), &mut source.endpoints));
-            live.set(key, service);
+            has_other_hosts |= live.set(key, service);
         }
         (live.state_version, live.hash) = (source.routes.state_version, source.routes.hash());
-        live.examples = examples(&source.routes);
+        if has_other_hosts {
+            live.examples = examples(&live.hosts, &source.routes);
+        }
         let state_version = live.state_version;
         self.0.live.store(Arc::new(live));
         source.note_unsaved(changed, is_whole);
@@ -256,8 +247,7 @@ impl TableHandle {
     ) -> Arc<LiveService> {
         let budget = before.map(|before| Arc::clone(&before.budget));
         let budget = budget.unwrap_or_else(|| Arc::new(RetryBudget::new(now_ms())));
-        let hosts = route.hosts.iter().map(|host| host.to_ascii_lowercase()).collect();
-        Arc::new(LiveService { key: key.clone(), candidates: self.candidates(key, route, endpoints), budget, hosts })
+        Arc::new(LiveService { key: key.clone(), candidates: self.candidates(key, route, endpoints), budget })
     }
 
     fn candidates(&self, key: &ServiceKey, route: &ServiceRoute, endpoints: &mut Endpoints) -> Candidates {
@@ -301,11 +291,11 @@ impl Source {
 }
 
 /// Returns the host names of some services, for answers to requests for unknown ones.
-fn examples(routes: &RouteTable) -> Vec<String> {
-    let mut examples: Vec<String> = routes.services().keys().take(EXAMPLES_MAX).map(ServiceKey::host_prefix).collect();
-    if routes.services().len() > examples.len() {
-        examples.push("…".to_owned());
-    }
+fn examples(hosts: &Hosts, routes: &RouteTable) -> Vec<String> {
+    let prefixes = routes.services().keys().filter(|key| hosts.serves_prefix_of(key)).map(ServiceKey::host_prefix);
+    let mut served = hosts.named.keys().cloned().chain(prefixes);
+    let mut examples: Vec<String> = served.by_ref().take(EXAMPLES_MAX).collect();
+    examples.extend(served.next().map(|_| "…".to_owned()));
     examples
 }
 
@@ -335,7 +325,7 @@ mod tests {
     use swell_model::units::BasisPoints;
 
     fn handle() -> TableHandle {
-        TableHandle::new("a".into(), Arc::default())
+        TableHandle::new("a".into(), Default::default(), Arc::default())
     }
 
     /// The update of one service to the state version with `index`.
@@ -391,37 +381,18 @@ mod tests {
 
     #[test]
     fn host_leads_to_its_service() {
-        let handle = handle();
-        let (blog, mut named) = route("blog/prod/web", vec![]);
-        Arc::make_mut(&mut named).hosts = vec!["Blog.Example".into()];
-        handle.apply(&table(1, vec![route("shop/prod/web", vec![]), (blog, named)])).unwrap();
+        let mut hosts = Hosts { all_environments: true, ..Hosts::default() };
+        hosts.name("Blog.Example", "blog/prod/web").unwrap();
+        let handle = TableHandle::new("a".into(), hosts, Arc::default());
+        handle.apply(&table(1, vec![route("shop/prod/web", vec![]), route("blog/prod/web", vec![])])).unwrap();
         let live = handle.load();
-        let found = |host: &str| live.service_for_host(host).map(|service| service.key.to_string());
+        let found = |host: &str| live.key_for_host(host).map(ServiceKey::to_string);
         assert_eq!(found("blog.example").as_deref(), Some("blog/prod/web"));
         assert_eq!(found("web.shop.prod").as_deref(), Some("shop/prod/web"));
         assert_eq!(found("web.shop.prod.lan.example").as_deref(), Some("shop/prod/web"));
         assert_eq!(found("xweb.shop.prod"), None);
         assert_eq!(found("www.blog.example"), None);
         assert_eq!(found("shop.prod"), None);
-    }
-
-    #[test]
-    fn host_of_a_service_that_left_it_leads_to_the_other_that_has_it() {
-        let handle = handle();
-        let named = |service: &str, hosts: &[&str]| {
-            let (key, mut named) = route(service, vec![]);
-            Arc::make_mut(&mut named).hosts = hosts.iter().map(|host| host.to_string()).collect();
-            (key, named)
-        };
-        let found = || handle.load().service_for_host("www.example").map(|service| service.key.to_string());
-        handle
-            .apply(&table(1, vec![named("blog/prod/web", &["www.example"]), named("shop/prod/web", &["www.example"])]))
-            .unwrap();
-        assert_eq!(found().as_deref(), Some("shop/prod/web"));
-        handle.update(change(&handle, 2, named("shop/prod/web", &[]))).unwrap();
-        assert_eq!(found().as_deref(), Some("blog/prod/web"));
-        handle.update(change(&handle, 3, named("blog/prod/web", &[]))).unwrap();
-        assert_eq!(found(), None);
     }
 
     #[test]

@@ -1,7 +1,5 @@
 //! What crosses the gateway and what it refuses.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -36,13 +34,13 @@ async fn mirror() -> Upstream {
 async fn request_is_routed_by_host() {
     let (shop, blog) = (Upstream::named("shop").await, Upstream::named("blog").await);
     let mut config = config();
+    config.hosts.name("blog.example", "blog/prod/web").unwrap();
     config.listeners.push(Listener { address: "127.0.0.1:0".parse().unwrap(), service: Some("blog/prod/web".parse().unwrap()) });
     let gateway = Running::with(config).await;
     let no_table = gateway.get("/").await;
     assert!(no_table.0 == 503 && no_table.1.contains("no routes yet"), "{no_table:?}");
 
-    let mut blog_route = route("blog/prod/web", vec![instance(blog.address, "a")]);
-    Arc::make_mut(&mut blog_route.1).hosts = vec!["blog.example".into()];
+    let blog_route = route("blog/prod/web", vec![instance(blog.address, "a")]);
     let empty = route("idle/prod/web", vec![]);
     let services = vec![route(SERVICE, vec![instance(shop.address, "a")]), blog_route, empty];
     gateway.table.apply(&table(1, services)).unwrap();
@@ -57,13 +55,40 @@ async fn request_is_routed_by_host() {
     let (status, body) = ask(0, "nobody.example").await;
     assert!(
         status == 404
-            && body.contains("no service has the host nobody.example; known: web.blog.prod, web.idle.prod, web.shop.prod"),
+            && body.contains(
+                "no service has the host nobody.example; known: blog.example, web.blog.prod, web.idle.prod, web.shop.prod"
+            ),
         "{status} {body}"
     );
     let answer = gateway.raw("GET / HTTP/1.1\r\nHost: web.idle.prod\r\nConnection: close\r\n\r\n").await.to_lowercase();
     for part in ["http/1.1 503", "retry-after: 1", "application/problem+json", "no instance of idle/prod/web"] {
         assert!(answer.contains(part), "{answer}");
     }
+}
+
+#[tokio::test]
+async fn service_outside_the_configuration_is_neither_served_nor_named_whatever_servers_send() {
+    let upstream = Upstream::named("reached").await;
+    let mut config = config();
+    config.hosts = crate::hosts::Hosts { environments: ["prod".parse().unwrap()].into(), ..Default::default() };
+    config.hosts.name("preview.example", "shop/staging/web").unwrap();
+    config.hosts.name("soon.example", "soon/prod/web").unwrap();
+    let gateway = Running::with(config).await;
+    let services = [SERVICE, "shop/staging/web", "internal/staging/admin"];
+    gateway.table.apply(&table(1, services.map(|key| route(key, vec![instance(upstream.address, "a")])).into())).unwrap();
+    let ask = async |host: &str| {
+        let request = Request::get(format!("http://{}/", gateway.address())).header("host", host);
+        let (status, body) = fetch(&client(), request.body(Full::default()).unwrap()).await;
+        (status, body.replace(host, "HOST"))
+    };
+    assert_eq!([ask("web.shop.prod").await.0, ask("preview.example").await.0, ask("soon.example").await.0], [200, 200, 503]);
+    let unknown = ask("no.such.thing").await;
+    assert!(unknown.0 == 404 && unknown.1.contains("known: preview.example, soon.example, web.shop.prod;"), "{unknown:?}");
+    for hidden in ["admin.internal.staging", "admin.internal.staging.prod", "web.shop.staging", "preview.example.org"] {
+        assert_eq!(ask(hidden).await, unknown, "{hidden}");
+    }
+    let absolute = "GET http://admin.internal.staging/ HTTP/1.1\r\nHost: web.shop.prod\r\nConnection: close\r\n\r\n";
+    assert!(gateway.raw(absolute).await.starts_with("HTTP/1.1 404"));
 }
 
 #[tokio::test]
@@ -93,6 +118,7 @@ async fn request_without_host_reaches_pinned_service_with_one() {
     let mirror = mirror().await;
     let mut config = config();
     config.listeners[0].service = Some(SERVICE.parse().unwrap());
+    config.hosts = Default::default();
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[mirror.address])).unwrap();
     let answer = gateway.raw("GET /old HTTP/1.0\r\n\r\n").await;
@@ -268,15 +294,10 @@ async fn http2_is_accepted_and_grpc_passed_on_with_trailers() {
         Response::new(BodyExt::boxed(StreamBody::new(futures::stream::iter(frames))))
     })
     .await;
-    let gateway = Running::start(table(
-        1,
-        vec![{
-            let mut any = route(SERVICE, vec![instance(upstream.address, "a")]);
-            Arc::make_mut(&mut any.1).hosts = vec!["127.0.0.1".into()];
-            any
-        }],
-    ))
-    .await;
+    let mut config = config();
+    config.hosts.name("127.0.0.1", SERVICE).unwrap();
+    let gateway = Running::with(config).await;
+    gateway.table.apply(&table(1, vec![route(SERVICE, vec![instance(upstream.address, "a")])])).unwrap();
     let client: TestClient = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
     for (content_type, version) in [("application/grpc", "HTTP/2.0"), ("text/plain", "HTTP/1.1")] {
         let request = Request::post(format!("http://{}/x", gateway.address())).header("content-type", content_type);

@@ -28,7 +28,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{Gateway, GatewayConfig, Listener, TableHandle};
+use crate::{Gateway, GatewayConfig, Listener, TableHandle, hosts::Hosts};
 use swell_model::{
     rollout::assignment::StateVersion,
     routing::table::{Instance, InstanceState, RouteTable, ServiceKey, ServiceRoute},
@@ -216,6 +216,7 @@ pub fn config() -> GatewayConfig {
     GatewayConfig {
         zone: "a".into(),
         listeners: vec![Listener { address: any, service: None }],
+        hosts: Hosts { all_environments: true, ..Hosts::default() },
         admin: Some(any),
         ..GatewayConfig::default()
     }

@@ -136,5 +136,5 @@ fn service_route(
         service: service.clone(),
     };
     let weights = Weights { version: applied, ..Weights::default() };
-    (key, Arc::new(ServiceRoute { version: applied, hosts: Vec::new(), releases, weights }))
+    (key, Arc::new(ServiceRoute { version: applied, releases, weights }))
 }

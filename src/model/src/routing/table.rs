@@ -21,7 +21,7 @@ pub struct ServiceKey {
 }
 
 impl ServiceKey {
-    /// Host name under which every gateway serves this service, by itself or as the beginning of a longer one:
+    /// Host name under which the gateways of its environment serve this service, by itself or as the beginning of a longer one:
     /// `web.shop.production`, so also `web.shop.production.example.com`.
     pub fn host_prefix(&self) -> String {
         format!("{}.{}.{}", self.service, self.pipeline, self.environment)
@@ -148,11 +148,8 @@ pub struct ServiceHash {
 /// The route to one service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ServiceRoute {
-    /// Log index of the last change of instances or host names. For people only, since servers may differ in it.
+    /// Log index of the last change of instances. For people only, since servers may differ in it.
     pub version: u64,
-    /// Host names besides [`ServiceKey::host_prefix`]: whole names in lower case, without a port.
-    #[serde(default)]
-    pub hosts: Vec<String>,
     /// Instances by release.
     pub releases: BTreeMap<ReleaseId, Vec<Instance>>,
     pub weights: Weights,
@@ -162,7 +159,7 @@ impl ServiceRoute {
     /// Hashes of this route to `key`, without its versions.
     pub fn hash(&self, key: &ServiceKey) -> ServiceHash {
         ServiceHash {
-            instances: hash_of(&("instances", key, &self.hosts, &self.releases)),
+            instances: hash_of(&("instances", key, &self.releases)),
             weights: hash_of(&("weights", key, &self.weights.shares)),
         }
     }
@@ -249,7 +246,7 @@ mod tests {
             state: InstanceState::Draining,
         };
         let releases = BTreeMap::from([("shop@3".parse().unwrap(), vec![instance])]);
-        let route = ServiceRoute { version: 3, hosts: vec!["shop.example".into()], releases, weights: Weights::default() };
+        let route = ServiceRoute { version: 3, releases, weights: Weights::default() };
         RouteTable::new(StateVersion { cluster: 1, index }, [("shop/production/web".parse().unwrap(), Arc::new(route))])
     }
 
@@ -271,7 +268,7 @@ mod tests {
         let weights = Weights { version: 8, shares: BTreeMap::from([("shop@3".parse().unwrap(), BasisPoints(0))]) };
         changed.insert(key.clone(), Arc::new(ServiceRoute { weights, ..route.clone() }));
         assert_ne!(changed.hash(), table(7).hash());
-        changed.insert(key.clone(), Arc::new(ServiceRoute { hosts: Vec::new(), ..route }));
+        changed.insert(key.clone(), Arc::new(ServiceRoute { releases: BTreeMap::new(), ..route }));
         assert_ne!(changed.hash(), table(7).hash());
         changed.remove(&key);
         assert_eq!(changed.hash(), RoutesHash::default());

@@ -131,9 +131,8 @@ impl RouteUpdate {
 
 fn service_bytes_max(route: &ServiceRoute) -> usize {
     let instances: usize = route.releases.values().map(Vec::len).sum();
-    let hosts: usize = route.hosts.iter().map(|host| host.len() + 8).sum();
     let entries = 1 + route.releases.len() + route.weights.shares.len();
-    INSTANCE_BYTES_MAX * instances + ENTRY_BYTES_MAX * entries + hosts
+    INSTANCE_BYTES_MAX * instances + ENTRY_BYTES_MAX * entries
 }
 
 impl RouteTable {

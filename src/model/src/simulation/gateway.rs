@@ -54,9 +54,8 @@ impl Gateway {
 /// The update from one table to another, as a server sends it.
 pub fn difference(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
     let (before, after) = (from.services(), to.services());
-    let is_same = |old: &ServiceRoute, new: &ServiceRoute| {
-        old.hosts == new.hosts && old.releases == new.releases && old.weights.shares == new.weights.shares
-    };
+    let is_same =
+        |old: &ServiceRoute, new: &ServiceRoute| old.releases == new.releases && old.weights.shares == new.weights.shares;
     let is_changed = |key: &ServiceKey| before.get(key).is_none_or(|old| !is_same(old, &after[key]));
     let services = after.iter().filter(|(key, _)| is_changed(key)).map(|(key, route)| (key.clone(), Arc::clone(route)));
     RouteUpdate {
