@@ -26,6 +26,11 @@ use super::{
 use swell_model::digest::Digest;
 use swell_system::disk_space::{self, NoSpace, SpaceError};
 
+/// How many times its size an upload may unpack to. Programs and text reach 3 to 20, zeros 30,000.
+pub const EXPANSION_MAX: u64 = 100;
+/// Bytes that an upload may unpack to however small it is.
+const ANY_EXPANSION_BYTES: u64 = 64 << 20;
+
 /// Bounds of an archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
@@ -46,8 +51,14 @@ impl Limits {
         Self { unpacked_bytes_max: manifest.unpacked_size, expected, ..Self::of_any() }
     }
 
-    /// The bounds of any artifact, without its manifest.
-    pub fn of_any() -> Self {
+    /// The bounds of an archive of `size` bytes without a manifest: reading it costs in proportion to what sending it did.
+    pub fn of_upload(size: u64) -> Self {
+        let unpacked_bytes_max = size.saturating_mul(EXPANSION_MAX).clamp(ANY_EXPANSION_BYTES, CONTENT_BYTES_MAX);
+        Self { unpacked_bytes_max, ..Self::of_any() }
+    }
+
+    /// The bounds of any artifact.
+    fn of_any() -> Self {
         Self {
             entries_max: tree::ENTRIES_MAX,
             unpacked_bytes_max: CONTENT_BYTES_MAX,
@@ -197,6 +208,10 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
         let mut entry = entry.map_err(damaged)?;
         if names.take(&mut entry)? {
             continue;
+        }
+        // By its header, before any of it is decompressed.
+        if entry.raw_file_position().saturating_add(entry.size()) > limits.bytes_max() {
+            return Err(UnpackError::TooLarge(limits.bytes_max()));
         }
         entries += 1;
         if entries > limits.entries_max {

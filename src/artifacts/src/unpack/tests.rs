@@ -158,6 +158,12 @@ fn device_or_set_id_bit_is_refused() {
 }
 
 #[test]
+fn upload_may_unpack_to_a_hundred_times_its_size() {
+    let most = [640_000, 10 << 20, u64::MAX].map(|size| Limits::of_upload(size).bytes_max());
+    assert_eq!(most, [64 << 20, 1000 << 20, CONTENT_BYTES_MAX]);
+}
+
+#[test]
 fn decompression_bomb_is_stopped() {
     let zeros = entry(EntryType::Regular, "bomb", "", 0o644, &vec![0; 64 << 20]);
     assert!(matches!(refused(&archive(&[zeros])), UnpackError::TooLarge(_)));

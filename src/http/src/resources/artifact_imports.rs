@@ -174,7 +174,8 @@ async fn store(app: &App, archive: impl Stream<Item = io::Result<Bytes>> + Send 
 async fn unpacked(store: &dyn ContentStore, stored: Stored) -> Result<(Digest, u64), Problem> {
     let content = store.get_range(stored.digest, 0..stored.size).await?;
     let (sender, chunks) = mpsc::channel(4);
-    let reading = tokio::task::spawn_blocking(move || unpack::inspect(Bridge { chunks, left: Bytes::new() }, &Limits::of_any()));
+    let limits = Limits::of_upload(stored.size);
+    let reading = tokio::task::spawn_blocking(move || unpack::inspect(Bridge { chunks, left: Bytes::new() }, &limits));
     // Fails only when the reader has seen enough: its answer says why.
     if content.map(Ok).try_for_each(|chunk| sender.send(chunk)).await.is_err() {
         tracing::debug!("an archive was not read to its end");
@@ -190,6 +191,15 @@ fn not_unpacked(error: &UnpackError) -> Problem {
             "not_an_archive",
             format!("failed to read the archive: {why}"),
             "send an archive packed by `swell artifact push` or a package phase",
+        ),
+        UnpackError::TooLarge(most) => (
+            "harmful_archive",
+            format!(
+                "the archive unpacks to more than {}, the most for its size: none may grow over {} times; no release was made",
+                ByteSize(*most),
+                unpack::EXPANSION_MAX
+            ),
+            "leave out large files that are sparse or mostly zeros, and let the service make them",
         ),
         _ => (
             "harmful_archive",

@@ -192,6 +192,16 @@ fn with_entry(kind: tar::EntryType, path: &str, link: &str) -> Vec<u8> {
     zstd::encode_all(&tar[..], 1).unwrap()
 }
 
+/// The beginning of an archive with 20 GiB in one file. Whoever went on to read the file would find the archive damaged.
+fn head_of_a_bomb() -> Vec<u8> {
+    let mut header = tar::Header::new_gnu();
+    header.set_path("zeros").unwrap();
+    header.set_mode(0o644);
+    header.set_size(20 << 30);
+    header.set_cksum();
+    zstd::encode_all(&header.as_bytes()[..], 1).unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn harmful_archive_is_refused_and_makes_no_release() {
     use tar::EntryType;
@@ -204,6 +214,7 @@ async fn harmful_archive_is_refused_and_makes_no_release() {
         (with_entry(EntryType::Char, "null", ""), "it is a device"),
         (with_entry(EntryType::Fifo, "pipe", ""), "it is a fifo"),
         (with_entry(EntryType::Regular, "web", ""), "`web` twice"),
+        (head_of_a_bomb(), "unpacks to more than 64MiB"),
     ] {
         let (status, body) = push(&server, 1, FILE, archive).await;
         assert_eq!(status, StatusCode::UNPROCESSABLE_ENTITY, "{body}");
