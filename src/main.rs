@@ -6,7 +6,7 @@ use std::{ffi::OsStr, path::Path, process::ExitCode};
 
 use swell_artifacts::pack::{PackOptions, pack};
 use swell_cli::{Check, Cli, Command, Hooks};
-use swell_sandbox::{isolation, shim};
+use swell_sandbox::{isolation, shim, volume};
 
 /// Also for the C++ of RocksDB, which its `override` feature serves.
 #[global_allocator]
@@ -20,6 +20,10 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
     };
+    if matches!(command, Command::Runner(_)) {
+        // Fails only where containers do too, which the runner finds out and says.
+        volume::keep_mounts_to_this_process().ok();
+    }
     let ended = match command {
         Command::Dev(args) => roles::run(globals.json, |stop| roles::dev::run(roles::options::dev(args), stop)),
         Command::Server(args) => roles::options::server(args, &globals)

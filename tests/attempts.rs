@@ -25,6 +25,7 @@ use swell_model::{
     build::{
         AttemptEnd, Build, BuildFailure, BuildState, Cause, LossReason, Phase, Resources,
         assignment::AttemptKey,
+        caps::{BuildCaps, BuildLimits},
         report::{AttemptReport, UploadKind},
     },
     command::{self, Action, BuildAction, FleetAction, PipelineAction},
@@ -37,7 +38,7 @@ use swell_model::{
     rejection::{Rejection, RuleError},
     release::Artifact,
     tables::{MemoryTables, ReadTables, key},
-    units::{ByteSize, Timestamp},
+    units::{ByteSize, Millis, Timestamp},
 };
 use swell_runner::{
     AttemptJob, Attempts, AttemptsOptions, GitSource,
@@ -55,6 +56,17 @@ const GOOD: &str =
     "[build]\nrun = \"make\"\nmemory = \"256MiB\"\n[test]\nrun = \"make check\"\n[package]\nrun = \"make install prefix=$OUT\"\n";
 const MAKEFILE: &str = "all:\n\t@echo built $$SWELL_PIPELINE >> built; echo compiling\ncheck:\n\t@test -f built; echo café; echo warned >&2\n\
     install:\n\t@mkdir -p $(prefix)/bin; cp built $(prefix)/bin/app; chmod +x $(prefix)/bin/app; date -d @$$SOURCE_DATE_EPOCH > $(prefix)/when\n";
+
+const CAPS: BuildCaps = BuildCaps {
+    total: Resources { cpu_millis: 8000, memory: ByteSize(8 << 30) },
+    each: BuildLimits {
+        resources: Resources { cpu_millis: 2000, memory: ByteSize(3 << 30) },
+        disk: ByteSize(1 << 30),
+        timeout: Millis::from_secs(3600),
+    },
+    inodes: 128_000,
+    pids: 500,
+};
 
 /// State that outlives the process: every command that was applied is a line of a file.
 struct State {
@@ -96,7 +108,7 @@ impl State {
     fn propose_now(&self, proposal: Proposal) -> Result<command::Outcome, ProposeError> {
         let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } = proposal;
         let at = Timestamp(self.tables.lock().unwrap().1 * 1000);
-        let monotonic = swell_model::clock::MonotonicTime { run: 1, elapsed: swell_model::units::Millis(at.0) };
+        let monotonic = swell_model::clock::MonotonicTime { run: 1, elapsed: Millis(at.0) };
         let command = command::Command { action, principal, at, monotonic, idempotency_key, fingerprint, epoch, if_revision };
         let outcome = self.apply(&command)?;
         let mut file = fs::OpenOptions::new().create(true).append(true).open(&self.file).unwrap();
@@ -210,6 +222,7 @@ impl Place {
             shim: ShimRuntime::with_executable(SWELL),
             isolation,
             allow_unisolated: true,
+            caps: CAPS,
         };
         let attempts = Attempts::open(options, mirrors, Arc::new(Server(state.clone(), content.clone()))).await.unwrap();
         Self { root: root.to_owned(), _owned: None, state, content, attempts }
@@ -227,7 +240,7 @@ impl Place {
             git_ref: "refs/heads/main".into(),
             cause: Cause::Manual,
             again: true,
-            resources: Resources::default(),
+            resources: Resources::asked_by(&Default::default()),
         };
         let Subject::Build(build) = self.state.say(request).unwrap().subject else { panic!("no build") };
         self.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
@@ -267,6 +280,13 @@ impl Place {
             self.attempts.discard(build, attempt).await;
         }
         self.assert_nothing_left();
+        eventually("its loop devices are free", || self.loop_devices() == 0).await;
+    }
+
+    fn loop_devices(&self) -> usize {
+        let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
+        let files = devices.filter_map(|device| fs::read_to_string(device.path().join("loop/backing_file")).ok());
+        files.filter(|file| file.contains(self.root.file_name().unwrap().to_str().unwrap())).count()
     }
 
     fn assert_nothing_left(&self) {
@@ -283,6 +303,16 @@ impl Place {
             let ours: Vec<_> =
                 groups.map(|entry| entry.file_name()).filter(|name| name.to_string_lossy().starts_with(&tag)).collect();
             assert!(ours.is_empty(), "control groups left: {ours:?}");
+        }
+    }
+}
+
+/// A test that fails leaves no volume mounted.
+impl Drop for Place {
+    fn drop(&mut self) {
+        let attempts = self._owned.iter().flat_map(|root| fs::read_dir(root.path().join("runner/attempts")));
+        for attempt in attempts.flatten().flatten() {
+            umount2(&attempt.path().join("disk"), MntFlags::MNT_DETACH).ok();
         }
     }
 }
@@ -330,6 +360,9 @@ macro_rules! needs_isolation {
         }
     };
 }
+
+#[path = "attempts/limits.rs"]
+mod limits;
 
 fn failure(build: &Build) -> BuildFailure {
     match build.attempts.last().unwrap().end.clone() {
@@ -428,7 +461,7 @@ async fn phases_that_are_not_given_are_skipped() {
     assert_eq!(build.state, BuildState::ReadyToDeploy, "{:?}", build.attempts);
     let skipped: Vec<_> = build.attempts[0].phases.iter().map(|phase| phase.skipped).collect();
     assert_eq!(skipped, [false, true, true, false, false]);
-    let env = fs::read_to_string(place.root.join(format!("runner/attempts/{}-1/out/env", build.id))).unwrap();
+    let env = fs::read_to_string(place.root.join(format!("runner/attempts/{}-1/disk/out/env", build.id))).unwrap();
     for expected in [
         "CI=true",
         "SOURCE_DATE_EPOCH=1700000000",
@@ -609,7 +642,7 @@ async fn without_isolation_it_is_said_loudly() {
 
 /// How often `[build]` ran, by what it left in the artifact.
 fn times_built(place: &Place, build: BuildId) -> usize {
-    let kept = fs::read_to_string(place.root.join(format!("runner/attempts/{build}-1/out/bin/app"))).unwrap();
+    let kept = fs::read_to_string(place.root.join(format!("runner/attempts/{build}-1/disk/out/bin/app"))).unwrap();
     kept.lines().count()
 }
 
@@ -692,7 +725,7 @@ async fn a_running_phase_survives_its_server_and_is_adopted_or_removed() {
     for adopt in [true, false] {
         let build = place.assign(&place.head());
         let mut child = child_command(&place, build, None).spawn().unwrap();
-        let workspace = place.root.join(format!("runner/attempts/{build}-1/workspace"));
+        let workspace = place.root.join(format!("runner/attempts/{build}-1/disk/workspace"));
         eventually("the phase runs", || workspace.join("built").exists()).await;
         child.kill().unwrap();
         child.wait().unwrap();
@@ -716,11 +749,11 @@ async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
     let ends = [("canceled", BuildState::Canceled), ("disk", BuildState::BuildFailed), ("a stranger", BuildState::Queued)];
     for (why, expected) in ends {
         let place =
-            Place::new("[build]\nrun = \"head -c 40M /dev/zero > fat; touch begun; exec sleep 600\"\ndisk = \"16MiB\"\n[package]\nrun = \"true\"\n")
+            Place::new("[build]\nrun = \"head -c 40M /dev/zero > fat 2>&- || true; touch begun; exec sleep 600\"\ndisk = \"16MiB\"\n[package]\nrun = \"true\"\n")
                 .await;
         let build = place.assign(&place.head());
         let mut child = child_command(&place, build, None).spawn().unwrap();
-        let begun = place.root.join(format!("runner/attempts/{build}-1/workspace/begun"));
+        let begun = place.root.join(format!("runner/attempts/{build}-1/disk/workspace/begun"));
         eventually("the phase runs", || begun.exists()).await;
         // The server asks the phase to end, and dies at once.
         child.kill().unwrap();

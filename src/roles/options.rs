@@ -39,6 +39,7 @@ pub fn runner(args: RunnerArgs, globals: &Globals) -> Result<runner::Options> {
     Ok(runner::Options {
         data: args.data.unwrap_or_else(|| default_data_dir("runner")),
         membership: Membership { servers: args.servers, token: token(globals, Role::Runner)?, resources },
+        caps: args.caps.within(resources),
         allow_unisolated: args.allow_unisolated,
     })
 }

@@ -7,7 +7,10 @@ use std::{
 
 use anyhow::{Result, anyhow};
 use swell_git::Mirrors;
-use swell_model::{build::Resources, units::ByteSize};
+use swell_model::{
+    build::{Resources, caps::BuildCaps},
+    units::ByteSize,
+};
 use swell_runner::{
     AttemptsOptions,
     service::{self, Membership, RunnerError},
@@ -27,20 +30,22 @@ pub struct Options {
     /// Folder for attempts and mirrors; one runner at a time may use it.
     pub data: PathBuf,
     pub membership: Membership,
+    /// The most that builds get, whatever they ask.
+    pub caps: BuildCaps,
     /// Run builds as plain processes where this machine forbids namespaces; only for `swell dev`.
     pub allow_unisolated: bool,
 }
 
 /// Runs a runner until `stop`. Phases that it started keep running.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
-    let Options { data, membership, allow_unisolated } = options;
+    let Options { data, membership, caps, allow_unisolated } = options;
     open_files_max();
     private_folder(&data)?;
     lock_until_exit(&data).await?;
     let isolation = probe_isolation(allow_unisolated).await?;
     let mirrors = Mirrors::open(data.join("mirrors")).await?;
     tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
-    let attempts = AttemptsOptions { data_dir: data, shim: ShimRuntime::default(), isolation, allow_unisolated };
+    let attempts = AttemptsOptions { data_dir: data, shim: ShimRuntime::default(), isolation, allow_unisolated, caps };
     service::run(membership, attempts, mirrors, stop).await.map_err(|error| match error {
         RunnerError::Token(_) => misconfigured(error.into()),
         error => error.into(),

@@ -42,6 +42,7 @@ enum Sign {
 
 const NEEDS: &[Need] = &[
     Need { package: "git", why: "fetches and serves repositories", sign: Sign::Program("git") },
+    Need { package: "e2fsprogs", why: "makes the disks of builds", sign: Sign::File(&["/usr/sbin", "/sbin"], "mke2fs") },
     Need { package: "make", why: "builds RocksDB and the samples", sign: Sign::Program("make") },
     Need { package: "g++", why: "compiles RocksDB", sign: Sign::Program("c++") },
     Need { package: "clang", why: "reads C headers for bindings", sign: Sign::Program("clang") },

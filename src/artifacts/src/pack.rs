@@ -8,7 +8,7 @@
 //! digests are compared between equal versions of this program, and the digest of the tar is kept beside.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     ffi::CStr,
     fs::File,
     io::{self, Read, Write},
@@ -31,7 +31,7 @@ use super::{
     pieces::{Content, ContentHasher},
     tree::{self, NamesBudget, Root, as_path},
 };
-use swell_model::digest::Digest;
+use swell_model::{digest::Digest, units::ByteSize};
 
 /// Options of packing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +88,9 @@ pub enum PackError {
         /// Bytes of its tar, or a little more.
         size: u64,
     },
+    /// More bytes than the caller allows.
+    #[error("the files to pack are {} long with their holes, more than the {} allowed", ByteSize(*length), ByteSize(*bytes_max))]
+    TooLong { length: u64, bytes_max: u64 },
     /// The tree changed meanwhile.
     #[error("`{}` changed while it was packed; stop all processes before the package phase ends", .0.display())]
     Changed(PathBuf),
@@ -112,6 +115,11 @@ const NAME_FIELD_BYTES: usize = 100;
 /// Packs the folder `dir` and writes the artifact to `out`. Memory: the names, at most 256 MiB and
 /// once more while folders are listed, and about 150 bytes an entry; no file is read whole.
 pub fn pack(dir: &Path, out: impl Write, options: PackOptions) -> Result<Packed> {
+    pack_at_most(dir, out, options, u64::MAX)
+}
+
+/// As [`pack`], unless the files are longer than `bytes_max` together, with their holes: then none of them is read.
+pub fn pack_at_most(dir: &Path, out: impl Write, options: PackOptions, bytes_max: u64) -> Result<Packed> {
     let read = |action| move |source| PackError::Read { action, path: dir.to_owned(), source };
     let mut root = Root::open(dir).map_err(read("open"))?;
     let mut nodes = Vec::new();
@@ -123,6 +131,10 @@ pub fn pack(dir: &Path, out: impl Write, options: PackOptions) -> Result<Packed>
         return Err(PackError::Empty(dir.to_owned()));
     }
 
+    let length = length_of_files(&nodes);
+    if length > bytes_max {
+        return Err(PackError::TooLong { length, bytes_max });
+    }
     let tar_size_max = tar_size_max(dir, &nodes)?;
     // What cannot be compressed grows by a few bytes a block of 128 KiB; this bound is far above.
     let size_max = tar_size_max + tar_size_max / 128 + (1 << 20);
@@ -158,6 +170,16 @@ pub fn pack(dir: &Path, out: impl Write, options: PackOptions) -> Result<Packed>
     sink.out.flush().map_err(PackError::Write)?;
     let Content { digest, size, piece_length, pieces } = sink.hasher.finish();
     Ok(Packed { digest, size, piece_length, pieces, unpacked_digest, unpacked_size, files })
+}
+
+/// Bytes that packing `nodes` reads: a file with several names counts once.
+fn length_of_files(nodes: &[Node]) -> u64 {
+    let mut linked = HashSet::new();
+    let length = |node: &Node| match &node.kind {
+        Kind::File(file) if file.links == 1 || linked.insert(file.inode) => file.size,
+        _ => 0,
+    };
+    nodes.iter().map(length).fold(0, u64::saturating_add)
 }
 
 /// An upper bound on the tar of `nodes`, if that is not too large.

@@ -22,6 +22,7 @@
 //! - `interrupt`: Ctrl-C
 
 pub mod args;
+mod build_caps;
 mod check;
 mod client;
 mod commands;

@@ -143,7 +143,7 @@ fn form(arg: &Arg) -> Form {
         ArgAction::SetTrue => Form::Switch,
         ArgAction::Append if kind == TypeId::of::<(String, String)>() => Form::Pairs,
         ArgAction::Append => Form::Texts,
-        _ if kind == TypeId::of::<f64>() => Form::Number,
+        _ if kind == TypeId::of::<f64>() || kind == TypeId::of::<u64>() => Form::Number,
         _ => Form::Text,
     }
 }

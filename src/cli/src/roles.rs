@@ -4,7 +4,10 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use clap::Args;
 
-use super::flag_values::{cpus, host_port, key_value, port_range};
+use super::{
+    build_caps::BuildCapsArgs,
+    flag_values::{cpus, host_port, key_value, port_range},
+};
 use swell_model::{fleet::PortRange, ids::EnvironmentName, routing::table::ServiceKey, units::ByteSize};
 
 /// The default data folder of a role: below `/var/lib/swell` for root, else below the user's state folder.
@@ -99,6 +102,8 @@ pub struct RunnerArgs {
     /// Memory that builds may use, such as 8GiB [default: three quarters]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<ByteSize>,
+    #[command(flatten)]
+    pub caps: BuildCapsArgs,
     /// Run builds as plain processes where this machine forbids containers; only for `swell dev`
     #[arg(long, hide = true)]
     pub allow_unisolated: bool,

@@ -7,10 +7,11 @@ use super::{
     folder::{CheckedOut, now},
     run::{Run, Stop, lost},
     transfer::fetch_hosted,
+    verdict::capped,
 };
 use swell_git::GitError;
 use swell_model::{
-    build::{AttemptEnd, BuildFailure, Phase, PhaseRecord},
+    build::{AttemptEnd, BuildFailure, LossReason, Phase, PhaseRecord, Resources, caps::BuildLimits},
     pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
     units::Millis,
 };
@@ -19,6 +20,7 @@ impl Run {
     /// Checks out, unless that was done before.
     pub(super) async fn check_out(&mut self) -> Result<CheckedOut, Stop> {
         if let Some(done) = &self.record.checkout {
+            self.open_disk().await?;
             return Ok(done.clone());
         }
         let begun = self.begin(Phase::Checkout).await?;
@@ -28,10 +30,11 @@ impl Run {
         self.line(Phase::Checkout, &line)?;
         swell_system::crash::point("attempt::before_checkout");
         let source = self.job.source.clone();
-        let folder = self.folder.clone();
-        self.aside(move || folder.clear_workspace()).await??;
         let done = self.unless_stopped(self.fetch(source)).await??;
         swell_system::crash::point("attempt::checked_out");
+        for line in capped(BuildLimits::asked_by(&done.file), self.inner.options.caps.grant(&done.file)) {
+            self.line(Phase::Checkout, &line)?;
+        }
         self.record.checkout = Some(done.clone());
         let took = Millis(started.elapsed().as_millis() as u64);
         self.end_well(PhaseRecord { ended_at: Some(now()), ..begun }, took).await?;
@@ -49,7 +52,19 @@ impl Run {
         // Before the rest is laid out, so that a mistake in it is told at once.
         let bytes = mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;
         let file = read_file(path, &bytes).map_err(|failure| Stop::End(AttemptEnd::Failed(failure)))?;
-        let checkout = mirror.checkout(&commit, &self.folder.workspace()).await.map_err(stop_for)?;
+        let granted = self.inner.options.caps.grant(&file);
+        // Whoever asks for a build by hand has not read its file.
+        if !self.job.build.resources.holds(granted.resources) {
+            return Err(Stop::End(AttemptEnd::Lost(LossReason::NeedsMore(Resources::asked_by(&file.build)))));
+        }
+        self.make_disk(granted.disk).await?;
+        let checkout = mirror.checkout(&commit, &self.folder.workspace()).await;
+        // Also where git succeeded: it passes over some files that it cannot write.
+        let said = checkout.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        if let Some(shortage) = self.shortage(granted.disk, said).await? {
+            return Err(Stop::End(shortage.end(Phase::Checkout, "the checkout", String::new())));
+        }
+        let checkout = checkout.map_err(stop_for)?;
         Ok(CheckedOut { committed_at_s: checkout.committed_at_s, file, text: String::from_utf8_lossy(&bytes).into_owned() })
     }
 }

@@ -146,7 +146,11 @@ mod tests {
     use super::*;
     use crate::{AttemptsOptions, Level};
     use swell_git::Mirrors;
-    use swell_model::ids::BuildId;
+    use swell_model::{
+        build::caps::{BuildCaps, BuildLimits},
+        ids::BuildId,
+        units::{ByteSize, Millis},
+    };
 
     const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -154,7 +158,9 @@ mod tests {
     async fn runner_has_a_status_but_accepts_no_work_while_a_fenced_attempt_takes_long_to_delete() {
         let dir = tempfile::tempdir().unwrap();
         let (data_dir, shim) = (dir.path().to_owned(), Default::default());
-        let options = AttemptsOptions { data_dir, shim, isolation: Level::Full, allow_unisolated: false };
+        let each = BuildLimits { resources: Default::default(), disk: ByteSize(0), timeout: Millis(0) };
+        let caps = BuildCaps { total: each.resources, each, inodes: 0, pids: 0 };
+        let options = AttemptsOptions { data_dir, shim, isolation: Level::Full, allow_unisolated: true, caps };
         let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap();
         let client = Arc::new(ApiClient::new(String::new()).unwrap());
         let attempts = Attempts::open(options, mirrors, client.clone()).await.unwrap();

@@ -5,7 +5,8 @@
 //! |---|---|
 //! | `record` | [`Record`]: what has been done so far (MessagePack, since sizes must be exact) |
 //! | `end` | [`Ending`]: how it ended, before state is told; from then on nothing but telling is left, and the log is complete |
-//! | `workspace/`, `out/`, `home/` | the checkout, `$OUT`, and `$HOME` of phases that are not isolated |
+//! | `disk.img`, `disk/` | the volume of the attempt, and where it is mounted; a plain folder without isolation |
+//! | `disk/workspace/`, `disk/out/`, `disk/home/` | the checkout, `$OUT`, and `$HOME` of phases that are not isolated |
 //! | `log/` | see `log` |
 //! | `*.part` | the archive and the log on their way into the content store |
 
@@ -27,7 +28,7 @@ use swell_model::{
     repository::CommitId,
     units::{Millis, Timestamp},
 };
-use swell_sandbox::shim::boot_id;
+use swell_sandbox::{shim::boot_id, volume::Volume};
 use swell_system::{
     files::{FileError, Survives, failed, replace},
     removal::remove_tree,
@@ -164,16 +165,24 @@ impl Folder {
         &self.path
     }
 
+    fn disk(&self) -> PathBuf {
+        self.path.join("disk")
+    }
+
+    pub fn volume(&self) -> Volume {
+        Volume::at(self.disk())
+    }
+
     pub fn workspace(&self) -> PathBuf {
-        self.path.join("workspace")
+        self.disk().join("workspace")
     }
 
     pub fn out(&self) -> PathBuf {
-        self.path.join("out")
+        self.disk().join("out")
     }
 
     pub fn home(&self) -> PathBuf {
-        self.path.join("home")
+        self.disk().join("home")
     }
 
     pub fn log(&self) -> PathBuf {
@@ -206,13 +215,11 @@ impl Folder {
         make_dir(&self.log())
     }
 
-    /// Empty folders for a checkout: what an interrupted one left is removed.
-    pub fn clear_workspace(&self) -> Result<(), FolderError> {
-        for dir in [self.workspace(), self.out(), self.home()] {
-            remove_dir(&dir)?;
-            make_dir(&dir)?;
-        }
-        Ok(())
+    /// Leaves an empty folder for the volume: what an interrupted checkout left is removed.
+    pub fn clear_disk(&self) -> Result<(), FolderError> {
+        self.volume().remove()?;
+        remove_dir(&self.disk())?;
+        make_dir(&self.disk())
     }
 
     /// The record; none before the first was written.
@@ -238,19 +245,24 @@ impl Folder {
         let parent = self.path.parent().unwrap_or(Path::new("/"));
         let name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let trash = parent.join(format!("{TRASH_PREFIX}{name}"));
-        remove_dir(&trash)?;
+        remove_set_aside(&trash)?;
         match fs::rename(&self.path, &trash) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(failed("set aside", &self.path)(error).into()),
             Ok(()) => {
                 swell_system::crash::point("attempt::discarding");
-                remove_dir(&trash)
+                remove_set_aside(&trash)
             }
         }
     }
 }
 
 const TRASH_PREFIX: &str = ".removed-";
+
+fn remove_set_aside(path: &Path) -> Result<(), FolderError> {
+    Folder { path: path.to_owned() }.volume().remove()?;
+    remove_dir(path)
+}
 
 /// Removes folders whose removal was interrupted. One that cannot be removed only takes space, until the next start tries again.
 pub(super) fn remove_leftovers(attempts: &Path) {
@@ -259,7 +271,7 @@ pub(super) fn remove_leftovers(attempts: &Path) {
         Err(error) => return tracing::warn!(%error, folder = %attempts.display(), "failed to look for removed attempts"),
     };
     for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(TRASH_PREFIX)) {
-        if let Err(error) = remove_dir(&entry.path()) {
+        if let Err(error) = remove_set_aside(&entry.path()) {
             tracing::warn!(%error, "failed to remove what is left of an attempt, remove it by hand to free its space");
         }
     }

@@ -6,6 +6,7 @@
 //! - `folder`: what an attempt leaves on disk
 //! - `run`: the attempt from its beginning, or from where it stood, to its end
 //! - `checkout`, `phase`, `upload`: what it does on the way; `verdict`: what a phase's end means
+//! - `disk`: the bounded file system that it writes to
 //! - `log`: its log, as it is written and read; `follow`: reading it while it is written
 //! - `report`: telling state, in order, again while no server leads
 //! - `host`: a fingerprint of this machine
@@ -26,6 +27,7 @@ mod checkout;
 mod client;
 pub mod cluster;
 mod converge;
+mod disk;
 mod folder;
 mod follow;
 mod host;
@@ -62,7 +64,7 @@ use self::{
 };
 use swell_git::Mirrors;
 use swell_model::{
-    build::Build,
+    build::{Build, caps::BuildCaps},
     ids::BuildId,
     interfaces::{LogChunk, LogSource},
 };
@@ -109,6 +111,8 @@ pub struct AttemptsOptions {
     pub isolation: Level,
     /// Whether phases may run as plain processes where the machine allows no better. For `swell dev` and the demo alone.
     pub allow_unisolated: bool,
+    /// The most that builds get, whatever they ask.
+    pub caps: BuildCaps,
 }
 
 /// Why attempts cannot be run here.
@@ -119,6 +123,9 @@ pub enum AttemptError {
         "builds cannot be isolated on this machine ({0}); `swell doctor` says what to change, and only `swell dev` runs them regardless"
     )]
     NotIsolated(String),
+    /// Builds could fill the machine's disk.
+    #[error("the disks of builds cannot be bounded here ({0}); install e2fsprogs and mount, and load the kernel's module `loop`")]
+    NoVolumes(String),
     /// The data folder cannot be used.
     #[error(transparent)]
     Folder(#[from] FolderError),
@@ -137,6 +144,8 @@ struct Inner {
     options: AttemptsOptions,
     /// Why phases are not isolated, where they are not.
     unisolated: Option<String>,
+    /// Whether attempts get volumes, and with them ids of their own. Only `swell dev` may do without.
+    has_volumes: bool,
     /// The folder `attempts/` below `data_dir`.
     root: PathBuf,
     /// Tells this runner's control groups from those of another on the same machine.
@@ -163,6 +172,15 @@ impl Attempts {
         if let Some(why) = &unisolated {
             tracing::warn!(reason = why, "builds are NOT isolated: their scripts run as plain processes of this user");
         }
+        let has_volumes = match swell_sandbox::volume::probe() {
+            _ if unisolated.is_some() => false,
+            Ok(()) => true,
+            Err(why) if options.allow_unisolated => {
+                tracing::warn!(reason = why, "the disks of builds are NOT bounded");
+                false
+            }
+            Err(why) => return Err(AttemptError::NoVolumes(why)),
+        };
         let data_dir = options.data_dir.clone();
         let prepared = spawn_blocking(move || {
             let root = data_dir.join("attempts");
@@ -175,7 +193,7 @@ impl Attempts {
         drop(spawn_blocking(move || folder::remove_leftovers(&leftovers)));
         let tag = swell_model::digest::Digest::of(root.as_os_str().as_encoded_bytes()).hex()[..8].to_owned();
         let (holds, logs) = (Mutex::default(), FollowedLogs::default());
-        Ok(Self { inner: Arc::new(Inner { options, unisolated, root, tag, mirrors, cluster, holds, logs }) })
+        Ok(Self { inner: Arc::new(Inner { options, unisolated, has_volumes, root, tag, mirrors, cluster, holds, logs }) })
     }
 
     /// The attempts of which something is on disk, such as after a restart, in order. Reads one folder.

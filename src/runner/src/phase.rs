@@ -11,13 +11,14 @@ use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     chain,
+    disk::reserve_reached,
     folder::Running,
     log::last_output,
     run::{Run, Stop, lost},
     verdict::{EndedBy, Given, OUTPUT_BYTES_MAX, ended_well, exit_code, in_a_sentence, no_time_left, verdict},
 };
 use swell_model::{
-    build::{Phase, PhaseRecord},
+    build::{Phase, PhaseRecord, Resources, caps::BuildLimits},
     pipeline_file::PipelineFile,
     units::{ByteSize, Millis},
 };
@@ -30,9 +31,6 @@ use swell_sandbox::{
 /// How long a phase may take to end when it is asked to, before it is killed.
 const STOP_WITHIN: Millis = Millis::from_secs(3);
 
-/// Processes and threads of a phase.
-const PIDS_MAX: u64 = 4096;
-
 /// Open files of each process of a phase.
 const OPEN_FILES_MAX: u64 = 65_536;
 
@@ -42,10 +40,6 @@ const OUT: &str = "/out";
 
 /// How long a shim that was being started when the runner died may take to show itself.
 const APPEAR_WITHIN: Duration = Duration::from_secs(10);
-
-/// How often the files of a phase are measured at the most; seldom enough to take a twentieth of the time.
-const MEASURE_EVERY: Duration = Duration::from_secs(2);
-const MEASURE_SHARE: u32 = 20;
 
 impl Run {
     /// Runs a phase, unless it was run before.
@@ -63,12 +57,12 @@ impl Run {
         self.acknowledged().await?;
         swell_system::crash::point("attempt::before_phase");
         let begun = self.begin(phase).await?;
-        let settings = &file.build;
-        let given = Given { phase, script, memory: settings.memory, disk: settings.disk, timeout: settings.timeout };
+        let granted = self.inner.options.caps.grant(file);
+        let given = Given { phase, script, memory: granted.resources.memory, timeout: granted.timeout };
         let dir = match self.present_segment(phase) {
             Some(dir) => dir,
             None => {
-                if self.record.spent >= settings.timeout {
+                if self.record.spent >= granted.timeout {
                     return Err(Stop::End(no_time_left(given)));
                 }
                 self.unless_stopped(async {}).await?;
@@ -81,16 +75,19 @@ impl Run {
         };
         swell_system::crash::point("attempt::phase_recorded");
         let variables = self.variables(env, file, committed_at_s);
-        let spec = self.spec(phase, script, file, variables);
+        let id_base = self.open_disk().await?;
+        let spec = self.spec(phase, script, granted, id_base, variables);
         let (exit, ended_by) = match self.start_or_adopt(&dir, &spec).await? {
             Begun::Runs(shim) => {
                 swell_system::crash::point("attempt::phase_started");
-                self.watch(&shim, given.disk).await?
+                self.watch(&shim).await?
             }
             Begun::Ended(exit) => (exit, EndedBy::Itself),
         };
         let ended_by = match ended_by {
-            EndedBy::Itself if exit.stopped => self.stopped_by(given.disk).await?,
+            // Most likely asked by this runner before it died.
+            EndedBy::Itself if exit.stopped && self.was_stopped() => EndedBy::Cancel,
+            EndedBy::Itself if exit.stopped => EndedBy::Stranger,
             ended_by => ended_by,
         };
         swell_system::crash::point("attempt::phase_ended");
@@ -101,13 +98,13 @@ impl Run {
             cpu_time: exit.cpu_time,
             ..begun
         };
-        let (is_full, output) = if ended_well(&exit, ended_by) {
-            (false, String::new())
+        let (shortage, output) = if ended_well(&exit, ended_by) {
+            (None, String::new())
         } else {
-            let folder = self.folder.path().to_owned();
-            self.aside(move || (is_disk_full(&folder), last_output(&dir, OUTPUT_BYTES_MAX))).await?
+            let output = self.aside(move || last_output(&dir, OUTPUT_BYTES_MAX)).await?;
+            (self.shortage(granted.disk, output.clone()).await?, output)
         };
-        match verdict(given, &exit, ended_by, is_full, output) {
+        match verdict(given, &exit, ended_by, shortage, output) {
             None => self.end_well(ended, exit.took).await?,
             Some(end) => {
                 // Not kept: after a crash here, the shim's exit record leads to the same end.
@@ -147,12 +144,12 @@ impl Run {
     }
 
     /// Until the phase has ended, by itself or because it must.
-    async fn watch(&self, shim: &ShimHandle, disk: ByteSize) -> Result<(ExitRecord, EndedBy), Stop> {
+    async fn watch(&self, shim: &ShimHandle) -> Result<(ExitRecord, EndedBy), Stop> {
         let mut ended_by = EndedBy::Itself;
         let wait = shim.wait();
         let (stopped, fenced) = (self.is_stopped(), self.is_fenced());
-        let too_large = grown_above(self.measured(), disk);
-        tokio::pin!(wait, stopped, fenced, too_large);
+        let nearly_full = reserve_reached(self.folder.path().to_owned());
+        tokio::pin!(wait, stopped, fenced, nearly_full);
         let ended = loop {
             tokio::select! {
                 ended = &mut wait => break ended,
@@ -161,8 +158,8 @@ impl Run {
                     ended_by = EndedBy::Cancel;
                     log_failed_signal(shim.stop());
                 }
-                used = &mut too_large, if ended_by == EndedBy::Itself => {
-                    ended_by = EndedBy::Disk(used);
+                () = &mut nearly_full, if ended_by == EndedBy::Itself => {
+                    ended_by = EndedBy::RunnerDisk;
                     log_failed_signal(shim.kill());
                 }
             }
@@ -173,21 +170,6 @@ impl Run {
             Ok(None) => Err(vanished(shim.dir()).await),
             Err(error) => Err(lost(format!("a container could not be watched: {}", chain(&error)))),
         }
-    }
-
-    /// Who asked a phase to end, when this server did not: most likely it before it died.
-    async fn stopped_by(&self, disk: ByteSize) -> Result<EndedBy, Stop> {
-        if self.was_stopped() {
-            return Ok(EndedBy::Cancel);
-        }
-        let dirs = self.measured();
-        let used = self.aside(move || disk_usage_of(&dirs)).await?;
-        Ok(if used > disk { EndedBy::Disk(used) } else { EndedBy::Stranger })
-    }
-
-    /// The folders that count against the limit of disk.
-    fn measured(&self) -> Vec<PathBuf> {
-        vec![self.folder.workspace(), self.folder.out(), self.folder.home()]
     }
 
     /// The environment of a phase. What identifies the build cannot be overridden.
@@ -227,18 +209,21 @@ impl Run {
         variables
     }
 
-    fn spec(&self, phase: Phase, script: &str, file: &PipelineFile, env: BTreeMap<String, String>) -> ShimSpec {
+    fn spec(&self, phase: Phase, script: &str, granted: BuildLimits, id_base: u32, env: BTreeMap<String, String>) -> ShimSpec {
+        let caps = &self.inner.options.caps;
         let (workspace, out) = (self.folder.workspace(), self.folder.out());
         let (cwd, kind) = match self.inner.unisolated {
             Some(_) => (workspace, Isolation::Bare),
             None => {
-                let mut container = ContainerSpec::host(workspace);
+                let shared_limits = Some(group_limits(caps.total, caps.total_pids()));
+                let mut container = ContainerSpec { id_base, shared_limits, ..ContainerSpec::host(workspace) };
                 container.binds.push(Bind { source: out, destination: OUT.into(), read_only: false, owned_by_container: true });
                 (WORKSPACE.into(), Isolation::Container(container))
             }
         };
-        let settings = &file.build;
-        let left = Millis(settings.timeout.0.saturating_sub(self.record.spent.0).max(1));
+        // Other totals, another group: the kernel refuses some changes to one in which builds from before a restart run.
+        let all_builds = format!("{}-{}-{}", self.inner.tag, caps.total.cpu_millis, caps.total.memory.0);
+        let left = Millis(granted.timeout.0.saturating_sub(self.record.spent.0).max(1));
         let (build, attempt) = (self.job.build.id, self.job.attempt);
         ShimSpec {
             command: ["/bin/sh", "-ec", script].map(str::to_owned).to_vec(),
@@ -246,18 +231,21 @@ impl Run {
             cwd,
             kind,
             limits: Limits {
-                memory_bytes: Some(settings.memory.0),
-                cpu_cores: Some(settings.cpu.as_f64()),
-                pids: Some(PIDS_MAX),
                 // A plain process may have no right to raise it.
                 nofile: self.inner.unisolated.is_none().then_some(OPEN_FILES_MAX),
+                ..group_limits(granted.resources, caps.pids)
             },
             time_limit: Some(left),
             stop: StopPolicy { timeout: STOP_WITHIN, ..StopPolicy::default() },
             output: self.log.policy(),
-            cgroup: format!("/groundswell/builds/{}-{build}-{attempt}-{phase}", self.inner.tag),
+            cgroup: format!("/groundswell/builds/{all_builds}/{build}-{attempt}-{phase}"),
         }
     }
+}
+
+fn group_limits(resources: Resources, pids: u64) -> Limits {
+    let cores = f64::from(resources.cpu_millis) / 1000.0;
+    Limits { memory_bytes: Some(resources.memory.0), cpu_cores: Some(cores), pids: Some(pids), nofile: None }
 }
 
 /// Of a shim that could not say how its phase ended.
@@ -299,38 +287,4 @@ fn log_failed_signal(sent: Result<(), runtime::RuntimeError>) {
     if let Err(error) = sent {
         tracing::warn!(error = %chain(&error), "failed to signal a phase");
     }
-}
-
-/// Ready once the files in `dirs` take more than `limit`, with what they take. A soft bound: looked at every two seconds or more seldom.
-async fn grown_above(dirs: Vec<PathBuf>, limit: ByteSize) -> ByteSize {
-    let mut pause = MEASURE_EVERY;
-    loop {
-        sleep(pause).await;
-        let started = Instant::now();
-        let dirs = dirs.clone();
-        match spawn_blocking(move || disk_usage_of(&dirs)).await {
-            Ok(used) if used > limit => return used,
-            Ok(_) => pause = MEASURE_EVERY.max(started.elapsed() * MEASURE_SHARE),
-            // Only as the program ends.
-            Err(_) => std::future::pending().await,
-        }
-    }
-}
-
-fn disk_usage_of(dirs: &[PathBuf]) -> ByteSize {
-    ByteSize(dirs.iter().map(|dir| disk_usage(dir)).sum())
-}
-
-/// Bytes on disk below `dir`, each file once. What vanishes meanwhile counts nothing.
-fn disk_usage(dir: &Path) -> u64 {
-    use std::os::unix::fs::MetadataExt;
-    let mut linked = std::collections::HashSet::new();
-    let mut used = 0;
-    for entry in walkdir::WalkDir::new(dir).follow_links(false).same_file_system(true).into_iter().flatten() {
-        let Ok(meta) = entry.metadata() else { continue };
-        if meta.nlink() == 1 || meta.is_dir() || linked.insert((meta.dev(), meta.ino())) {
-            used += meta.blocks() * 512;
-        }
-    }
-    used
 }

@@ -404,6 +404,10 @@ fn last_line(end: &AttemptEnd, present: Phase) -> (Phase, String) {
             (failure.phase, format!("{}{gap}{}; {}", shown.trim_end(), failure.reason, failure.hint))
         }
         AttemptEnd::Lost(LossReason::Reported(why)) => (present, format!("the attempt is lost: {why}")),
+        AttemptEnd::Lost(LossReason::NeedsMore(_)) => (
+            present,
+            "[build] asks for more CPU or memory than this attempt was scheduled for; queued again with that".to_owned(),
+        ),
         AttemptEnd::Lost(reason) => (present, format!("the attempt is lost: {}", reason.name())),
         AttemptEnd::Canceled => (present, "canceled".to_owned()),
     }

@@ -47,7 +47,9 @@ impl Run {
         let Some(file) = self.record.checkout.as_ref().map(|checkout| checkout.file.clone()) else {
             return Err(lost("the record of the checkout is missing"));
         };
-        let left = Millis(file.build.timeout.0.saturating_sub(self.record.spent.0)).as_duration().max(UPLOAD_WITHIN_MIN);
+        let left = Millis(self.inner.options.caps.grant(&file).timeout.0.saturating_sub(self.record.spent.0))
+            .as_duration()
+            .max(UPLOAD_WITHIN_MIN);
         let within = timeout(left, self.pack_and_store(&file, committed_at_s));
         match within.await {
             Ok(stored) => stored,
@@ -66,7 +68,8 @@ impl Run {
         self.acknowledged().await?;
         let mut begun = self.record.phase(Phase::Upload).cloned().unwrap_or_else(|| new_phase(Phase::Upload));
         // Before state is told that the phase began: an artifact that cannot be is the fault of [package].
-        let packed = self.pack(committed_at_s).await?;
+        let packed = self.pack(committed_at_s, self.inner.options.caps.grant(file).disk).await?;
+        self.check_disk().await?;
         swell_system::crash::point("attempt::packed");
         if self.record.phase(Phase::Upload).is_none() {
             begun = self.begin(Phase::Upload).await?;
@@ -89,12 +92,12 @@ impl Run {
         Ok(stored)
     }
 
-    async fn pack(&self, committed_at_s: u64) -> Result<Packed, Stop> {
+    async fn pack(&self, committed_at_s: u64, disk: ByteSize) -> Result<Packed, Stop> {
         let (out, archive) = (self.folder.out(), self.folder.part("artifact"));
         // So that nothing goes on packing after the attempt was stopped.
         let canceled = Arc::new(AtomicBool::new(false));
         let _cancel = CancelOnDrop(canceled.clone());
-        let work = self.aside(move || pack(&out, &archive, committed_at_s, canceled));
+        let work = self.aside(move || pack(&out, &archive, committed_at_s, disk, canceled));
         self.unless_stopped(work).await??.map_err(not_packed)
     }
 
@@ -120,10 +123,11 @@ impl Run {
     }
 }
 
-fn pack(out: &Path, archive: &Path, committed_at_s: u64, canceled: Arc<AtomicBool>) -> Result<Packed, PackError> {
+fn pack(out: &Path, archive: &Path, committed_at_s: u64, disk: ByteSize, canceled: Arc<AtomicBool>) -> Result<Packed, PackError> {
     let file = File::create(archive).map_err(PackError::Write)?;
     let writer = CancelableWrite { out: BufWriter::with_capacity(1 << 20, file), canceled };
-    pack::pack(out, writer, PackOptions { mtime_secs: committed_at_s })
+    // Holes take no space here, but time to pack, and space on every target.
+    pack::pack_at_most(out, writer, PackOptions { mtime_secs: committed_at_s }, disk.0)
 }
 
 struct CancelOnDrop(Arc<AtomicBool>);
@@ -161,6 +165,7 @@ fn not_packed(error: PackError) -> Stop {
             let hint = "let [package].run put files under $OUT, such as `make install prefix=$OUT`".to_owned();
             return Stop::End(AttemptEnd::Failed(BuildFailure { phase: Phase::Package, reason, hint, output: String::new() }));
         }
+        PackError::TooLong { .. } => super::verdict::DISK_HINT,
         _ => "change what [package].run leaves under $OUT",
     };
     let (reason, hint) = (chain(&error), hint.to_owned());

@@ -1,7 +1,7 @@
 //! What the end of a phase means: whose fault it was, in words, and what to do about it. Pure; must not know how phases run.
 
 use swell_model::{
-    build::{AttemptEnd, BuildFailure, LossReason, Phase},
+    build::{AttemptEnd, BuildFailure, LossReason, Phase, caps::BuildLimits},
     units::{ByteSize, Millis},
 };
 use swell_sandbox::shim::{ExitRecord, Outcome};
@@ -18,7 +18,6 @@ pub(super) struct Given<'a> {
     pub phase: Phase,
     pub script: &'a str,
     pub memory: ByteSize,
-    pub disk: ByteSize,
     /// Of the whole attempt.
     pub timeout: Millis,
 }
@@ -30,10 +29,50 @@ pub(super) enum EndedBy {
     Itself,
     /// Somebody stopped the attempt.
     Cancel,
-    /// Its files had grown to so many bytes.
-    Disk(ByteSize),
+    /// The runner's own disk was about to be full.
+    RunnerDisk,
     /// Somebody asked its shim to end, and it was not the runner.
     Stranger,
+}
+
+/// The space that a phase ran out of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shortage {
+    /// Bytes of its disk, which has this size.
+    Disk(ByteSize),
+    /// Inodes of its disk, which has so many.
+    Inodes(u64),
+    /// The runner had less than it granted.
+    RunnerDisk,
+}
+
+impl Shortage {
+    /// The end of an attempt in which `writer` ran out of it.
+    pub fn end(self, phase: Phase, writer: &str, output: String) -> AttemptEnd {
+        let (reason, hint) = match self {
+            Self::RunnerDisk => return lost(format!("the runner's disk is full: {writer} ran out of space")),
+            Self::Disk(size) => (format!("{writer} ran out of disk: it needs more than the {size} of [build].disk"), DISK_HINT),
+            Self::Inodes(inodes) => (
+                format!("{writer} ran out of inodes: its disk holds {inodes} files, folders and links"),
+                "make fewer files, or raise [build].disk: it has an inode for each 4KiB, up to the runner's `build_inodes_max`",
+            ),
+        };
+        AttemptEnd::Failed(BuildFailure { phase, reason, hint: hint.to_owned(), output: cut(output) })
+    }
+}
+
+/// The way out for a build that is too large for its disk.
+pub(super) const DISK_HINT: &str = "write less, or raise [build].disk, up to the runner's `build_disk_max`";
+
+/// A line of the log for each limit of which a build gets less than it asked.
+pub(super) fn capped(asked: BuildLimits, granted: BuildLimits) -> Vec<String> {
+    let shown = |BuildLimits { resources, disk, timeout }| {
+        let cpu = f64::from(resources.cpu_millis) / 1000.0;
+        [cpu.to_string(), resources.memory.to_string(), disk.to_string(), timeout.to_string()]
+    };
+    let limits = ["cpu", "memory", "disk", "timeout"].into_iter().zip(shown(asked)).zip(shown(granted));
+    let line = |((key, asked), granted)| format!("[build].{key} is {asked}, but this runner gives {granted} (`build_{key}_max`)");
+    limits.filter(|((_, asked), granted)| asked != granted).map(line).collect()
 }
 
 /// Whether the attempt goes on after a phase.
@@ -46,22 +85,22 @@ pub(super) fn verdict(
     given: Given<'_>,
     exit: &ExitRecord,
     ended_by: EndedBy,
-    disk_is_full: bool,
+    shortage: Option<Shortage>,
     output: String,
 ) -> Option<AttemptEnd> {
     if ended_well(exit, ended_by) {
         return None;
     }
     let script = in_a_sentence(given.script);
-    let failure =
-        |reason: String, hint: &str| BuildFailure { phase: given.phase, reason, hint: hint.to_owned(), output: cut(output) };
     if ended_by == EndedBy::Cancel {
         return Some(AttemptEnd::Canceled);
     }
-    if let EndedBy::Disk(used) = ended_by {
-        let reason = format!("{script} was killed: its files took {used} of disk, more than the {} of [build].disk", given.disk);
-        return Some(AttemptEnd::Failed(failure(reason, "write less, or raise [build].disk in the pipeline file")));
+    let shortage = if ended_by == EndedBy::RunnerDisk { Some(Shortage::RunnerDisk) } else { shortage };
+    if let Some(shortage) = shortage.filter(|_| !exit.oom_killed) {
+        return Some(shortage.end(given.phase, &script, output));
     }
+    let failure =
+        |reason: String, hint: &str| BuildFailure { phase: given.phase, reason, hint: hint.to_owned(), output: cut(output) };
     if ended_by == EndedBy::Stranger {
         return Some(lost(format!("{script} was asked to end from outside, and {}", how_it_ended(&exit.outcome))));
     }
@@ -76,11 +115,8 @@ pub(super) fn verdict(
         let reason = format!("{script} was killed: out of memory (limit {}{peak})", given.memory);
         return Some(AttemptEnd::Failed(failure(
             reason,
-            "use less memory, such as fewer parallel jobs, or raise [build].memory",
+            "use less memory, such as fewer parallel jobs, or raise [build].memory, up to the runner's `build_memory_max`",
         )));
-    }
-    if disk_is_full {
-        return Some(lost(format!("the runner's disk is full: {script} {}", how_it_ended(&exit.outcome))));
     }
     let hint = match (&exit.outcome, given.phase) {
         (Outcome::Exited(126 | 127), _) => {
@@ -100,7 +136,8 @@ fn lost(reason: String) -> AttemptEnd {
     AttemptEnd::Lost(LossReason::Reported(reason))
 }
 
-const TIMEOUT_HINT: &str = "make it faster, or raise [build].timeout, which is for all phases together";
+const TIMEOUT_HINT: &str =
+    "make it faster, or raise [build].timeout, which is for all phases together, up to the runner's `build_timeout_max`";
 
 /// The end of an attempt that had no time left for a phase.
 pub(super) fn no_time_left(given: Given<'_>) -> AttemptEnd {
@@ -158,7 +195,6 @@ mod tests {
         phase: Phase::Test,
         script: "\n# the tests\nmake check\n",
         memory: ByteSize(4 << 30),
-        disk: ByteSize(1 << 30),
         timeout: Millis(1_800_000),
     };
 
@@ -178,8 +214,8 @@ mod tests {
         }
     }
 
-    fn reason(exit: &ExitRecord, ended_by: EndedBy, disk_is_full: bool) -> String {
-        match verdict(GIVEN, exit, ended_by, disk_is_full, "FAIL: one".into()) {
+    fn reason(exit: &ExitRecord, ended_by: EndedBy, shortage: Option<Shortage>) -> String {
+        match verdict(GIVEN, exit, ended_by, shortage, "FAIL: one".into()) {
             Some(AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure)) => {
                 assert_eq!(failure.output, "FAIL: one");
                 failure.reason
@@ -193,25 +229,25 @@ mod tests {
     #[test]
     fn phase_end_is_distinguished_by_its_cause() {
         let two = exit(Outcome::Exited(2));
-        assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Itself, false), "goes on");
-        assert_eq!(reason(&two, EndedBy::Itself, false), "`make check` ended with exit code 2");
-        assert_eq!(reason(&exit(Outcome::Signaled(11)), EndedBy::Itself, false), "`make check` was killed by SIGSEGV");
+        assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Itself, None), "goes on");
+        assert_eq!(reason(&two, EndedBy::Itself, None), "`make check` ended with exit code 2");
+        assert_eq!(reason(&exit(Outcome::Signaled(11)), EndedBy::Itself, None), "`make check` was killed by SIGSEGV");
         let oom = ExitRecord { oom_killed: true, ..two.clone() };
         assert_eq!(
-            reason(&oom, EndedBy::Itself, true),
+            reason(&oom, EndedBy::Itself, Some(Shortage::RunnerDisk)),
             "`make check` was killed: out of memory (limit 4.0GiB, peak 4.0GiB)".replace(".0", "")
         );
         let late = ExitRecord { timed_out: true, ..exit(Outcome::Signaled(9)) };
-        assert_eq!(reason(&late, EndedBy::Itself, false), "`make check` was not done after the 30m of [build].timeout");
-        assert!(reason(&two, EndedBy::Itself, true).starts_with("lost: the runner's disk is full"));
-        assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Cancel, false), "Canceled");
-        assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Stranger, false), "goes on");
-        assert!(reason(&two, EndedBy::Stranger, false).starts_with("lost: `make check` was asked to end from outside"));
-        assert!(reason(&two, EndedBy::Disk(ByteSize(2 << 30)), false).contains("took 2GiB of disk, more than the 1GiB"));
+        assert_eq!(reason(&late, EndedBy::Itself, None), "`make check` was not done after the 30m of [build].timeout");
+        assert!(reason(&two, EndedBy::Itself, Some(Shortage::RunnerDisk)).starts_with("lost: the runner's disk is full"));
+        assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Cancel, None), "Canceled");
+        assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Stranger, None), "goes on");
+        assert!(reason(&two, EndedBy::Stranger, None).starts_with("lost: `make check` was asked to end from outside"));
+        assert!(reason(&two, EndedBy::Itself, Some(Shortage::Disk(ByteSize(1 << 30)))).contains("more than the 1GiB"));
+        assert!(reason(&two, EndedBy::RunnerDisk, None).starts_with("lost: the runner's disk is full"));
         let failure = Failure { what: "create the container".into(), why: "no".into(), way_out: "doctor".into() };
         assert!(
-            reason(&exit(Outcome::Failed(failure)), EndedBy::Itself, false)
-                .starts_with("lost: `make check` could not be started")
+            reason(&exit(Outcome::Failed(failure)), EndedBy::Itself, None).starts_with("lost: `make check` could not be started")
         );
     }
 

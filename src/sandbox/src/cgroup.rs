@@ -166,6 +166,12 @@ impl Cgroup {
         Ok(Self { path: relative.to_owned(), hierarchies })
     }
 
+    /// The group that this one is in.
+    pub(crate) fn parent(&self) -> Result<Self, CgroupError> {
+        let (above, _) = self.path.rsplit_once('/').unwrap_or_default();
+        Self::with_hierarchies(&format!("/{above}"), self.hierarchies.clone())
+    }
+
     /// In words, which kind of control groups these are and what they can limit.
     pub fn describe(&self) -> String {
         match &self.hierarchies {

@@ -56,7 +56,7 @@ pub struct IsolationReport {
 
 /// Looks at this machine. Takes some ten milliseconds and blocks: not on an async task.
 pub fn probe() -> IsolationReport {
-    let checks = vec![root(), user_namespaces(), cgroups(), limits(), seccomp(), read_only_mounts(), port_rules(), overlay()];
+    let checks = vec![root(), user_namespaces(), cgroups(), limits(), seccomp(), read_only_mounts(), port_rules(), volumes(), overlay()];
     let failed = checks.iter().find(|check| check.required && !check.ok);
     let level = failed.map_or(Level::Full, |check| Level::None { why: format!("{}: {}", check.name, check.reason) });
     IsolationReport { checks, level }
@@ -146,6 +146,12 @@ fn port_rules() -> Check {
     let tried = Ruleset::default().set_compatibility(CompatLevel::HardRequirement).handle_access(AccessNet::BindTcp);
     let tried = tried.map(drop).map_err(|_| "without Landlock's rules for ports a service can bind any port that is free");
     check("port rules", false, tried, "services can be kept to their ports", "use Linux 6.7 or later with Landlock enabled")
+}
+
+/// Not required here, since targets do without; a runner checks it when it starts.
+fn volumes() -> Check {
+    let fix = "install e2fsprogs and mount, and load the kernel's module `loop`";
+    check("disks of builds", false, crate::volume::probe(), "loop devices, mke2fs and mount are there", fix)
 }
 
 fn overlay() -> Check {

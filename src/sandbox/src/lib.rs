@@ -4,6 +4,7 @@
 //! - `runtime`: the asynchronous side: start a shim, adopt it after a restart, stop it, wait for it
 //! - `spool`: the file in which output is kept, as frames
 //! - `cgroup`: control groups, version 1, hybrid and 2
+//! - `volume`: a file system of bounded bytes and inodes
 //! - `isolation`: what this machine and user allow
 //! - `syscalls`: the system calls that a confined process may make
 
@@ -13,3 +14,4 @@ pub mod runtime;
 pub mod shim;
 pub mod spool;
 mod syscalls;
+pub mod volume;

@@ -214,10 +214,7 @@ async fn created(app: &App, outcome: &Outcome) -> Result<Answer<BuildView>, Prob
 /// The resources that the pipeline's newest release requested: those of the new build are known only after its checkout.
 fn newest_request(view: &View, pipeline: &PipelineName) -> Result<Resources, Problem> {
     let newest: Vec<Release> = view.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?;
-    let Some(release) = newest.into_iter().next() else { return Ok(Resources::default()) };
-    let build = release.file.build;
-    let cpu_millis = u32::try_from(build.cpu.0).unwrap_or(u32::MAX);
-    Ok(Resources { cpu_millis, memory: build.memory })
+    Ok(Resources::asked_by(&newest.into_iter().next().map(|release| release.file.build).unwrap_or_default()))
 }
 
 /// The build that an outcome is about.

@@ -33,6 +33,7 @@ pub fn loss(reason: &LossReason, runner: &RunnerName) -> String {
         LossReason::NotAcknowledged => format!("runner {runner} did not acknowledge it within {ACKNOWLEDGE_WITHIN}"),
         LossReason::NotOnRunner => format!("runner {runner} no longer has it"),
         LossReason::RunnerSilent => format!("runner {runner} has been silent for more than {RUNNER_GRACE}"),
+        LossReason::NeedsMore(_) => "its pipeline file asks for more CPU or memory than it was scheduled for".to_owned(),
         LossReason::Reported(text) => text.clone(),
     }
 }

@@ -347,6 +347,9 @@ fn end_attempt<T: Tables>(
         other => other,
     };
     close_attempt(context, &mut build, end, log)?;
+    if let AttemptEnd::Lost(LossReason::NeedsMore(asked)) = cause {
+        build.resources = asked;
+    }
     match (build.state, next) {
         // The attempt was lost before the runner acknowledged it, so the build is still queued.
         (BuildState::Queued, BuildState::Queued) => {

@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 mod assign;
 pub mod assignment;
+pub mod caps;
 pub mod decide;
 pub(crate) mod index;
 pub mod messages;

@@ -212,6 +212,8 @@ pub enum LossReason {
     NotOnRunner,
     /// The runner sent no heartbeat for [`RUNNER_GRACE`].
     RunnerSilent,
+    /// The pipeline file asks for these resources, more than the build was scheduled for. It is queued again with them.
+    NeedsMore(Resources),
     /// The runner reported a failure of its own, with this text.
     Reported(String),
 }
@@ -223,15 +225,22 @@ impl LossReason {
             LossReason::NotAcknowledged => "not-acknowledged",
             LossReason::NotOnRunner => "not-on-runner",
             LossReason::RunnerSilent => "runner-silent",
+            LossReason::NeedsMore(_) => "needs-more",
             LossReason::Reported(_) => "reported",
         }
     }
 
-    /// The reason with this stable name. None for that of [`LossReason::Reported`], which does not have the text.
+    /// The reason with this stable name. None for that of [`LossReason::Reported`], which does not have the text. That of
+    /// [`LossReason::NeedsMore`] does not have the resources, and gets the default ones.
     pub fn named(name: &str) -> Option<Self> {
-        [LossReason::NotAcknowledged, LossReason::NotOnRunner, LossReason::RunnerSilent]
-            .into_iter()
-            .find(|reason| reason.name() == name)
+        [
+            LossReason::NotAcknowledged,
+            LossReason::NotOnRunner,
+            LossReason::RunnerSilent,
+            LossReason::NeedsMore(Resources::default()),
+        ]
+        .into_iter()
+        .find(|reason| reason.name() == name)
     }
 }
 
@@ -299,6 +308,11 @@ impl Default for Resources {
 }
 
 impl Resources {
+    /// The resources that a pipeline file's `[build]` asks for.
+    pub fn asked_by(build: &crate::pipeline_file::Build) -> Self {
+        Self { cpu_millis: build.cpu.0.try_into().unwrap_or(u32::MAX), memory: build.memory }
+    }
+
     /// The resources left without `taken`, at least zero.
     pub fn less(self, taken: Self) -> Self {
         let memory = ByteSize(self.memory.0.saturating_sub(taken.memory.0));

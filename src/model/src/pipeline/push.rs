@@ -67,10 +67,7 @@ pub fn decide_push(file: PushedFile<'_>, changed: Option<&[String]>) -> PushDeci
     let Some(file) = parsed else { return PushDecision::Build(Resources::default()) };
     // The old commit may be gone after a forced push. Without its differences the push is built.
     if changed.is_none_or(|changed| file.path_filter().concerns(changed)) {
-        return PushDecision::Build(Resources {
-            cpu_millis: file.build.cpu.0.try_into().unwrap_or(u32::MAX),
-            memory: file.build.memory,
-        });
+        return PushDecision::Build(Resources::asked_by(&file.build));
     }
     PushDecision::Skip(SkipReason::NoMatchingPath)
 }

@@ -227,13 +227,12 @@ fn hand_over(path: &Path, source: &Source, id_base: u32) -> io::Result<()> {
     if !source.is_dir {
         return lchown(path, Some(id_base), Some(id_base));
     }
-    let ours = id_base..id_base + ContainerSpec::ID_COUNT;
-    for entry in walkdir::WalkDir::new(path).follow_links(false).same_file_system(true) {
-        let entry = entry?;
-        let meta = entry.metadata()?;
-        if !ours.contains(&meta.uid()) || !ours.contains(&meta.gid()) {
-            lchown(entry.path(), Some(id_base), Some(id_base))?;
-        }
+    // The folder itself comes last, so it tells that all was handed over: a tree that a container made is not walked.
+    if fs::metadata(path)?.uid() == id_base {
+        return Ok(());
+    }
+    for entry in walkdir::WalkDir::new(path).follow_links(false).same_file_system(true).contents_first(true) {
+        lchown(entry?.path(), Some(id_base), Some(id_base))?;
     }
     Ok(())
 }

@@ -67,6 +67,9 @@ pub struct ContainerSpec {
     /// The machine's user and group id that root in the container really is; 65,536 ids from there on are used.
     #[serde(default = "default_id_base")]
     pub id_base: u32,
+    /// Limits of the control group above its own, which it shares with other containers. All of them must name the same.
+    #[serde(default)]
+    pub shared_limits: Option<Limits>,
 }
 
 fn host_image() -> String {
@@ -87,7 +90,7 @@ impl ContainerSpec {
     pub fn host(workspace: impl Into<PathBuf>) -> Self {
         let workspace =
             Bind { source: workspace.into(), destination: "/workspace".into(), read_only: false, owned_by_container: true };
-        Self { image: host_image(), binds: vec![workspace], id_base: Self::ID_BASE }
+        Self { image: host_image(), binds: vec![workspace], id_base: Self::ID_BASE, shared_limits: None }
     }
 }
 

@@ -95,6 +95,12 @@ fn create_cgroup(dir: &Path, spec: &ShimSpec) -> Result<Cgroup, CgroupError> {
     let claim = dir.join(reap::CLAIM_FILE);
     std::fs::write(&claim, "").map_err(failed("claim the control group in", &claim))?;
     cgroup.create()?;
+    // Each time: the group above goes with the last one in it.
+    if let Isolation::Container(container) = &spec.kind
+        && let Some(shared) = &container.shared_limits
+    {
+        cgroup.parent()?.limit(shared)?;
+    }
     cgroup.limit(&spec.limits)?;
     Ok(cgroup)
 }

@@ -1,0 +1,82 @@
+//! The most that a runner's operator lets one build have, and what a build gets for what it asks. Must not know how limits are
+//! enforced.
+
+use super::state::Resources;
+use crate::{
+    pipeline_file::PipelineFile,
+    units::{ByteSize, Millis},
+};
+
+/// Limits from a runner's own configuration. No pipeline file and no server raises them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BuildCaps {
+    /// CPU and memory of all builds together.
+    pub total: Resources,
+    /// The most that one build gets.
+    pub each: BuildLimits,
+    /// Files, folders and links of one build.
+    pub inodes: u64,
+    /// Processes and threads of one build.
+    pub pids: u64,
+}
+
+/// The limits of a build that its pipeline file has a say in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BuildLimits {
+    pub resources: Resources,
+    /// Size of the file system with its checkout and `$OUT`.
+    pub disk: ByteSize,
+    /// Time for all of its phases.
+    pub timeout: Millis,
+}
+
+impl BuildLimits {
+    /// The limits that `file` asks for.
+    pub fn asked_by(file: &PipelineFile) -> Self {
+        Self { resources: Resources::asked_by(&file.build), disk: file.build.disk, timeout: file.build.timeout }
+    }
+}
+
+impl BuildCaps {
+    /// The limits that a build of `file` runs with: what it asks, or the cap where that is less.
+    pub fn grant(&self, file: &PipelineFile) -> BuildLimits {
+        let (asked, most) = (BuildLimits::asked_by(file), self.each);
+        let resources = Resources {
+            cpu_millis: asked.resources.cpu_millis.min(most.resources.cpu_millis).min(self.total.cpu_millis),
+            memory: asked.resources.memory.min(most.resources.memory).min(self.total.memory),
+        };
+        BuildLimits { resources, disk: asked.disk.min(most.disk), timeout: asked.timeout.min(most.timeout) }
+    }
+
+    /// Processes and threads of all builds together: those of one build for each CPU, and for two at least.
+    pub fn total_pids(&self) -> u64 {
+        let builds = self.total.cpu_millis.div_ceil(1000).max(2);
+        self.pids.saturating_mul(builds.into()).min(KERNEL_PIDS_MAX)
+    }
+}
+
+/// Linux refuses a higher limit (`PID_MAX_LIMIT`).
+const KERNEL_PIDS_MAX: u64 = 1 << 22;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn limits(cpu_millis: u32, memory_gib: u64, disk_gib: u64, seconds: u64) -> BuildLimits {
+        let resources = Resources { cpu_millis, memory: ByteSize(memory_gib << 30) };
+        BuildLimits { resources, disk: ByteSize(disk_gib << 30), timeout: Millis::from_secs(seconds) }
+    }
+
+    #[test]
+    fn build_gets_the_least_of_what_it_asks_its_cap_and_the_runner() {
+        let file = "[build]\ncpu = 4\nmemory = '4GiB'\ndisk = '4GiB'\ntimeout = '4s'\n[package]\nrun = 'true'\n";
+        let file = PipelineFile::parse(file).unwrap();
+        let (small, large) = (limits(1000, 1, 1, 1), limits(8500, 8, 8, 8));
+        let caps = |total: BuildLimits, each| BuildCaps { total: total.resources, each, inodes: 1, pids: 10 };
+        assert_eq!(caps(large, large).grant(&file), limits(4000, 4, 4, 4));
+        assert_eq!(caps(large, small).grant(&file), small);
+        assert_eq!(caps(small, large).grant(&file), limits(1000, 1, 4, 4));
+        assert_eq!([small, large].map(|total| caps(total, small).total_pids()), [20, 90]);
+    }
+}

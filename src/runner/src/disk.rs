@@ -1,0 +1,80 @@
+//! The disk of an attempt: a volume that holds its checkout and `$OUT`, and the runner's own disk below that. Must not know what is
+//! run there.
+
+use std::{path::PathBuf, time::Duration};
+
+use tokio::{task::spawn_blocking, time::sleep};
+
+use super::{
+    folder::{FolderError, make_dir},
+    run::{Run, Stop, lost},
+    verdict::Shortage,
+};
+use swell_model::units::ByteSize;
+use swell_sandbox::{runtime::is_disk_full, shim::ContainerSpec, volume::Exhausted};
+use swell_system::{disk_space, files::failed};
+
+/// The smallest volume that is worth making, in bytes.
+const VOLUME_BYTES_MIN: u64 = 8 << 20;
+
+/// How often the runner's own disk is looked at while a phase runs.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+impl Run {
+    /// Makes an empty disk of `size`. It gets half of the runner's free space at most, so that no build fills that by itself.
+    pub(super) async fn make_disk(&self, size: ByteSize) -> Result<(), Stop> {
+        let (folder, has_volumes, inodes) = (self.folder.clone(), self.inner.has_volumes, self.inner.options.caps.inodes);
+        let make = move || {
+            folder.clear_disk()?;
+            if has_volumes {
+                let space = disk_space::of(folder.path()).map_err(failed("measure", folder.path()));
+                let bytes = size.0.min(space.map_err(FolderError::from)?.available / 2);
+                if bytes < VOLUME_BYTES_MIN {
+                    return Err(lost("the runner's disk is full"));
+                }
+                folder.volume().create(bytes, inodes).map_err(FolderError::from)?;
+            }
+            Ok([folder.workspace(), folder.out(), folder.home()].iter().try_for_each(|dir| make_dir(dir))?)
+        };
+        self.aside(make).await?
+    }
+
+    /// Mounts the disk where an earlier process made it, and returns the first of the user ids that belong to it.
+    pub(super) async fn open_disk(&self) -> Result<u32, Stop> {
+        if !self.inner.has_volumes {
+            return Ok(ContainerSpec::ID_BASE);
+        }
+        let volume = self.folder.volume();
+        Ok(self.aside(move || volume.mount().and_then(|()| volume.id_base())).await?.map_err(FolderError::from)?)
+    }
+
+    /// Fails if something that was written to the disk is lost, so that no artifact is made of it.
+    pub(super) async fn check_disk(&self) -> Result<(), Stop> {
+        let volume = self.folder.volume();
+        Ok(self.aside(move || volume.check_writes()).await?.map_err(FolderError::from)?)
+    }
+
+    /// The space that a writer lacked, if any. It was granted `size`, and its last words were `output`.
+    pub(super) async fn shortage(&self, size: ByteSize, output: String) -> Result<Option<Shortage>, Stop> {
+        let folder = self.folder.clone();
+        let look = move || match folder.volume().exhausted(&output) {
+            _ if is_disk_full(folder.path()) => Some(Shortage::RunnerDisk),
+            Some(Exhausted::Bytes(had)) if had < size.0 => Some(Shortage::RunnerDisk),
+            Some(Exhausted::Bytes(_)) => Some(Shortage::Disk(size)),
+            Some(Exhausted::Inodes(inodes)) => Some(Shortage::Inodes(inodes)),
+            None => None,
+        };
+        self.aside(look).await
+    }
+}
+
+/// Ready once the disk of `folder` has only its reserve left. Volumes take space as they are written, so several can get there.
+pub(super) async fn reserve_reached(folder: PathBuf) {
+    loop {
+        sleep(LOOK_EVERY).await;
+        let folder = folder.clone();
+        if matches!(spawn_blocking(move || disk_space::of(&folder)).await, Ok(Ok(space)) if space.available == 0) {
+            return;
+        }
+    }
+}
