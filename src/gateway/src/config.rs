@@ -61,11 +61,15 @@ impl Default for GatewayConfig {
 impl GatewayConfig {
     /// Services whose routes it asks the servers for: at least those that requests can come for.
     pub fn serves(&self) -> ServedServices {
-        if self.hosts.all_environments || !self.hosts.environments.is_empty() {
+        if self.hosts.all_environments {
             return ServedServices::All;
         }
         let pinned = self.listeners.iter().filter_map(|listener| listener.service.as_ref());
-        ServedServices::Only(pinned.chain(self.hosts.named.values()).cloned().collect())
+        let services = pinned.chain(self.hosts.named.values());
+        if self.hosts.environments.is_empty() {
+            return ServedServices::Only(services.cloned().collect());
+        }
+        ServedServices::Environments(services.map(|key| &key.environment).chain(&self.hosts.environments).cloned().collect())
     }
 
     /// Checks what the types cannot say.

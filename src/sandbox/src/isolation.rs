@@ -56,7 +56,8 @@ pub struct IsolationReport {
 
 /// Looks at this machine. Takes some ten milliseconds and blocks: not on an async task.
 pub fn probe() -> IsolationReport {
-    let checks = vec![root(), user_namespaces(), cgroups(), limits(), seccomp(), read_only_mounts(), port_rules(), volumes(), overlay()];
+    let checks =
+        vec![root(), user_namespaces(), cgroups(), limits(), seccomp(), read_only_mounts(), port_rules(), volumes(), overlay()];
     let failed = checks.iter().find(|check| check.required && !check.ok);
     let level = failed.map_or(Level::Full, |check| Level::None { why: format!("{}: {}", check.name, check.reason) });
     IsolationReport { checks, level }
