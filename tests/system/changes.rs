@@ -117,6 +117,15 @@ fn targets_come_go_and_are_renamed_without_a_failed_request() {
         assert_eq!(git(&dev.folder.path().join(name), &["fetch", &url, commit.trim()]).status.success(), has_it, "{name}");
     }
     assert_eq!(traffic.stop().failures, Vec::<String>::new());
+
+    // History outlasts the environment that it names.
+    dev.ok(&["undeploy", "hello", "-e", "production", "--yes"]);
+    let said = dev.fails(&["env", "rename", "production", "live"], 2);
+    assert!(said.contains("the sections for production in the pipeline file of hello"), "{said}");
+    dev.ok(&["env", "rename", "production", "live", "--yes"]);
+    assert!(dev.ok(&["history", "hello"]).contains("r1") && dev.ok(&["why", "r1"]).contains("production"));
+    dev.ok(&["deploy", "hello", "-e", "live"]);
+    dev.wait_until("it answers under the new name", |dev| matches!(ask(dev.gateway, "web.hello.live", "/"), Ok((200, _))));
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());
 }

@@ -19,7 +19,7 @@ pub(super) enum DisconnectReason {
     SentAway,
     /// Its reports can never be recorded.
     ReportsRejected,
-    /// Its target was removed, or another agent took over its address.
+    /// Its target was removed or renamed, or another agent took over its address.
     TargetGone,
     /// The routes could not be compared with what the gateway has.
     ComparisonFailed,

@@ -22,7 +22,7 @@ use swell_model::{
         ReturningAgent, TargetInfo,
         observation::{AssignedBy, ReportOrigin, ReportsHash},
     },
-    ids::{AgentId, PipelineName},
+    ids::{AgentId, PipelineName, TargetName},
     interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
     principal::{Principal, Role},
     rejection::Rejection,
@@ -48,6 +48,8 @@ const BUSY_FOR: Millis = Millis::from_secs(3);
 struct Session<'s> {
     shared: &'s Shared,
     target: u32,
+    /// The name that the agent joined with. A target may be renamed before its presence is recorded.
+    name: TargetName,
     number: u64,
     outbox: Arc<Outbox>,
     /// What the agent follows, as far as this server knows.
@@ -116,7 +118,7 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Server
     if is_behind && let Some(refusal) = Box::pin(restored_state::refusal(&shared.node, following)).await {
         return Err(ServerToAgent::Refused(refusal));
     }
-    let address = info.address;
+    let (name, address) = (info.name.clone(), info.address);
     let target = join(shared, info, &agent).await?;
     let outbox = Arc::new(Outbox::new(shared.sessions.now()));
     let reports_known = shared.view.read().observations.hash(target) == reports_hash;
@@ -125,8 +127,18 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Server
     let opened = shared.sessions.open(target, agent, address, Arc::clone(&outbox));
     let number = opened.map_err(|by| ServerToAgent::Refused(Refusal::NameInUse { by }))?;
     outbox.desired_changed();
-    let session =
-        Session { shared, target, number, outbox, following, desired_hash, assigned_by, known: Vec::new(), is_behind: false };
+    let session = Session {
+        shared,
+        target,
+        name,
+        number,
+        outbox,
+        following,
+        desired_hash,
+        assigned_by,
+        known: Vec::new(),
+        is_behind: false,
+    };
     Ok((session, ServerToAgent::Welcome { reports_known }, returning))
 }
 
@@ -259,7 +271,7 @@ impl Session<'_> {
     /// Whether the agent serves the target that it joined as. Else it must join again, and may be refused.
     fn is_of_target(&self) -> bool {
         let projections = self.shared.view.read();
-        projections.targets.get(self.target).is_some_and(|target| !target.is_displaced)
+        projections.targets.get(self.target).is_some_and(|target| !target.is_displaced && target.info.name == self.name)
     }
 
     /// What the target should run, where the agent does not follow it yet and this server is not behind the agent. Also where it runs that

@@ -181,3 +181,14 @@ async fn events_of(server: &Server, path: &str) -> Vec<String> {
         from = path.replace("after=0.0", &format!("cursor={next}"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_pipeline_does_not_list_the_archived_builds_of_a_former_one_of_its_name() {
+    let server = Server::start().await;
+    let former = canceled(&server, "shop", 2).await;
+    archive(&server, &former).await;
+    server.apply(PipelineAction::Remove { name: "shop".parse().unwrap() }).await;
+    let own = canceled(&server, "shop", 1).await;
+    archive(&server, &own).await;
+    assert_eq!(listed(&server, "/v1/builds?pipeline=shop").await, [own[0].to_string()]);
+}
