@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod actors;
+mod build_limits;
 mod changes;
 mod chaos;
 mod conditions;

@@ -99,7 +99,7 @@ fn gateway_gets_only_the_routes_of_its_environments() {
         (Machine::start(&dev, &token, &format!("gateway --name edge --listen {} --admin {admin}{wish}", free_port())), admin)
     };
     for environment in ["production", "staging"] {
-        let (_gateway, admin) = gateway(environment, "");
+        let (_gateway, admin) = gateway(environment, " --all-envs");
         dev.wait_until("the gateway has its routes", |_| matches!(ask(admin, "localhost", "/readyz"), Ok((200, _))));
         let (_, routes) = ask(admin, "localhost", "/routes").unwrap();
         assert_eq!(routes.contains("hello"), environment == "production", "{routes}");
