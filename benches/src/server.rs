@@ -67,8 +67,11 @@ impl Server {
     /// Starts the server again over what it kept.
     pub async fn resume(&mut self) -> Result<()> {
         let data = self.folder.path().join("data");
+        // One token stands for thousands of clients. Arguments take precedence.
+        let settings = self.folder.path().join("server.toml");
+        fs::write(&settings, "token_rate = 0\ntoken_concurrency = 0\n")?;
         let mut command = swell(&self.program);
-        command.arg("server").arg("--data").arg(&data).args(["--listen", &self.listen.to_string(), "--config", "/dev/null"]);
+        command.arg("server").arg("--data").arg(&data).args(["--listen", &self.listen.to_string(), "--config"]).arg(settings);
         command.args(&self.arguments);
         let mut process = Process::start("swell server", command, &self.folder.path().join("server.log"))?;
         process.listens(self.listen).await?;

@@ -66,7 +66,8 @@ pub fn run<F>(json: bool, role: impl FnOnce(CancellationToken) -> F) -> Result<(
 where
     F: Future<Output = Result<()>>,
 {
-    let filter = EnvFilter::try_from_env("SWELL_LOG").unwrap_or_else(|_| EnvFilter::new("info,openraft=warn"));
+    // h2 warns of each frame that a client should not have sent: a stranger could fill the log.
+    let filter = EnvFilter::try_from_env("SWELL_LOG").unwrap_or_else(|_| EnvFilter::new("info,openraft=warn,h2=error"));
     let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(ansi);
     if json {

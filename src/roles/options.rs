@@ -1,6 +1,6 @@
 //! Converts command line arguments to the options of each role. A wrong value is an error with a hint.
 
-use std::path::Path;
+use std::{num::NonZeroU32, path::Path};
 
 use anyhow::{Context as _, Result, bail};
 use swell_agent::{AgentOptions, Policy};
@@ -28,7 +28,18 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
     } else {
         None
     };
-    Ok(server::Options { data: args.data.unwrap_or_else(|| default_data_dir("server")), listen: args.listen, id: 1, runner })
+    let webhooks = args.tuning.keys.get("webhook").cloned().map_or(Ok(Vec::new()), toml::Value::try_into);
+    let webhooks = webhooks.with_context(|| format!("{}: a `[[webhook]]` is wrong", args.tuning.file.display()))?;
+    let quota =
+        swell_http::Quota { rate: NonZeroU32::new(args.token_rate), concurrency: NonZeroU32::new(args.token_concurrency) };
+    Ok(server::Options {
+        data: args.data.unwrap_or_else(|| default_data_dir("server")),
+        listen: args.listen,
+        id: 1,
+        quota,
+        webhooks,
+        runner,
+    })
 }
 
 /// The options of `swell runner`.

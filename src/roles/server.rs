@@ -10,7 +10,10 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, bail};
 use swell_artifacts::store::{ContentStore, Embedded, EmbeddedOptions, scrubbing::scrub_next};
 use swell_git::Mirrors;
-use swell_http::Api;
+use swell_http::{
+    Api,
+    webhooks::{self, WebhookSettings},
+};
 use swell_model::{
     archive::decide::ArchiveSettings,
     ids::RunnerName,
@@ -45,6 +48,9 @@ pub struct Options {
     pub listen: SocketAddr,
     /// Raft node id.
     pub id: u64,
+    /// The limits of each token.
+    pub quota: swell_http::Quota,
+    pub webhooks: Vec<WebhookSettings>,
     /// Options of the runner beside this server, if it runs builds.
     pub runner: Option<RunnerOptions>,
 }
@@ -66,6 +72,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     let descriptors = usize::try_from(open_files_max().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
     let limits = swell_http::Limits::default().within(swell_http::Machine { descriptors, memory: memory() });
     let agents_max = limits.agents;
+    let receivers = webhooks::receivers(&options.webhooks).map_err(|error| misconfigured(error.into()))?;
     private_folder(&options.data)?;
     let listener = bind(options.listen, "--listen")?;
     let _announced = running_server::announce(&options.data, listener.local_addr()?)
@@ -96,6 +103,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         content: Arc::clone(&content),
         repositories: repositories.clone(),
         mirrors: mirrors.clone(),
+        receivers,
         archive: ArchiveSettings::default(),
     })
     .await?;
@@ -108,7 +116,12 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         logs: tree.sessions().build_logs(),
         git: Some(repositories),
         commits: Commits::new(node.clone(), Some(mirrors)),
-        options: swell_http::Options { limits, agent_threads: tree.agent_threads(), ..swell_http::Options::default() },
+        options: swell_http::Options {
+            limits,
+            quota: options.quota,
+            agent_threads: tree.agent_threads(),
+            ..swell_http::Options::default()
+        },
     };
     tracing::info!(address = %listener.local_addr()?, data = %options.data.display(), agents_max, "server is ready");
     let stop_runner = stop.child_token();
@@ -200,7 +213,8 @@ mod tests {
         let disk = Disk(dir);
         let data = disk.0.path().join("data");
         let listen = "127.0.0.1:0".parse().unwrap();
-        let options = Options { data: data.clone(), listen, id: 1, runner: None };
+        let options =
+            Options { data: data.clone(), listen, id: 1, quota: Default::default(), webhooks: Vec::new(), runner: None };
         let server = tokio::spawn(run(options, CancellationToken::new()));
         let client = reqwest::Client::builder().timeout(PATIENCE).build().unwrap();
         let ended = tokio::time::timeout(PATIENCE, async {

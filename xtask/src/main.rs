@@ -1,9 +1,10 @@
-//! Development commands: `cargo xtask setup | test | demo | bench | simulate | chaos | mutants`. The first thing that a fresh clone compiles, so it
+//! Development commands: `cargo xtask setup | test | demo | bench | simulate | chaos | fuzz-api | mutants`. The first thing that a fresh clone compiles, so it
 //! stays tiny (the standard library, anyhow and serde_json) and must not depend on the product's crate.
 
 mod bench;
 mod chaos;
 mod demo;
+mod fuzz_api;
 mod mutants;
 mod product;
 mod setup;
@@ -28,6 +29,7 @@ Development commands of Groundswell
                                        try the rules with many seeded histories, and say how fast that went
   cargo xtask chaos [--seed N] [--seeds 50] [--moments 50] [--away 2m]
                                        kill what runs a fleet, and its server at moments of a switch, while users are counted
+  cargo xtask fuzz-api [--cases 10000] send a server requests made from its OpenAPI document, and check the answers (schemathesis)
   cargo xtask mutants [ARGUMENT]...    plant faults in the rules and list those that no test notices (cargo-mutants)
 
 CARGO_TARGET_DIR says where to build; unset: ${XDG_CACHE_HOME:-~/.cache}/groundswell/target";
@@ -57,6 +59,8 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["history", arguments @ ..] if !arguments.is_empty() => bench::make_history(arguments),
         ["simulate", options @ ..] => simulate::run(&simulate::Options::parse(options)?),
         ["chaos", options @ ..] => chaos::run(&chaos::Options::parse(options)?),
+        ["fuzz-api", arguments @ ..] => fuzz_api::run(arguments),
+        [fuzz_api::ISOLATED, arguments @ ..] => fuzz_api::run_isolated(arguments),
         ["mutants", arguments @ ..] => mutants::run(arguments),
         [] | ["help" | "-h" | "--help"] => {
             println!("{USAGE}");

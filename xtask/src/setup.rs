@@ -143,7 +143,8 @@ fn missing(purpose: Purpose) -> Vec<&'static Need> {
     needs(purpose).filter(|need| !need.sign.is_there()).collect()
 }
 
-fn is_root() -> bool {
+/// Whether this process runs as root.
+pub fn is_root() -> bool {
     use std::os::unix::fs::MetadataExt as _;
     fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }

@@ -10,6 +10,7 @@ use super::{
     bundles::BundlesTask,
     cleanup::CleanupReconciler,
     leader_context::LeaderContext,
+    notifier::NotifierTask,
     periodic::Periodic,
     pipeline::PipelineReconciler,
     reconciler::{self, Waker},
@@ -32,6 +33,8 @@ pub(super) enum Controller {
     Cleanup,
     Sweep,
     Bundles,
+    /// By its place in [`LeaderContext::receivers`].
+    Notifier(usize),
     Pipeline(PipelineName),
     Build(BuildId),
     Rollout(RolloutId),
@@ -42,9 +45,12 @@ impl Controller {
     pub fn subject(&self) -> Subject {
         match self {
             Controller::Scheduler => Subject::Cluster,
-            Controller::Archiver | Controller::Retention | Controller::Cleanup | Controller::Sweep | Controller::Bundles => {
-                Subject::Archive
-            }
+            Controller::Archiver
+            | Controller::Retention
+            | Controller::Cleanup
+            | Controller::Sweep
+            | Controller::Bundles
+            | Controller::Notifier(_) => Subject::Archive,
             Controller::Pipeline(name) => Subject::Pipeline(name.clone()),
             Controller::Build(id) => Subject::Build(*id),
             Controller::Rollout(id) => Subject::Rollout(*id),
@@ -60,6 +66,10 @@ impl Controller {
             Controller::Cleanup => reconciler::spawn(CleanupReconciler, context, supervisor).await,
             Controller::Sweep => reconciler::spawn(Periodic::new(SweepTask), context, supervisor).await,
             Controller::Bundles => reconciler::spawn(Periodic::new(BundlesTask::default()), context, supervisor).await,
+            Controller::Notifier(place) => {
+                let task = NotifierTask::new(Arc::clone(&context.receivers[*place]));
+                reconciler::spawn(Periodic::new(task), context, supervisor).await
+            }
             Controller::Pipeline(name) => reconciler::spawn(PipelineReconciler::new(name.clone()), context, supervisor).await,
             Controller::Build(id) => reconciler::spawn(BuildReconciler::new(*id), context, supervisor).await,
             Controller::Rollout(id) => reconciler::spawn(RolloutReconciler::new(*id), context, supervisor).await,

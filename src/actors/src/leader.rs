@@ -290,7 +290,8 @@ impl LeaderState {
     async fn spawn_missing(&mut self, myself: &ActorRef<LeaderMessage>) -> Result<(), ActorProcessingErr> {
         let view = self.context.node.view();
         let Some(controllers) = blocking(move || controllers_in(&view)).await else { return Ok(()) };
-        for controller in controllers? {
+        let notifiers = (0..self.context.receivers.len()).map(Controller::Notifier);
+        for controller in notifiers.chain(controllers?) {
             if !self.children.contains_key(&controller) {
                 self.spawn(controller, myself).await?;
             }

@@ -18,7 +18,7 @@ use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
     command::{Action, Outcome},
-    interfaces::{Proposal, ProposeError, Proposer},
+    interfaces::{NotificationReceiver, Proposal, ProposeError, Proposer},
     principal::Principal,
 };
 use swell_raft::{Node, View};
@@ -45,6 +45,7 @@ pub(super) struct LeaderArguments {
     pub content: Arc<dyn ContentStore>,
     pub repositories: HostedRepositories,
     pub mirrors: Mirrors,
+    pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     pub archive: ArchiveSettings,
 }
 
@@ -64,6 +65,7 @@ pub(super) struct LeaderContext {
     /// Where reconcilers read and decide.
     pub threads: Threads,
     pub archive: ArchiveSettings,
+    pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     projections: RwLock<LeaderProjections>,
     /// Log index of the projections.
     applied: watch::Sender<u64>,
@@ -72,7 +74,8 @@ pub(super) struct LeaderContext {
 impl LeaderContext {
     /// Starts the threads of its reconcilers.
     pub fn start(arguments: LeaderArguments) -> std::io::Result<Self> {
-        let LeaderArguments { node, epoch, server: _, sessions: _, runners, content, repositories, mirrors, archive } = arguments;
+        let LeaderArguments { node, epoch, server: _, sessions: _, runners, content, repositories, mirrors, receivers, archive } =
+            arguments;
         Ok(Self {
             absence_clock: AbsenceClock::new(),
             pushes: PushReads::new(repositories.clone(), mirrors),
@@ -87,6 +90,7 @@ impl LeaderContext {
             content,
             repositories,
             archive,
+            receivers,
         })
     }
 
@@ -182,6 +186,7 @@ pub(crate) mod tests {
             repositories: HostedRepositories::open(dir.join("repositories"), Arc::new(sink)).await.unwrap(),
             mirrors: Mirrors::open(dir.join("mirrors")).await.unwrap(),
             archive: ArchiveSettings::default(),
+            receivers: Vec::new(),
             content,
             node,
         }

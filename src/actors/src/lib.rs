@@ -11,6 +11,7 @@
 //!    ├─ Cleanup              deletes or moves what a removed or renamed resource left
 //!    ├─ Sweep                deletes content that no record names
 //!    ├─ Bundles              merges the bundles of hosted repositories
+//!    ├─ Notifier × n         delivers notifications to one receiver
 //!    ├─ Pipeline × n         pushes to look at, targets that missed a rollout
 //!    ├─ Build × n            watches an attempt, gives it up when its runner is lost
 //!    └─ Rollout × n          waves, gates, verdicts, rollback
@@ -30,6 +31,7 @@ mod leader;
 mod leader_context;
 mod leader_projections;
 mod node;
+mod notifier;
 mod periodic;
 mod pipeline;
 mod push_reads;

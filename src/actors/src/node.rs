@@ -17,7 +17,7 @@ use super::{
 };
 use swell_artifacts::store::ContentStore;
 use swell_git::Mirrors;
-use swell_model::{archive::decide::ArchiveSettings, cluster::Epoch};
+use swell_model::{archive::decide::ArchiveSettings, cluster::Epoch, interfaces::NotificationReceiver};
 use swell_raft::{Leadership, Node};
 use swell_repositories::HostedRepositories;
 
@@ -38,6 +38,8 @@ pub struct Options {
     pub repositories: HostedRepositories,
     /// Mirrors of repositories, for looking at pushes.
     pub mirrors: Mirrors,
+    /// The destinations of notifications.
+    pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     /// When events and records go to the archive.
     pub archive: ArchiveSettings,
 }
@@ -203,6 +205,7 @@ impl NodeState {
             content: Arc::clone(&self.options.content),
             repositories: self.options.repositories.clone(),
             mirrors: self.options.mirrors.clone(),
+            receivers: self.options.receivers.clone(),
             archive: self.options.archive,
         };
         let (leader, _) = Actor::spawn_linked(None, Leader, arguments, myself.get_cell()).await?;

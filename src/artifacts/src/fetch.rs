@@ -277,7 +277,9 @@ async fn piece(source: Source<'_>, url: &str, manifest: &Manifest, index: usize,
         }
         StatusCode::OK if whole => {}
         StatusCode::OK => return Err(protocol("it sent the whole")),
-        StatusCode::SERVICE_UNAVAILABLE if let Some(retry_after) = retry_after(response.headers()) => {
+        StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS
+            if let Some(retry_after) = retry_after(response.headers()) =>
+        {
             return Err(FetchError::Busy { url: url.to_owned(), retry_after });
         }
         StatusCode::RANGE_NOT_SATISFIABLE => return Err(protocol("its copy has another size")),

@@ -142,9 +142,17 @@ impl Client {
 
     /// Sends a GET whose answer is a stream. The time limit is for its head; the caller bounds the body.
     pub async fn stream(&self, path: &[&str], query: &[(&str, String)], headers: HeaderMap) -> Result<Response> {
-        let sent = self.request(Method::GET, path, query).headers(headers).send();
-        let answered = tokio::time::timeout(self.timeout, sent).await.map_err(|_| no_answer(self.addr(), self.timeout))?;
-        let response = answered.map_err(|error| unreachable(self.addr(), &error).failure)?;
+        let mut attempt = 1;
+        let response = loop {
+            let sent = self.request(Method::GET, path, query).headers(headers.clone()).send();
+            let answered = tokio::time::timeout(self.timeout, sent).await.map_err(|_| no_answer(self.addr(), self.timeout))?;
+            let response = answered.map_err(|error| unreachable(self.addr(), &error).failure)?;
+            if response.status() != StatusCode::TOO_MANY_REQUESTS || attempt == TRIES_MAX {
+                break response;
+            }
+            tokio::time::sleep(retry_after(&response).max(RETRY_DELAY_FIRST)).await;
+            attempt += 1;
+        };
         let status = response.status();
         if status.is_success() {
             return Ok(response);
@@ -186,7 +194,7 @@ impl Client {
 async fn once(request: RequestBuilder, addr: &str) -> Result<Value, RequestError> {
     let response = request.send().await.map_err(|error| unreachable(addr, &error))?;
     let status = response.status();
-    let retry_after_secs = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let retry_after = retry_after(&response);
     let body = whole(response).await.map_err(|error| unreachable(addr, &error))?;
     if status.is_success() {
         let json = if body.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&body) };
@@ -197,10 +205,17 @@ async fn once(request: RequestBuilder, addr: &str) -> Result<Value, RequestError
             RequestError { failure, retryable: false, retry_after: Duration::ZERO }
         });
     }
-    let retry_after = Duration::from_secs(retry_after_secs.unwrap_or(0).min(RETRY_DELAY_MAX.as_secs()));
-    let retryable = matches!(status, StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT)
-        && !is_final(&body);
+    let retryable = matches!(
+        status,
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
+    ) && !is_final(&body);
     Err(RequestError { failure: problem::failure(status, &body), retryable, retry_after })
+}
+
+/// The time that the server asks to wait, up to [`RETRY_DELAY_MAX`].
+fn retry_after(response: &Response) -> Duration {
+    let secs = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+    Duration::from_secs(secs.unwrap_or(0)).min(RETRY_DELAY_MAX)
 }
 
 /// Whether the problem says that a retry cannot succeed.

@@ -43,7 +43,7 @@ pub fn exit_of(status: StatusCode, code: &str) -> Exit {
         401 | 403 => Exit::NotAllowed,
         409 | 412 | 423 => Exit::Conflict,
         400 | 404 | 405 | 413 | 415 | 422 => Exit::Usage,
-        502..=504 => Exit::Unreachable,
+        429 | 502..=504 => Exit::Unreachable,
         _ => Exit::Failed,
     }
 }
@@ -64,6 +64,7 @@ mod tests {
             (422, "invalid", Exit::Usage),
             (401, "unauthorized", Exit::NotAllowed),
             (403, "forbidden", Exit::NotAllowed),
+            (429, "rate_limited", Exit::Unreachable),
             (503, "no_leader", Exit::Unreachable),
             (504, "timed_out", Exit::Unreachable),
             (500, "internal", Exit::Failed),

@@ -14,7 +14,7 @@ use super::{
     config::{self, KEYS, missing, read_text, unknown_key, wrong},
     failure::{Failure, Result},
     globals::Globals,
-    roles::{GATEWAY_TABLES, Tuning},
+    roles::{GATEWAY_TABLES, SERVER_TABLES, Tuning},
 };
 
 /// The folder of the roles' configuration files, named `ROLE.toml`.
@@ -52,6 +52,7 @@ impl RoleFile {
         let tables: &[&str] = match role {
             "gateway" => &GATEWAY_TABLES,
             "agent" => &["policy"],
+            "server" => &SERVER_TABLES,
             _ => &[],
         };
         let beside = ["listen", "service"].into_iter().find(|key| self.table.contains_key(*key));
@@ -143,7 +144,9 @@ fn form(arg: &Arg) -> Form {
         ArgAction::SetTrue => Form::Switch,
         ArgAction::Append if kind == TypeId::of::<(String, String)>() => Form::Pairs,
         ArgAction::Append => Form::Texts,
-        _ if kind == TypeId::of::<f64>() || kind == TypeId::of::<u64>() => Form::Number,
+        _ if [TypeId::of::<f64>(), TypeId::of::<u64>(), TypeId::of::<u32>()].into_iter().any(|number| kind == number) => {
+            Form::Number
+        }
         _ => Form::Text,
     }
 }

@@ -48,6 +48,9 @@ pub struct DevArgs {
     pub first_port: u16,
 }
 
+/// The keys of a server's configuration file that have no flag.
+pub const SERVER_TABLES: [&str; 1] = ["webhook"];
+
 /// Options of `swell server`
 #[derive(Debug, Clone, Args)]
 pub struct ServerArgs {
@@ -57,6 +60,15 @@ pub struct ServerArgs {
     /// Address that the API listens on
     #[arg(long, default_value = "127.0.0.1:7400", value_name = "ADDR")]
     pub listen: SocketAddr,
+    /// Requests a second that one token may send; 0 for no limit
+    #[arg(long, default_value_t = 100, value_name = "N")]
+    pub token_rate: u32,
+    /// Requests of one kind that one token may have under way; 0 for no limit
+    #[arg(long, default_value_t = 64, value_name = "N")]
+    pub token_concurrency: u32,
+    /// Settings of the configuration file that have no flag.
+    #[arg(skip)]
+    pub tuning: Tuning,
     /// Start a runner beside the server, as a child process
     #[arg(long)]
     pub runner: bool,

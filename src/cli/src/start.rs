@@ -92,6 +92,7 @@ pub(super) fn parse_with(
     match &mut cli.command {
         Command::Agent(args) => args.tuning = tuning,
         Command::Gateway(args) => args.tuning = tuning,
+        Command::Server(args) => args.tuning = tuning,
         _ => {}
     }
     Ok(cli)

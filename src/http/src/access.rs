@@ -1,7 +1,10 @@
 //! Authentication and authorization: the layer that verifies a request's token against its endpoint's rule. An endpoint without a
 //! rule is refused. Knows nothing of what endpoints do.
 
-use std::time::Duration;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     extract::{MatchedPath, Request, State},
@@ -43,7 +46,18 @@ pub async fn guard(State(app): State<App>, matched: MatchedPath, mut request: Re
         }
         Err(problem) => return challenge(rule, problem),
     }
+    let sender = request.extensions().get::<Caller>().map(|caller| &caller.0);
+    let share = match app.quotas.admit(sender, rule.class, Instant::now()) {
+        Ok(share) => Arc::new(share),
+        Err(exceeded) => return exceeded.answer(sender),
+    };
     let Some(slot) = app.request_slots.enter(rule.class) else { return rule.class.busy(request.version()) };
+    if rule.needs == Needs::Nothing {
+        // A stranger keeps no place by sending or reading slowly.
+        return within(app.options.request_timeout, next.run(request)).await;
+    }
+    let slot = slot.with(Arc::clone(&share));
+    request.extensions_mut().insert(share);
     // Sessions and streams over WebSockets keep it for as long as they last.
     request.extensions_mut().insert(slot.clone());
     let authenticated = Authenticated::begin(&app, rule.class, &request);

@@ -23,6 +23,7 @@ use super::{
     log_relay::LogRelay,
     meters::Meters,
     problem::Problem,
+    quotas::{Quota, Quotas},
     request_classes::{Limits, RequestSlots},
     shared_event_tail::SharedEventTail,
     token_uses::TokenUses,
@@ -82,6 +83,8 @@ pub struct Options {
     pub artifact_bytes_max: u64,
     /// How many requests and connections there are at once.
     pub limits: Limits,
+    /// The part of them that one principal may use. Unless set, all.
+    pub quota: Quota,
     /// Where the sessions of agents run, so that no request waits behind thousands of them. Unless set, they run where requests do.
     pub agent_threads: Option<Handle>,
 }
@@ -95,6 +98,7 @@ impl Default for Options {
             heartbeat: Duration::from_secs(10),
             artifact_bytes_max: swell_artifacts::pieces::CONTENT_BYTES_MAX,
             limits: Limits::default(),
+            quota: Quota::default(),
             agent_threads: None,
         }
     }
@@ -111,6 +115,7 @@ pub struct App {
     pub(super) events: SharedEventTail,
     pub(super) request_slots: Arc<RequestSlots>,
     pub(super) attempt_uploads: Arc<AttemptUploads>,
+    pub(super) quotas: Arc<Quotas>,
     pub(super) waits: Arc<Waits>,
     pub(super) log_relay: Arc<LogRelay>,
     /// Bounds how many requests read the archive at a time.
@@ -132,6 +137,7 @@ impl App {
         let denials = Arc::new(Denials::start(Arc::clone(&api.proposer)));
         let rules = Arc::new(rules);
         let (waits, archive_reads) = (Arc::new(Waits::new()), Arc::new(Semaphore::new(ARCHIVE_READS_MAX)));
+        let quotas = Arc::new(Quotas::new(api.options.quota, api.options.limits.clone()));
         Self {
             api: Arc::new(api),
             meters: Arc::default(),
@@ -141,6 +147,7 @@ impl App {
             events,
             request_slots,
             attempt_uploads: Arc::default(),
+            quotas,
             waits,
             log_relay: Arc::default(),
             archive_reads,
@@ -152,8 +159,7 @@ impl App {
         &self,
         read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
-        let view = self.node.view();
-        on_blocking_thread(move || read(&view)).await
+        read_aside(self.node.view(), read).await
     }
 
     /// Reads a few records on this thread. They are in memory as a rule, and then read sooner than another thread wakes up. Whatever grows
@@ -168,7 +174,7 @@ impl App {
         read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         let view = self.node.linearizable_view().await?;
-        on_blocking_thread(move || read(&view)).await
+        read_aside(view, read).await
     }
 
     /// Proposes a change and waits until this server has applied it.
@@ -215,8 +221,14 @@ impl App {
     }
 }
 
-async fn on_blocking_thread<T: Send + 'static>(work: impl FnOnce() -> Result<T, Problem> + Send + 'static) -> Result<T, Problem> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(Problem::internal(error)))
+/// Reads on a blocking thread, of which consensus uses none. Once this future is dropped, `read` fails at its next access to `view`.
+pub async fn read_aside<T: Send + 'static>(
+    view: View,
+    read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    let request = Arc::new(());
+    let view = view.while_alive(&request);
+    tokio::task::spawn_blocking(move || read(&view)).await.unwrap_or_else(|error| Err(Problem::internal(error)))
 }
 
 /// The record under `key`, or the problem that `subject` does not exist.

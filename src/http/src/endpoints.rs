@@ -135,7 +135,7 @@ pub fn documented() -> Vec<Documented> {
         of(WORK, routes!(rollbacks::create)),
         of(WORK, routes!(restarts::create)),
         // A dry run changes nothing.
-        of(READ, routes!(plans::create)),
+        on(RequestClass::Read, READ, routes!(plans::create)),
     ]
 }
 

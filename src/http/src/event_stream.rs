@@ -10,6 +10,7 @@ use super::{
     archive,
     event_reads::{read_events, read_subject},
     problem::Problem,
+    quotas::Share,
     shared_event_tail::encode,
 };
 use hyper::StatusCode;
@@ -95,6 +96,9 @@ pub enum StreamItem {
 /// One client's position in the event log.
 pub struct EventStream {
     app: App,
+    share: Arc<Share>,
+    /// The newest event when the stream began. Each read up to there counts as a request of its client, as a page would.
+    history_end: EventSeq,
     filter: SubjectFilter,
     /// Everything up to here was sent, or is not wanted.
     cursor: EventSeq,
@@ -104,12 +108,13 @@ pub struct EventStream {
 
 impl EventStream {
     /// A stream of the events after `after`; without it, of those from now on. Fails if events after it were deleted.
-    pub async fn start(app: App, after: Option<EventSeq>, filter: SubjectFilter) -> Result<Self, Problem> {
+    pub async fn start(app: App, share: Arc<Share>, after: Option<EventSeq>, filter: SubjectFilter) -> Result<Self, Problem> {
         let newest = app.events.newest();
         // The tail may be a moment behind state: a client that has just made a change does not want to see it again.
-        let cursor = after.unwrap_or(*app.node.last_event().borrow());
+        let history_end = *app.node.last_event().borrow();
+        let cursor = after.unwrap_or(history_end);
         let heartbeat_at = Instant::now() + app.options.heartbeat;
-        let stream = Self { app, filter, cursor, newest, heartbeat_at };
+        let stream = Self { app, share, history_end, filter, cursor, newest, heartbeat_at };
         if stream.read_tail().is_none() {
             let permit = stream.app.events.database_read_permit().await?;
             let events = stream.app.node.events();
@@ -132,6 +137,9 @@ impl EventStream {
     /// The next items; waits until there are some, or until a heartbeat is due.
     pub async fn next(&mut self) -> Result<Vec<StreamItem>, Problem> {
         loop {
+            if self.cursor < self.history_end {
+                tokio::time::sleep_until(self.share.reserve(std::time::Instant::now()).into()).await;
+            }
             // Before the read, so that an event that comes during it is not missed.
             self.newest.mark_unchanged();
             let (events, read_up_to) = match self.read_tail() {

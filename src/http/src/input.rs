@@ -11,6 +11,7 @@ use hyper::{
     http::request::Parts,
 };
 use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::{caller::Caller, problem::Problem};
@@ -43,7 +44,36 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
                 hint,
             ));
         }
-        serde_json::from_slice(&bytes).map(Self).map_err(|error| unparsable("body", &error.to_string()))
+        // serde would take a list of the fields' values as well.
+        if !bytes.trim_ascii_start().starts_with(b"{") {
+            return Err(unparsable("body", "it is not an object"));
+        }
+        from_json(&bytes).map(Self).map_err(|error| unparsable("body", &error.to_string()))
+    }
+}
+
+/// Parses as JSON Schema reads: `3.0` is an integer, which it is not to serde.
+fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(bytes).or_else(|error| {
+        if !error.to_string().starts_with("invalid type: floating point") {
+            return Err(error);
+        }
+        let mut value = serde_json::from_slice(bytes)?;
+        make_integers(&mut value);
+        serde_json::from_value(value)
+    })
+}
+
+/// Replaces whole numbers by integers. The parser has bounded the depth.
+fn make_integers(value: &mut Value) {
+    match value {
+        Value::Object(fields) => fields.values_mut().for_each(make_integers),
+        Value::Array(items) => items.iter_mut().for_each(make_integers),
+        _ => {
+            if let Some(whole) = value.as_f64().filter(|number| value.is_f64() && *number == (*number as u64) as f64) {
+                *value = (whole as u64).into();
+            }
+        }
     }
 }
 
@@ -206,6 +236,12 @@ mod tests {
         assert_eq!(suggestion(&error).as_deref(), Some("pipeline"));
         let error = serde_json::from_str::<Example>(r#"{"zzz":"shop"}"#).unwrap_err().to_string();
         assert_eq!(suggestion(&error), None);
+    }
+
+    #[test]
+    fn whole_number_counts_as_an_integer() {
+        assert_eq!(from_json::<Vec<u32>>(b"[3.0, 4]").unwrap(), [3, 4]);
+        assert!(from_json::<u32>(b"3.5").is_err() && from_json::<u32>(b"-1.0").is_err());
     }
 
     #[test]

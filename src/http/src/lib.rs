@@ -3,6 +3,7 @@
 //!
 //! - `endpoints`: the table of endpoints, each with the role that it takes and its handler
 //! - `routes`: router, access rules and OpenAPI document, made from that table
+//! - `constraints`: patterns, bounds and links in that document
 //! - `resources`: the handlers, a file for each kind of resource
 //! - `views`: the API's resources, with sentences made of typed reasons
 //! - `app`: the state that handlers share
@@ -11,11 +12,13 @@
 //! - `admission`: holds the hello of an agent or gateway to its token
 //! - `peer`, `token_uses`, `denials`: connections that end with their token, and the record of refused requests
 //! - `connections`, `request_classes`: limits of connections, and of requests by what they are for
+//! - `quotas`, `framing`: limits of each sender, and of the form of requests
 //! - `event_reads`, `event_stream`, `shared_event_tail`: pages and live streams of events
 //! - `log_relay`, `log_merge`: asks agents for the output of services, and merges it by time
 //! - `archive`: reads what left state
 //! - `waits`: what builds and rollouts wait for, and `memo`, which keeps expensive answers
 //! - `meters`, `metrics`, `metrics_text`: what this server measures of itself, and metrics for Prometheus
+//! - `webhooks`: notifications as signed requests to their receivers
 //! - `serve`: the API on a socket
 
 mod access;
@@ -27,10 +30,12 @@ mod attempt_uploads;
 mod authentication;
 mod caller;
 mod connections;
+mod constraints;
 mod denials;
 mod endpoints;
 mod event_reads;
 mod event_stream;
+mod framing;
 mod input;
 mod log_merge;
 mod log_relay;
@@ -41,6 +46,7 @@ mod metrics_text;
 mod page;
 mod peer;
 mod problem;
+mod quotas;
 mod request_classes;
 mod resources;
 mod routes;
@@ -49,9 +55,11 @@ mod shared_event_tail;
 mod token_uses;
 mod views;
 mod waits;
+pub mod webhooks;
 
 pub use access_rules::{Needs, Rule};
 pub use app::{Api, Options};
+pub use quotas::Quota;
 pub use request_classes::{Limits, Machine, RequestClass};
 
 pub use routes::{openapi, router, rules};

@@ -72,7 +72,9 @@ pub fn states<S: Copy>(
 /// Parses a cursor.
 pub fn cursor<T: std::str::FromStr>(text: &Option<String>) -> Result<Option<T>, Problem> {
     let parsed = text.as_deref().map(str::parse).transpose();
-    parsed.map_err(|_| Problem::invalid("`cursor` is not a cursor of this list", "send `next` of the previous page unchanged"))
+    parsed.map_err(|_| {
+        Problem::unprocessable("`cursor` is not a cursor of this list", "send `next` of the previous page unchanged")
+    })
 }
 
 /// At most `limit` records of `scan` that `keep` accepts. If more may follow, also the last decoded record.

@@ -91,6 +91,11 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, "invalid", detail, hint)
     }
 
+    /// A request that has the form that the OpenAPI document describes, and makes no sense all the same.
+    pub fn unprocessable(detail: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", detail, hint)
+    }
+
     /// A failure of this server. The cause goes to its log, not to the client.
     pub fn internal(cause: impl std::fmt::Display) -> Self {
         tracing::error!(%cause, "request failed");
@@ -226,7 +231,10 @@ impl From<ProposeError> for Problem {
 
 impl From<TablesError> for Problem {
     fn from(error: TablesError) -> Self {
-        Problem::internal(error)
+        match error {
+            TablesError::Abandoned => Problem::new(StatusCode::REQUEST_TIMEOUT, "abandoned", error.to_string(), "send it again"),
+            error => Problem::internal(error),
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! keep a rollback from being asked for. Knows nothing of single endpoints.
 
 use std::{
+    any::Any,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -14,7 +15,7 @@ use hyper::{
     body::{Frame, SizeHint},
     header::{CONNECTION, HeaderValue, RETRY_AFTER},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 use super::problem::Problem;
 
@@ -41,7 +42,7 @@ pub enum RequestClass {
 }
 
 impl RequestClass {
-    const COUNT: usize = RequestClass::Output as usize + 1;
+    pub(super) const COUNT: usize = RequestClass::Output as usize + 1;
 
     /// When a client that finds the class full should come back, in seconds. Clients add jitter.
     fn retry_after_s(self) -> u16 {
@@ -56,7 +57,8 @@ impl RequestClass {
         }
     }
 
-    fn name(self) -> &'static str {
+    /// The requests of the class, as messages call them.
+    pub(super) fn name(self) -> &'static str {
         match self {
             RequestClass::Change => "changes",
             RequestClass::Read => "reads",
@@ -173,7 +175,8 @@ impl Limits {
         changes + reads + watches + agents + gateways + runners + 2 * (contents + transfers + outputs) + waiting
     }
 
-    fn of(&self, class: RequestClass) -> usize {
+    /// The number of places in `class`.
+    pub(super) fn of(&self, class: RequestClass) -> usize {
         match class {
             RequestClass::Change => self.changes,
             RequestClass::Read => self.reads,
@@ -190,7 +193,14 @@ impl Limits {
 
 /// The place of one request in its class; free when the last clone is dropped.
 #[derive(Debug, Clone)]
-pub struct Slot(#[expect(dead_code, reason = "held, not read")] Arc<OwnedSemaphorePermit>);
+pub struct Slot(#[expect(dead_code, reason = "held, not read")] Arc<dyn Any + Send + Sync>);
+
+impl Slot {
+    /// The same place, with which `held` is kept.
+    pub fn with(self, held: impl Any + Send + Sync) -> Self {
+        Self(Arc::new((self, held)))
+    }
+}
 
 /// The places of all classes.
 #[derive(Debug)]

@@ -14,6 +14,7 @@ use hyper::{
     HeaderMap, Method, StatusCode, Uri,
     header::{CONTENT_TYPE, ETAG, HeaderValue, IF_NONE_MATCH},
 };
+use serde_json::Value;
 use tower_http::{catch_panic::CatchPanicLayer, classify::ServerErrorsFailureClass, trace::TraceLayer};
 use utoipa::{
     OpenApi,
@@ -28,7 +29,7 @@ use super::{
     access,
     access_rules::{Needs, Rule, Rules},
     app::{Api, App},
-    endpoints,
+    constraints, endpoints, framing,
     input::JSON_BYTES_MAX,
     problem::{Problem, ProblemView},
     request_classes::{RequestClass, RequestSlots},
@@ -58,6 +59,7 @@ pub fn router(api: Api, request_slots: Arc<RequestSlots>) -> Router {
         .method_not_allowed_fallback(method_not_allowed)
         .fallback(not_found)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
+        .layer(middleware::from_fn(framing::check))
         .layer(CatchPanicLayer::custom(panicked))
         .layer(TraceLayer::new_for_http().make_span_with(span).on_failure(log_failure))
         .with_state(app)
@@ -75,7 +77,7 @@ fn log_failure(failure: ServerErrorsFailureClass, latency: Duration, _: &tracing
 }
 
 /// The OpenAPI document that `/openapi.json` serves.
-pub fn openapi() -> utoipa::openapi::OpenApi {
+pub fn openapi() -> Value {
     finished(documented().into_openapi())
 }
 
@@ -126,9 +128,8 @@ struct Document {
 }
 
 impl Document {
-    fn new(document: &utoipa::openapi::OpenApi) -> Self {
-        // The document is built in; a test holds it to its snapshot.
-        let json = Bytes::from(serde_json::to_vec(document).unwrap_or_default());
+    fn new(document: &Value) -> Self {
+        let json = Bytes::from(document.to_string());
         let tag = HeaderValue::from_str(&format!("\"{}\"", Digest::of(&json).hex()));
         Self { json, tag: tag.unwrap_or(HeaderValue::from_static("\"openapi\"")) }
     }
@@ -146,8 +147,8 @@ impl Document {
     }
 }
 
-/// Adds to every operation the token that it needs, and its errors.
-fn finished(mut document: utoipa::openapi::OpenApi) -> utoipa::openapi::OpenApi {
+/// Adds to every operation the token that it needs, its errors and its constraints.
+fn finished(mut document: utoipa::openapi::OpenApi) -> Value {
     let bearer = SecurityScheme::Http(HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build());
     document.components.get_or_insert_default().add_security_scheme("token", bearer);
     let rules = rules();
@@ -165,6 +166,9 @@ fn finished(mut document: utoipa::openapi::OpenApi) -> utoipa::openapi::OpenApi 
             operation.responses.responses.insert("default".to_owned(), problem.into());
         }
     }
+    // The document is built in; a test holds it to its snapshot.
+    let mut document = serde_json::to_value(document).unwrap_or_default();
+    constraints::complete(&mut document);
     document
 }
 

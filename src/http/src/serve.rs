@@ -32,6 +32,8 @@ use swell_system::sockets::{Speaks, prepare, speaks};
 const PING_EVERY: Duration = Duration::from_secs(20);
 /// How many requests one HTTP/2 connection may have at once.
 const STREAMS_MAX: u32 = 256;
+/// The buffer of an HTTP/1 connection, in bytes: a head that does not fit is refused with 431. HTTP/2 allows heads of 16 KiB.
+const BUFFER_BYTES: usize = 64 << 10;
 /// How long requests may take to finish when the server stops. Then streams are closed, and their clients resume at another server;
 /// WebSockets end with the process.
 const GRACE: Duration = Duration::from_secs(5);
@@ -100,7 +102,7 @@ impl Front {
         let slots = Arc::new(RequestSlots::new(&api.options.limits));
         let connections = Arc::new(Connections::new(api.options.limits.waiting, slots.places(RequestClass::Agents)));
         let mut builder = auto::Builder::new(TokioExecutor::new());
-        builder.http1().timer(TokioTimer::new()).header_read_timeout(head_timeout);
+        builder.http1().timer(TokioTimer::new()).header_read_timeout(head_timeout).max_buf_size(BUFFER_BYTES);
         builder.http2().timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_EVERY);
         builder.http2().max_concurrent_streams(STREAMS_MAX);
         let service = TowerToHyperService::new(router(api, slots));

@@ -14,6 +14,7 @@ use crate::{
     event::{EventSeq, Subject},
     fleet::{EnvironmentEdit, PolicyLimits, TargetInfo, observation::TargetReports},
     ids::{BuildId, EnvironmentName, Epoch, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName},
+    notification::NotificationCursor,
     pipeline::{PipelineEdit, Retention, SkipReason, Source},
     pipeline_file::PipelineFile,
     principal::Principal,
@@ -111,6 +112,8 @@ pub enum ClusterAction {
     /// Takes the next step of a [`Cleanup`](crate::lifecycle::Cleanup), the last with `cleanup.finished`. For a repository it is proposed
     /// once the cache is gone.
     CleanUp { subject: Subject },
+    /// Records how far a receiver of notifications has got. Appends no event, which the receiver would have to pass in turn.
+    RecordNotified { cursor: NotificationCursor },
     /// Records that the actor of a resource keeps failing, or works again: `actor.failed`, `actor.recovered`.
     RecordActorFailure {
         /// Subject of the actor. The cluster's is the scheduler.

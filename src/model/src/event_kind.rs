@@ -215,6 +215,7 @@ names! {
     MaxFailures => "max_failures",
     Phase => "phase",
     Pipeline => "pipeline",
+    Purpose => "purpose",
     Reason => "reason",
     Ref => "ref",
     Region => "region",

@@ -1,6 +1,6 @@
 //! Traits between crates that may not import one another. `main` connects them.
 
-use std::pin::Pin;
+use std::{collections::BTreeSet, pin::Pin};
 
 use futures::{Sink, future::BoxFuture, stream::BoxStream};
 
@@ -10,7 +10,8 @@ use crate::{
     cluster::Epoch,
     command::{Action, Outcome},
     digest::Digest,
-    ids::{BuildId, RunnerName},
+    ids::{BuildId, ReceiverName, RunnerName},
+    notification::{Notification, Topic},
     principal::Principal,
     rejection::Rejection,
     routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
@@ -70,6 +71,18 @@ impl ProposeError {
             ProposeError::Stopped(_) => false,
         }
     }
+}
+
+/// A destination of notifications.
+pub trait NotificationReceiver: Send + Sync {
+    /// The name under which state keeps its cursor.
+    fn name(&self) -> &ReceiverName;
+
+    /// The topics that it asks for.
+    fn topics(&self) -> &BTreeSet<Topic>;
+
+    /// Tries once, for a bounded time. The error is for the log, and holds no secret.
+    fn deliver(&self, notification: &Notification) -> BoxFuture<'static, Result<(), String>>;
 }
 
 /// Proposes commands: the server's own Raft node, or a client of one.

@@ -11,6 +11,7 @@
 //! - `check`: safety checks that the simulation removes
 //! - `lifecycle`: the dependents of what is changed, renamed or removed, and the cleanup after it
 //! - `archive`: records that leave state some time after their end
+//! - `notification`: the events that people are alerted to
 //! - `cluster`, `clock`, `actor_failure`: records of the cluster as a whole
 //! - `interfaces`, `wire`, `service_logs`: traits between crates, and messages between processes
 
@@ -32,6 +33,7 @@ pub mod health;
 pub mod ids;
 pub mod interfaces;
 pub mod lifecycle;
+pub mod notification;
 pub mod pipeline;
 pub mod pipeline_file;
 pub mod principal;

@@ -42,7 +42,7 @@ impl From<TablesError> for RuleError {
                 let (table, max) = (table.name().replace('_', " "), SCAN_RECORDS_MAX);
                 Self::Rejected(Rejection::TooManyRecords { table, max })
             }
-            failed @ TablesError::Failed { .. } => Self::Tables(failed),
+            failed @ (TablesError::Failed { .. } | TablesError::Abandoned) => Self::Tables(failed),
         }
     }
 }
@@ -320,7 +320,7 @@ impl Rejection {
                 format!("stop its agent first; its instances keep running, unless `swell fleet drain {}` stopped them", id_of(target))
             }
             Rejection::NotCordoned(target) => {
-                format!("cordon it first with `swell fleet cordon {}`, or wait until it is lost", id_of(target))
+                format!("cordon it first with `swell fleet cordon {} --why TEXT`, or wait until it is lost", id_of(target))
             }
             Rejection::Needed { .. } => "remove what needs it first".into(),
             Rejection::InUse { blockers, .. } => joined(blockers, Blocker::hint),

@@ -87,6 +87,8 @@ pub enum Table {
     Runners,
     /// Actors that keep failing, by subject.
     ActorFailures,
+    /// Positions of receivers of notifications in the event log.
+    NotificationCursors,
     /// Answers to commands that carried an idempotency key.
     IdempotencyKeys,
     /// Keys of these answers, oldest first.
@@ -123,7 +125,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 54] = [
+    pub const ALL: [Table; 55] = [
         Table::Cluster,
         Table::Tokens,
         Table::TokensByName,
@@ -162,6 +164,7 @@ impl Table {
         Table::ObservedTargets,
         Table::Runners,
         Table::ActorFailures,
+        Table::NotificationCursors,
         Table::IdempotencyKeys,
         Table::IdempotencyKeysByTime,
         Table::QueuedBuilds,
@@ -221,6 +224,7 @@ impl Table {
             Table::ObservedTargets => "observed_targets",
             Table::Runners => "runners",
             Table::ActorFailures => "actor_failures",
+            Table::NotificationCursors => "notification_cursors",
             Table::IdempotencyKeys => "idempotency_keys",
             Table::IdempotencyKeysByTime => "idempotency_keys_by_time",
             Table::QueuedBuilds => "queued_builds",
@@ -326,6 +330,9 @@ pub enum TablesError {
     /// There are more records than one scan returns: a caller that wants them all uses [`ReadTables::for_each`].
     #[error("{table} has more than {most} records to scan at once; this is a defect, please report it", table = table.name(), most = SCAN_RECORDS_MAX)]
     TooMany { table: Table },
+    /// Nobody waits for the answer any more. Only reads for requests end so, never those of commands.
+    #[error("the request that this read was for is gone")]
+    Abandoned,
 }
 
 /// The most records that one scan returns. Where there are more, a scan that asks for so many fails instead of leaving some out.

@@ -30,6 +30,16 @@ impl Health {
         });
     }
 
+    /// Stops the node on purpose, which is no error. Returns why it had stopped before, if it had.
+    pub fn shut_down(&self) -> Option<String> {
+        let mut before = None;
+        self.stopped.send_modify(|stopped| {
+            before.clone_from(stopped);
+            stopped.get_or_insert_with(|| "it was shut down".to_owned());
+        });
+        before
+    }
+
     /// Stops the node, and returns openraft's kind of error.
     pub fn stopped_by(&self, error: StorageError) -> io::Error {
         self.stop(&error);

@@ -151,10 +151,10 @@ impl Node {
     /// When something could not be written. What was acknowledged is safe all the same.
     pub async fn shutdown(&self) -> Result<(), Error> {
         let shared = &self.shared;
-        let before = shared.health.stopped();
+        // First, since openraft reports its own end as a failure.
+        let before = shared.health.shut_down();
         let log = shared.log.lock().unwrap_or_else(PoisonError::into_inner).take();
         let stopped = tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.raft.shutdown()).await;
-        shared.health.stop(&"it was shut down");
         // openraft waits for its core, and not for all of its tasks: they may hold the log and the state a little longer.
         let released = async {
             while shared.machine.state.holders() > 1 || log.as_ref().is_some_and(|log| log.holders() > 1) {

@@ -67,7 +67,9 @@ impl SessionError {
         let server = server.to_owned();
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Self::Token { server, status, role },
-            StatusCode::SERVICE_UNAVAILABLE if let Some(retry_after) = asked => Self::Busy { server, retry_after },
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS if let Some(retry_after) = asked => {
+                Self::Busy { server, retry_after }
+            }
             // Such as a server without a leader.
             status if status.is_server_error() => Self::Broken { server, source: Box::new(error) },
             status => Self::Status { server, status },

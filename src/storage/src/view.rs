@@ -1,6 +1,6 @@
 //! Consistent reads of state. Knows nothing of who writes.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use rocksdb::{ReadOptions, Snapshot};
 
@@ -16,6 +16,8 @@ use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
 #[derive(Clone)]
 pub struct View {
     inner: Arc<Inner>,
+    /// Reads fail once this is gone.
+    reader: Option<Weak<()>>,
 }
 
 struct Inner {
@@ -31,7 +33,13 @@ impl View {
         // SAFETY: the snapshot borrows the database inside `db`, whose place in memory does not change: it is behind an `Arc`
         // that is kept beside the snapshot and dropped after it, and the database is only closed when the last `Arc` is dropped.
         let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
-        Self { inner: Arc::new(Inner { applied: OnceLock::new(), snapshot, db }) }
+        Self { inner: Arc::new(Inner { applied: OnceLock::new(), snapshot, db }), reader: None }
+    }
+
+    /// The same state, whose reads fail with [`TablesError::Abandoned`] once `reader` is dropped.
+    #[must_use]
+    pub fn while_alive(self, reader: &Arc<()>) -> Self {
+        Self { reader: Some(Arc::downgrade(reader)), ..self }
     }
 
     /// Index of the last log entry that this shows; 0 where nothing was applied yet.
@@ -39,22 +47,25 @@ impl View {
         *self.inner.applied.get_or_init(|| self.inner.db.applied_in(&self.inner.snapshot))
     }
 
-    fn read_options(&self) -> ReadOptions {
+    fn read_options(&self) -> Result<ReadOptions, TablesError> {
+        if self.reader.as_ref().is_some_and(|reader| reader.strong_count() == 0) {
+            return Err(TablesError::Abandoned);
+        }
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.inner.snapshot);
-        options
+        Ok(options)
     }
 }
 
 impl ReadTables for View {
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError> {
-        records::get(self.inner.db.rocks(), &self.read_options(), &encode_key(key))
+        records::get(self.inner.db.rocks(), &self.read_options()?, &encode_key(key))
     }
 
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
         let mut found = Vec::new();
         if let Some(range) = KeyRange::of(scan) {
-            range.cursor(self.inner.db.rocks(), self.read_options())?.read_until(None, limit, &mut found)?;
+            range.cursor(self.inner.db.rocks(), self.read_options()?)?.read_until(None, limit, &mut found)?;
         }
         Ok(found)
     }

@@ -1,7 +1,7 @@
 //! `cargo xtask demo`: one push from commit to fleet under live traffic, then a bad one turned back.
 //! It drives the product as a user would, through `swell` and `git`, and must not link it.
 
-mod cluster;
+pub mod cluster;
 mod placement;
 mod repository;
 mod story;

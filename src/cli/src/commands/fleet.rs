@@ -33,7 +33,7 @@ pub enum FleetCommand {
         /// Name of the target
         name: String,
         /// Reason, recorded in the event log
-        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        #[arg(long, value_name = "TEXT")]
         why: String,
     },
     /// Includes a cordoned target in rollouts and traffic again, and a drained one in its environments

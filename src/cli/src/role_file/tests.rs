@@ -212,7 +212,8 @@ fn example_files_set_nothing_and_show_every_flag_with_its_default() {
                 "{role}.toml: the default of {key} is {default:?}"
             );
         }
-        let known: BTreeSet<String> = flags.iter().map(name).chain(GATEWAY_TABLES.map(str::to_owned)).collect();
+        let known: BTreeSet<String> =
+            flags.iter().map(name).chain(GATEWAY_TABLES.map(str::to_owned)).chain(SERVER_TABLES.map(str::to_owned)).collect();
         assert!(table.keys().all(|key| known.contains(key) || (role, key.as_str()) == ("agent", "policy")));
     }
 }

@@ -145,13 +145,14 @@ async fn pipeline_file(chunks: &mut Chunks, bytes: usize) -> Result<(Box<Pipelin
         return Err(Problem::invalid(format!("`file_bytes` is {bytes}"), hint));
     }
     let mut head = Vec::with_capacity(bytes);
-    let broken = || Problem::invalid("the body ended within the pipeline file", "send it again");
+    let broken = || Problem::unprocessable("the body ended within the pipeline file", "send it again");
     while head.len() < bytes {
         head.extend_from_slice(&chunks.try_next().await.map_err(|_| broken())?.ok_or_else(broken)?);
     }
     let rest = Bytes::from(head.split_off(bytes));
     let digest = Digest::of(&head);
-    let text = String::from_utf8(head).map_err(|_| Problem::invalid("the pipeline file is not UTF-8", "send UTF-8 text"))?;
+    let text =
+        String::from_utf8(head).map_err(|_| Problem::unprocessable("the pipeline file is not UTF-8", "send UTF-8 text"))?;
     let file = super::releases::parse_file(&text)?;
     Ok((Box::new(file), digest, rest))
 }

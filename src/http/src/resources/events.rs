@@ -1,6 +1,6 @@
 //! `/v1/events`: the event log in pages, as server-sent events, or over a WebSocket, all with the same cursors.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
     Extension, Json,
@@ -29,6 +29,7 @@ use crate::{
     input::Params,
     page::{self, Page},
     problem::{Problem, ProblemView},
+    quotas::Share,
     request_classes::Slot,
     shared_event_tail::json_of,
     views::event::EventView,
@@ -86,19 +87,23 @@ enum Only {
 #[utoipa::path(
     get, path = "/v1/events", operation_id = "listEvents", tag = "events",
     params(EventQuery),
-    responses((status = OK, body = Page<EventView>), (status = GONE, body = ProblemView)),
+    responses(
+        (status = OK, content((Page<EventView> = "application/json"), (String = "text/event-stream"))),
+        (status = GONE, body = ProblemView, content_type = "application/problem+json"),
+    ),
 )]
 pub async fn events(
     State(app): State<App>,
     Params(query): Params<EventQuery>,
     Extension(slot): Extension<Slot>,
+    Extension(share): Extension<Arc<Share>>,
     headers: HeaderMap,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, Problem> {
     let filter = SubjectFilter::parse(query.subject.as_deref())?;
     if query.after.is_some() && query.cursor.is_some() {
         let hint = "send `after` for the first page, then only `cursor`, with `next` of the previous page";
-        return Err(Problem::invalid("`after` and `cursor` are both given", hint));
+        return Err(Problem::unprocessable("`after` and `cursor` are both given", hint));
     }
     let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).filter(|id| !id.is_empty()).map(str::to_owned);
     let after: Option<EventSeq> = page::cursor(&last_id.or(query.after).or(query.cursor))?;
@@ -109,7 +114,7 @@ pub async fn events(
     if query.only.is_some() {
         return Err(Problem::invalid("`only` selects events of a page, not of a stream", "leave it out, or ask for pages"));
     }
-    let stream = EventStream::start(app, after, filter).await?;
+    let stream = EventStream::start(app, share, after, filter).await?;
     match upgrade {
         Ok(upgrade) => Ok(upgrade.max_message_size(4096).on_upgrade(move |socket| over_websocket(socket, stream, slot))),
         Err(_) => Ok(over_sse(stream)),
@@ -261,8 +266,6 @@ pub async fn about(app: &App, subject: Subject, from: Timestamp, to: Option<Time
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::shared_event_tail::encode;
     use swell_model::apply::testing::{World, request};

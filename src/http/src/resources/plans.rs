@@ -45,7 +45,9 @@ pub async fn create(State(app): State<App>, Body(wanted): Body<CreatePlan>) -> R
                 (Purpose::Rollback, environment, release)
             }
             Some(environment) => (Purpose::Deploy, environment, releases::chosen(view, &pipeline, release)?),
-            None => return Err(Problem::invalid("`environment` is missing", "name one; `swell env ls` lists environments")),
+            None => {
+                return Err(Problem::unprocessable("`environment` is missing", "name one; `swell env ls` lists environments"));
+            }
         };
         // The number that the rollout would get: it selects the same canary targets when it starts.
         let seed = Cluster::load(view)?.next_rollout;

@@ -111,7 +111,7 @@ pub fn chosen(view: &View, pipeline: &PipelineName, wanted: Option<ReleaseId>) -
     // A mistyped pipeline is reported as such, not as one without releases.
     let record: Pipeline = existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
     match wanted {
-        Some(wanted) if wanted.pipeline != *pipeline => Err(Problem::invalid(
+        Some(wanted) if wanted.pipeline != *pipeline => Err(Problem::unprocessable(
             format!("{wanted} is not a release of {pipeline}"),
             format!("`swell history {pipeline}` lists its releases"),
         )),

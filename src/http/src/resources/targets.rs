@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, btree_map::Entry};
 use axum::{Json, extract::State};
 use roaring::RoaringBitmap;
 use serde::Deserialize;
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App, existing},
     caller::Caller,
-    input::{At, Body, Guards, Params, Why},
+    input::{At, Body, Guards, Params},
     page::{self, Page},
     problem::Problem,
     views::fleet::{ChunkRecords, ObservationView, TargetView},
@@ -123,11 +123,20 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
     .await
 }
 
+/// Request to cordon a target.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CordonTarget {
+    /// Reason, shown with the target.
+    #[schema(min_length = 1)]
+    why: String,
+}
+
 /// Excludes a target from rollouts, and from the traffic of gateways while other targets serve.
 #[utoipa::path(
     post, path = "/v1/targets/{name}/cordon", operation_id = "cordonTarget", tag = "fleet",
     params(("name" = String, Path)),
-    request_body = Why,
+    request_body = CordonTarget,
     responses((status = OK, body = TargetView)),
 )]
 pub async fn cordon(
@@ -135,9 +144,12 @@ pub async fn cordon(
     caller: Caller,
     guards: Guards,
     At(name): At<TargetName>,
-    Body(Why { why }): Body<Why>,
+    Body(CordonTarget { why }): Body<CordonTarget>,
 ) -> Result<Answer<TargetView>, Problem> {
-    let outcome = app.propose(caller, guards, FleetAction::Cordon { name: name.clone(), why: why.unwrap_or_default() }).await?;
+    if why.trim().is_empty() {
+        return Err(Problem::unprocessable("`why` is empty", "say why the target is cordoned, for whoever finds it so"));
+    }
+    let outcome = app.propose(caller, guards, FleetAction::Cordon { name: name.clone(), why }).await?;
     Ok(shown(&app, name).await?.after(&outcome))
 }
 

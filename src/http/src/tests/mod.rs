@@ -1,6 +1,7 @@
 //! The API as its clients meet it: a real server on loopback with a real node, in a folder of its own. Table of contents, and the
 //! server that every test starts.
 
+mod abuse;
 mod access;
 mod archive;
 mod git;

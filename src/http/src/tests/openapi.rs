@@ -44,6 +44,22 @@ async fn openapi_document_is_served_with_etag_and_resolvable_references() {
     }
 }
 
+#[test]
+fn inputs_have_patterns_and_bounds_and_what_is_created_has_links() {
+    let document = openapi();
+    for (path, item) in document["paths"].as_object().unwrap() {
+        let operations = item.as_object().unwrap().values();
+        for parameter in operations.filter_map(|operation| operation["parameters"].as_array()).flatten() {
+            let is_bounded = ["pattern", "maximum", "enum"].iter().any(|keyword| parameter["schema"].get(keyword).is_some());
+            let needs_bound = parameter["in"] == "path" || parameter["schema"]["type"] == "integer";
+            assert!(is_bounded || !needs_bound, "add {} of {path} to constraints.rs", parameter["name"]);
+        }
+    }
+    assert_eq!(document["components"]["schemas"]["CreateRollout"]["properties"]["environment"]["maxLength"], 63);
+    let links = &document["paths"]["/v1/rollouts"]["post"]["responses"]["201"]["links"];
+    assert_eq!(links["getRollout"]["parameters"]["id"], "$response.body#/id");
+}
+
 fn collect_references(value: &Value, found: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
@@ -57,7 +73,7 @@ fn collect_references(value: &Value, found: &mut Vec<String>) {
 
 #[test]
 fn each_operation_has_an_id_of_its_own_made_of_a_verb_and_a_noun() {
-    let document = serde_json::to_value(openapi()).unwrap();
+    let document = openapi();
     let paths = document["paths"].as_object().unwrap();
     let operations = paths.values().flat_map(|path| path.as_object().unwrap().values());
     let mut ids: Vec<&str> = operations.filter_map(|operation| operation["operationId"].as_str()).collect();
@@ -86,7 +102,7 @@ fn openapi_descriptions_say_more_than_one_word() {
         }
     }
     let mut found = Vec::new();
-    collect(&serde_json::to_value(openapi()).unwrap(), &mut found);
+    collect(&openapi(), &mut found);
     let vague = ["Which", "Whose", "Where", "Who", "What", "How", "Its", "Why", "When"];
     let is_poor = |text: &String| {
         let words: Vec<&str> = text.trim_end_matches('.').split(' ').collect();

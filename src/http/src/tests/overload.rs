@@ -107,16 +107,18 @@ async fn place_of_a_session_and_of_a_download_is_free_when_they_end() {
     let server = Server::with(Options { limits, ..Options::default() }).await;
     let blob = server.content.put(stream_of(b"evidence".to_vec()), None).await.unwrap();
     let path = format!("/v1/blobs/{}", blob.digest);
+    let mut first = session(&server, "/v1/agents/session", Role::Agent).await.unwrap();
     for _ in 0..3 {
-        let first = session(&server, "/v1/agents/session", Role::Agent).await.unwrap();
         assert!(session(&server, "/v1/agents/session", Role::Agent).await.is_err());
         drop(first);
         let free = async {
-            while session(&server, "/v1/agents/session", Role::Agent).await.is_err() {
-                tokio::task::yield_now().await;
+            loop {
+                if let Ok(next) = session(&server, "/v1/agents/session", Role::Agent).await {
+                    return next;
+                }
             }
         };
-        tokio::time::timeout(SOON, free).await.unwrap();
+        first = tokio::time::timeout(SOON, free).await.unwrap();
         let free = async {
             while server.request(Method::GET, &path, Role::Viewer).send().await.unwrap().status() != StatusCode::OK {
                 tokio::task::yield_now().await;

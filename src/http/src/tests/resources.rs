@@ -159,7 +159,7 @@ async fn target_is_removed_by_an_admin_once_it_is_cordoned() {
     assert_problem(status, &body, "not_cordoned");
     assert_eq!(
         (status, &body["hint"]),
-        (StatusCode::CONFLICT, &json!("cordon it first with `swell fleet cordon web-1`, or wait until it is lost"))
+        (StatusCode::CONFLICT, &json!("cordon it first with `swell fleet cordon web-1 --why TEXT`, or wait until it is lost"))
     );
 
     let shown = server.request(Method::GET, "/v1/targets/web-1", Role::Viewer).send().await.unwrap();

@@ -45,6 +45,10 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAct
             context.event(Subject::Cluster, EventKind::ClusterTimeConfirmed).moved(clock.now.0, now.0);
             Ok(Subject::Cluster)
         }
+        ClusterAction::RecordNotified { cursor } => {
+            context.tables.put(cursor)?;
+            Ok(Subject::Cluster)
+        }
         ClusterAction::RecordActorFailure { subject, why } => {
             let known = context.tables.get::<ActorFailure>(&actor_failure_key(subject))?;
             match (known, why) {

@@ -25,6 +25,7 @@ use swell_model::{
         observation::{Observation, Progress},
     },
     lifecycle::{Cleanup, ReleaseNumbers},
+    notification::NotificationCursor,
     pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline},
     principal::Role,
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, ReleaseUse},
@@ -94,6 +95,7 @@ macro_rules! of_table {
             Table::LostTargets => $function::<LostTargets>($argument),
             Table::Runners => $function::<Runner>($argument),
             Table::ActorFailures => $function::<ActorFailure>($argument),
+            Table::NotificationCursors => $function::<NotificationCursor>($argument),
             Table::IdempotencyKeys => $function::<IdempotencyRecord>($argument),
             Table::IdempotencyKeysByTime => $function::<IdempotencyKeyByTime>($argument),
             Table::QueuedBuilds => $function::<QueuedBuild>($argument),
@@ -162,6 +164,8 @@ fn print_golden() {
         last_at: Timestamp(2),
     };
     world.tables.put(&ArchiveSegment { level: 1, number: 4, summary }).unwrap();
+    let cursor = NotificationCursor { receiver: name("chat"), delivered: name("7.0"), batch_end: name("9.1") };
+    world.tables.put(&cursor).unwrap();
     world
         .tables
         .put(&LostTargets { chunk: 0, targets: TargetChunk::of(&[3].into(), 0), since: [(3, world.now)].into() })

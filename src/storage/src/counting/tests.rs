@@ -10,7 +10,9 @@ use swell_model::{
         testing::{FILE, World, artifact, commit, evidence, info, name, phase_record, request},
     },
     build::{Cause, Phase, Resources},
-    command::{Action, BuildAction, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction, RolloutAction},
+    command::{
+        Action, BuildAction, ClusterAction, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction, RolloutAction,
+    },
     digest::Digest,
     event::EventSeq,
     fleet::{
@@ -19,6 +21,7 @@ use swell_model::{
         observation::{Progress, Report, TargetFailure},
     },
     ids::RolloutId,
+    notification::NotificationCursor,
     pipeline::{Retention, Source},
     pipeline_file::PipelineFile,
     principal::Role,
@@ -189,6 +192,10 @@ const COMMANDS: &[(&str, Prepare)] = &[
     }),
     ("join of a new target", |world, _| FleetAction::Join { info: info(world.index_of_targets()) }.into()),
     ("join with a new agent", |_, _| FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..info(3) } }.into()),
+    ("cursor of notifications", |_, _| {
+        let cursor = NotificationCursor { receiver: name("chat"), delivered: name("1.0"), batch_end: name("2.0") };
+        ClusterAction::RecordNotified { cursor }.into()
+    }),
     ("loss of one target", |world, _| {
         let count = world.index_of_targets();
         world.connect(1, &(1..count).collect());

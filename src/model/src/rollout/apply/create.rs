@@ -92,6 +92,7 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
         .data(DataKey::Pipeline, &rollout.pipeline)
         .data(DataKey::Environment, &rollout.environment)
         .data(DataKey::Release, &rollout.release)
+        .data(DataKey::Purpose, rollout.purpose.name())
         .data(DataKey::By, &rollout.by);
     take_place(context, &rollout, &mut deployment)?;
     match rollout.purpose {

@@ -1,0 +1,177 @@
+//! Notifications: the events that people are alerted to, how many of them become one message, and how far each receiver has got. Knows
+//! nothing of addresses, secrets and how a message travels.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    digest::Digest,
+    event::{DataKey, Event, EventKind, EventSeq},
+    ids::ReceiverName,
+    rollout::Purpose,
+    tables::{Key, Record, Table, key},
+    units::{Millis, Timestamp},
+};
+
+/// The most events that a notification shows; it counts the others.
+const EVENTS_SHOWN_MAX: usize = 20;
+
+/// A notification is not retried for longer. Well below the time for which the event log keeps what waits behind it.
+const RETRIED_FOR: Millis = Millis(12 * 3_600_000);
+
+/// Kind of occurrence that a receiver can ask for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Topic {
+    /// A build failed, ran out of time, or lost all of its attempts.
+    FailedBuild,
+    /// A rollback was requested or began, or it failed and a person is needed.
+    Rollback,
+    /// An instance ended and was started again.
+    Restart,
+    LostTarget,
+    /// A rollout waits until a person promotes or aborts it.
+    Approval,
+}
+
+impl Topic {
+    /// All topics, in the order of their definition.
+    pub const ALL: [Self; 5] = [Self::FailedBuild, Self::Rollback, Self::Restart, Self::LostTarget, Self::Approval];
+
+    fn of(event: &Event) -> Option<Self> {
+        let says = |key, wanted: &str| event.data.get(&key).is_some_and(|value| value == wanted);
+        let counts = |key| event.data.get(&key).is_some_and(|count| count != "0");
+        match event.kind {
+            EventKind::BuildFailed | EventKind::BuildTimedOut | EventKind::BuildExhausted => Some(Self::FailedBuild),
+            EventKind::RolloutRollbackStarted | EventKind::RolloutFailed => Some(Self::Rollback),
+            EventKind::RolloutCreated if says(DataKey::Purpose, Purpose::Rollback.name()) => Some(Self::Rollback),
+            EventKind::InstanceRestarted => Some(Self::Restart),
+            EventKind::FleetInstancesChanged if counts(DataKey::Restarts) => Some(Self::Restart),
+            EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => Some(Self::LostTarget),
+            EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => Some(Self::Approval),
+            _ => None,
+        }
+    }
+}
+
+/// The position of a receiver in the event log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NotificationCursor {
+    pub receiver: ReceiverName,
+    /// Everything up to here was delivered, given up, or is of no interest.
+    pub delivered: EventSeq,
+    /// The end of the batch that is being delivered. Recorded before it is sent, so that another leader sends the same messages.
+    pub batch_end: EventSeq,
+}
+
+impl Record for NotificationCursor {
+    const TABLE: Table = Table::NotificationCursors;
+
+    fn key(&self) -> Key {
+        key(self.receiver.as_str())
+    }
+}
+
+/// One message: the events of one topic within a batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notification {
+    pub topic: Topic,
+    /// The chain's hash at its last event: the same for each retry, and another one in a cluster that was restored.
+    pub id: Digest,
+    /// Time of its last event.
+    pub at: Timestamp,
+    /// Number of its events, shown or not.
+    pub count: u64,
+    /// The first of its events.
+    pub events: Vec<Event>,
+}
+
+impl Notification {
+    /// Whether it is given up when a delivery fails at `now`.
+    pub fn is_expired(&self, now: Timestamp) -> bool {
+        now.since(self.at) > RETRIED_FOR
+    }
+}
+
+/// The notifications about a range of the event log: at most one for each topic, whatever happened.
+pub type NotificationBatch = BTreeMap<Topic, Notification>;
+
+/// Adds the next `event` of the log to `batch`, if it is of one of `topics`.
+pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: Event) {
+    let Some(topic) = Topic::of(&event).filter(|topic| topics.contains(topic)) else { return };
+    let (id, at) = (event.chain_hash(), event.at);
+    let notification = batch.entry(topic).or_insert(Notification { topic, id, at, count: 0, events: Vec::new() });
+    (notification.id, notification.at) = (id, at);
+    notification.count += 1;
+    if notification.events.len() < EVENTS_SHOWN_MAX {
+        notification.events.push(event);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::{
+        apply::testing::{FILE, World, request},
+        command::FleetAction,
+        rollout::Verdict,
+    };
+
+    fn topics(world: &World) -> Vec<Topic> {
+        world.applied.iter().flat_map(|applied| &applied.events).filter_map(Topic::of).collect()
+    }
+
+    #[test]
+    fn failed_gate_notifies_of_a_rollback_or_of_a_wait_for_a_person() {
+        for (irreversible, topic) in [(false, Topic::Rollback), (true, Topic::Approval)] {
+            let (mut world, file) = World::with_fleet(4, FILE);
+            world.deployed(1, &file);
+            let release = world.release(2, &file);
+            let id = world.start(&release, Purpose::Deploy).unwrap();
+            world.change_wave(id);
+            let mut rollout = world.rollout(id);
+            rollout.settings.irreversible = irreversible;
+            world.store(rollout);
+            world.judge(id, Verdict::Fail).unwrap();
+            assert_eq!(topics(&world), [topic]);
+        }
+    }
+
+    #[test]
+    fn requested_rollback_and_lost_target_notify_and_its_return_does_not() {
+        let (mut world, file) = World::with_fleet(4, FILE);
+        let first = world.deployed(1, &file);
+        world.deployed(2, &file);
+        world.start(&first, Purpose::Rollback).unwrap();
+        world.connect(1, &(1..4).collect());
+        world.ok(FleetAction::DeclareLost { targets: [0].into() });
+        world.connect(1, &(0..4).collect());
+        assert_eq!(topics(&world), [Topic::Rollback, Topic::LostTarget]);
+    }
+
+    #[test]
+    fn restarts_notify_one_by_one_and_in_a_summary() {
+        let event = World::with_fleet(1, FILE).0.ok(request(1)).events.remove(0);
+        let topic = |kind, restarts: &str| {
+            Topic::of(&Event { kind, data: [(DataKey::Restarts, restarts.to_owned())].into(), ..event.clone() })
+        };
+        assert_eq!(topic(EventKind::InstanceRestarted, "1"), Some(Topic::Restart));
+        assert_eq!(topic(EventKind::FleetInstancesChanged, "500"), Some(Topic::Restart));
+        assert_eq!(topic(EventKind::FleetInstancesChanged, "0"), None);
+    }
+
+    #[test]
+    fn storm_is_one_bounded_notification_that_expires() {
+        let event = World::with_fleet(1, FILE).0.ok(request(1)).events.remove(0);
+        let mut batch = NotificationBatch::new();
+        for kind in [EventKind::BuildFailed, EventKind::BuildQueued, EventKind::RolloutFailed].repeat(1000) {
+            coalesce(&mut batch, &[Topic::FailedBuild].into(), Event { kind, ..event.clone() });
+        }
+        let notification = &batch[&Topic::FailedBuild];
+        assert_eq!((batch.len(), notification.count, notification.events.len()), (1, 1000, EVENTS_SHOWN_MAX));
+        let last_try = event.at.plus(RETRIED_FOR);
+        assert!(!notification.is_expired(last_try) && notification.is_expired(last_try.plus(Millis(1))));
+    }
+}

@@ -1,0 +1,87 @@
+//! `swell server` by itself with a file of settings, for tests that need no fleet.
+
+use std::{
+    fs::{self, File},
+    net::SocketAddr,
+    process::{Child, Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use nix::sys::signal::Signal;
+
+use crate::harness::{PATIENCE, SWELL, free_port, signal, text};
+
+/// A server in a folder of its own.
+pub struct LoneServer {
+    pub folder: tempfile::TempDir,
+    pub api: SocketAddr,
+    child: Option<Child>,
+}
+
+impl LoneServer {
+    /// Starts a server whose file says `settings`.
+    pub fn start(settings: &str) -> Self {
+        let mut server = Self { folder: tempfile::tempdir().unwrap(), api: free_port(), child: None };
+        fs::write(server.folder.path().join("server.toml"), settings).unwrap();
+        server.resume();
+        server
+    }
+
+    /// Starts it over what it kept, and waits until it leads.
+    pub fn resume(&mut self) {
+        let mut command = Command::new(SWELL);
+        command.args(["server", "--config", "server.toml", "--listen", &self.api.to_string(), "--data"]);
+        command.arg(self.folder.path().join("data")).current_dir(&self.folder).env_remove("SWELL_LOG").stdin(Stdio::null());
+        self.child = Some(command.stderr(File::create(self.folder.path().join("log")).unwrap()).spawn().unwrap());
+        self.wait_for_log("server is ready");
+        self.wait_for_log("leadership began");
+    }
+
+    /// Ends it with a signal.
+    pub fn end(&mut self, how: Signal) {
+        if let Some(mut child) = self.child.take() {
+            signal(&child, how);
+            child.wait().unwrap();
+        }
+    }
+
+    /// All that it logged since it was last started.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.folder.path().join("log")).unwrap()
+    }
+
+    #[track_caller]
+    pub fn wait_for_log(&mut self, words: &str) {
+        let deadline = Instant::now() + PATIENCE;
+        while !self.log().contains(words) {
+            self.child.take_if(|child| child.try_wait().unwrap().is_some());
+            assert!(self.child.is_some() && Instant::now() < deadline, "no `{words}` in the log:\n{}", self.log());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    /// `swell` as an admin, in the server's folder.
+    pub fn command(&self) -> Command {
+        let mut command = Command::new(SWELL);
+        command.env_clear().env("HOME", self.folder.path()).env("SWELL_ADDR", format!("http://{}", self.api));
+        command.env("SWELL_TOKEN", self.token()).current_dir(&self.folder);
+        command
+    }
+
+    pub fn token(&self) -> String {
+        fs::read_to_string(self.folder.path().join("data/tokens/admin")).unwrap().trim().to_owned()
+    }
+
+    /// `swell` must succeed.
+    #[track_caller]
+    pub fn ok(&self, arguments: &[&str]) {
+        let output = self.command().args(arguments).output().unwrap();
+        assert!(output.status.success(), "swell {}: {}", arguments.join(" "), text(&output.stderr));
+    }
+}
+
+impl Drop for LoneServer {
+    fn drop(&mut self) {
+        self.end(Signal::SIGTERM);
+    }
+}

@@ -1,0 +1,90 @@
+//! `cargo xtask fuzz-api`: schemathesis makes requests from `/openapi.json`, valid ones and others, and holds a running server's answers to
+//! it. Knows nothing of single endpoints.
+
+use std::{env, fs, path::PathBuf, process::Command};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{Usage, demo::cluster::Cluster, product, setup, steps, tools};
+
+/// Pinned: another version has other checks.
+const SCHEMATHESIS: &str = "schemathesis==4.32.5";
+
+/// The command by which this program runs again in a network namespace, where addresses that are made up reach nothing.
+pub const ISOLATED: &str = "fuzz-api-isolated";
+
+/// A service that is deployed before, so that there is a build, a release and a rollout to ask about.
+const PIPELINE_FILE: &str = r#"
+[build]
+run = "true"
+[package]
+run = "true"
+[service.idle]
+command = ["/bin/sleep", "86400"]
+health = { command = ["/bin/true"] }
+[deploy.production]
+"#;
+
+/// Reads `[--cases N]`.
+fn cases(arguments: &[&str]) -> Result<usize> {
+    let cases = match arguments {
+        [] => Some(10_000),
+        ["--cases", number] => number.parse().ok().filter(|cases| *cases > 0),
+        _ => None,
+    };
+    cases.with_context(|| Usage("fuzz-api takes [--cases N], with N of at least 1".to_owned()))
+}
+
+fn environment() -> Result<PathBuf> {
+    Ok(steps::tools_dir()?.join("schemathesis"))
+}
+
+/// Installs and builds what is needed, and goes on without a network.
+pub fn run(arguments: &[&str]) -> Result<()> {
+    cases(arguments)?;
+    ensure!(setup::is_root(), Usage("fuzz-api needs root, for a network namespace and an agent".to_owned()));
+    setup::run(setup::Purpose::Test)?;
+    steps::run(tools::pip_install(&environment()?)?.arg(SCHEMATHESIS))?;
+    product::build()?;
+    steps::run(Command::new("unshare").arg("--net").arg(env::current_exe()?).arg(ISOLATED).args(arguments))
+}
+
+/// Starts a cluster and lets schemathesis try it. Its folder stays after a failure.
+pub fn run_isolated(arguments: &[&str]) -> Result<()> {
+    steps::run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
+    let folder = env::temp_dir().join(format!("swell-fuzz-api-{}", std::process::id()));
+    let mut cluster = Cluster::start(&product::program()?, &folder, 7400, 1)?;
+    deploy(&cluster)?;
+    let document = cluster.get("/openapi.json")?;
+    let operations = document.to_string().matches("\"responses\":").count();
+    let mut command = Command::new(environment()?.join("bin/schemathesis"));
+    command.env_clear().env("SWELL_TOKEN", cluster.token("admin")).current_dir(&folder);
+    command.arg("--config-file").arg(steps::root().join("xtask/schemathesis.toml"));
+    command.args(["run", &format!("http://{}/openapi.json", cluster.api), "--checks", "all"]);
+    command.args(["--max-examples", &cases(arguments)?.div_ceil(operations.max(1)).to_string()]);
+    steps::run(&mut command).with_context(|| format!("the server's log and data are in {}", folder.display()))?;
+    cluster.ok(&["whoami"]).context("the token stopped working, so later cases tried nothing")?;
+    cluster.stop()?;
+    fs::remove_dir_all(&folder).with_context(|| format!("failed to remove {}", folder.display()))
+}
+
+fn deploy(cluster: &Cluster) -> Result<()> {
+    let out = cluster.folder.join("out");
+    let file = out.join("swell.toml");
+    fs::create_dir(&out)?;
+    fs::write(&file, PIPELINE_FILE)?;
+    cluster.ok(&["env", "create", "production"])?;
+    cluster.ok(&["repo", "create", "shop"])?;
+    cluster.ok(&["pipeline", "create", "shop", "--repo", "shop"])?;
+    cluster.ok(&[
+        "artifact",
+        "push",
+        "shop",
+        &out.to_string_lossy(),
+        "--file",
+        &file.to_string_lossy(),
+        "--commit",
+        &"a".repeat(40),
+    ])?;
+    cluster.ok(&["deploy", "shop", "--env", "production"]).map(drop)
+}
