@@ -5,6 +5,7 @@
 //! It measures processes from outside: the `swell` beside it in the same folder (or `--swell PATH`) and the peers that are installed.
 //! What it starts it ends, and what it writes it removes.
 
+mod abuse;
 mod apply;
 mod container;
 mod etcd;
@@ -36,7 +37,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// What each benchmark is called and measures.
-const BENCHES: [(&str, &str); 9] = [
+const BENCHES: [(&str, &str); 10] = [
+    ("abuse", "requests of a bystander under each hostile load, beside their usual time"),
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
     ("fleet", "a server with 17,000 agents: memory, processor time, rollouts, rollback, restart"),
@@ -121,6 +123,7 @@ fn one_thread() -> Result<tokio::runtime::Runtime> {
 
 async fn bench(name: &str, setup: &Setup) -> Result<()> {
     match name {
+        "abuse" => abuse::run(setup, Report::new("abuse")).await,
         "apply" => apply::run(setup, Report::new("apply")).await,
         "container" => container::run(setup, Report::new("container")).await,
         "fleet" => fleet::run(setup, Report::new("fleet")).await,

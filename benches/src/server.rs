@@ -29,7 +29,8 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Server {
     program: PathBuf,
-    arguments: Vec<String>,
+    /// Further arguments of the next start.
+    pub arguments: Vec<String>,
     pub listen: SocketAddr,
     process: Option<Process>,
     folder: tempfile::TempDir,
