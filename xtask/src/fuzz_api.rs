@@ -59,6 +59,8 @@ pub fn run_isolated(arguments: &[&str]) -> Result<()> {
     let operations = document.to_string().matches("\"responses\":").count();
     let mut command = Command::new(environment()?.join("bin/schemathesis"));
     command.env_clear().env("SWELL_TOKEN", cluster.token("admin")).current_dir(&folder);
+    let spare = cluster.json(&["token", "create", "spare", "--role", "viewer"])?;
+    command.env("SPARE_TOKEN_ID", spare["id"].as_str().context("a token without an id")?);
     command.arg("--config-file").arg(steps::root().join("xtask/schemathesis.toml"));
     command.args(["run", &format!("http://{}/openapi.json", cluster.api), "--checks", "all"]);
     command.args(["--max-examples", &cases(arguments)?.div_ceil(operations.max(1)).to_string()]);

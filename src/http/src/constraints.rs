@@ -17,7 +17,7 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
     let pattern = |pattern: &str| json!({ "pattern": format!("^{pattern}$") });
     let states = |names: &[&str]| json!({ "enum": ([&["open", "ended"], names].concat()) });
     Some(match (collection, word) {
-        ("builds", "id") | (_, "build") => pattern(&format!("b{NUMBER}")),
+        ("builds", "id") => pattern(&format!("b{NUMBER}")),
         ("rollouts", "id") => pattern(&format!("r{NUMBER}")),
         ("why", "id") => pattern(&format!("[br]{NUMBER}")),
         ("releases", "id") | ("rollbacks", "to") | (_, "release") => pattern(&format!("{NAME}@{NUMBER}")),
@@ -26,8 +26,7 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("artifacts", "prefix") => pattern("[0-9a-f]{0,63}"),
         ("events", "after") => pattern(&format!(r"{NUMBER}\.[0-9]{{1,9}}")),
         ("events", "subject") => pattern(&format!("{SUBJECT}(,{SUBJECT}){{0,31}}")),
-        ("tokens", "name") => pattern("[A-Za-z0-9._@+-]{1,64}"),
-        (_, "name" | "pipeline" | "environment" | "service" | "target" | "hosted") => {
+        (_, "name" | "to" | "pipeline" | "environment" | "service" | "target" | "hosted") => {
             json!({ "pattern": format!("^{NAME}$"), "maxLength": NAME_BYTES_MAX })
         }
         (_, "digest" | "if_plan") => pattern("(sha256:)?[0-9a-fA-F]{64}"),
