@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     bind,
     child::{ChildProcess, STOP_WITHIN, keep},
-    dev_tokens, lock_folder, misconfigured, passable_folder,
+    dev_tokens, lock_folder, misconfigured, private_folder,
 };
 
 /// How long the server may take until it answers.
@@ -43,6 +43,8 @@ pub struct Options {
     pub agents: u16,
     /// First port for services of the first target.
     pub first_port: u16,
+    /// Configuration file of all agents; their flags take precedence.
+    pub agent_config: Option<PathBuf>,
 }
 
 /// Runs everything until `stop`, then stops it and what it started.
@@ -52,10 +54,13 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
             "`swell dev` listens on loopback addresses only; use `swell server`, `swell gateway` and `swell agent` for others";
         return Err(misconfigured(anyhow!(message)));
     }
-    passable_folder(&options.data)?;
+    private_folder(&options.data)?;
     // A second `swell dev` would stop the services of the first one.
     let _lock = lock_folder(&options.data, "dev")?;
     // Checked before anything is started, so that the error names the flag.
+    if let Some(file) = options.agent_config.as_ref().filter(|file| !file.is_file()) {
+        return Err(misconfigured(anyhow!("{} is not a file; correct --agent-config", file.display())));
+    }
     drop(bind(options.listen, "--listen")?);
     drop(bind(options.gateway, "--gateway")?);
     drop(bind(options.gateway_admin, "--gateway-admin")?);
@@ -104,7 +109,7 @@ impl ChildProcess {
             "--data",
             &data.to_string_lossy(),
         ];
-        Self::new("server", program, &arguments, Vec::new())
+        Self::new("server", program, &arguments, None, Vec::new())
     }
 
     fn gateway(program: &Path, options: &Options, token: &str) -> Self {
@@ -123,7 +128,7 @@ impl ChildProcess {
             "--data",
             &data.to_string_lossy(),
         ];
-        Self::new("gateway", program, &arguments, vec![("SWELL_TOKEN", token.to_owned())])
+        Self::new("gateway", program, &arguments, None, vec![("SWELL_TOKEN", token.to_owned())])
     }
 
     fn agent(program: &Path, options: &Options, number: u16, token: &str) -> Self {
@@ -153,12 +158,19 @@ impl ChildProcess {
             "--data",
             &data.to_string_lossy(),
         ];
-        Self::new(&name, program, &arguments, vec![("SWELL_TOKEN", token.to_owned())])
+        Self::new(&name, program, &arguments, options.agent_config.as_deref(), vec![("SWELL_TOKEN", token.to_owned())])
     }
 
-    fn new(name: &str, program: &Path, arguments: &[&str], environment: Vec<(&'static str, String)>) -> Self {
+    fn new(
+        name: &str,
+        program: &Path,
+        arguments: &[&str],
+        config: Option<&Path>,
+        environment: Vec<(&'static str, String)>,
+    ) -> Self {
         // The files in /etc/swell are for installed roles.
-        let arguments = arguments.iter().chain(&["--config", "/dev/null"]).map(|argument| (*argument).to_owned()).collect();
+        let config = config.unwrap_or(Path::new("/dev/null")).to_string_lossy();
+        let arguments = arguments.iter().chain(&["--config", &*config]).map(|argument| (*argument).to_owned()).collect();
         Self { name: name.to_owned(), program: program.to_owned(), arguments, environment }
     }
 }

@@ -123,11 +123,6 @@ pub fn private_folder(path: &Path) -> Result<()> {
     created(path, std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path))
 }
 
-/// Creates a folder that others may pass through: services run as users of their own.
-pub fn passable_folder(path: &Path) -> Result<()> {
-    created(path, std::fs::create_dir_all(path))
-}
-
 fn created(path: &Path, created: std::io::Result<()>) -> Result<()> {
     let created = created.with_context(|| {
         let hint = "name a folder that this user may write with --data, or run as another user";

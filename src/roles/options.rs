@@ -64,6 +64,7 @@ pub fn dev(args: DevArgs) -> dev::Options {
         gateway_admin: args.gateway_admin,
         agents: args.agents,
         first_port: args.first_port,
+        agent_config: args.agent_config,
     }
 }
 
@@ -85,7 +86,8 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<AgentOptions> {
     options.reserve = args.reserve;
     options.service_data = args.service_data.unwrap_or(options.service_data);
     options.id_claims = args.id_claims.unwrap_or(options.id_claims);
-    options.private_paths = globals.token_file.iter().cloned().chain(["/etc/swell".into()]).collect();
+    options.private_paths =
+        globals.token_file.iter().filter(|file| file.is_file()).cloned().chain(["/etc/swell".into()]).collect();
     options.policy = policy(args.tuning)?;
     options.allow_unisolated = args.allow_unisolated;
     Ok(options)

@@ -46,6 +46,9 @@ pub struct DevArgs {
     /// First port for services; each target uses the next 200
     #[arg(long, default_value_t = 20_000, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=45_000))]
     pub first_port: u16,
+    /// Configuration file of all agents, whose `[policy]` grants services more
+    #[arg(long, value_name = "FILE")]
+    pub agent_config: Option<PathBuf>,
 }
 
 /// The keys of a server's configuration file that have no flag.
