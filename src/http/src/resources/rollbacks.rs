@@ -101,11 +101,15 @@ pub fn chosen_deployment(
 }
 
 fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, Problem> {
-    let deployments: Vec<DeploymentByPipeline> = view.scan(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?;
-    let never = || not_deployed(format!("{pipeline} was never deployed"));
+    let mut deployments: Vec<Deployment> = Vec::new();
+    for there in view.scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)? {
+        deployments.extend(view.get::<Deployment>(&deployment_key(&there.environment, pipeline))?);
+    }
+    // One that was undeployed may stay for its quarantines.
+    deployments.retain(|deployment| !deployment.history.is_empty() || deployment.open_rollouts().next().is_some());
     match deployments.as_slice() {
-        [] => Err(never()),
-        [only] => view.get(&deployment_key(&only.environment, pipeline))?.ok_or_else(never),
+        [] => Err(not_deployed(format!("{pipeline} is not deployed"))),
+        [only] => Ok(only.clone()),
         [first, ..] => {
             let names: Vec<String> = deployments.iter().map(|deployment| deployment.environment.to_string()).collect();
             let detail = format!("{pipeline} runs in {} environments: {}", names.len(), names.join(", "));
