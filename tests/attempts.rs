@@ -19,7 +19,7 @@ use swell_artifacts::{
     manifest::Manifest,
     store::{ByteStream, ContentStore, Embedded, EmbeddedOptions},
 };
-use swell_git::Mirrors;
+use swell_git::{GitSettings, Mirrors};
 use swell_model::{
     apply::apply,
     build::{
@@ -216,7 +216,8 @@ impl Place {
     async fn open(root: &Path, isolation: Level) -> Self {
         let state = State::open(root);
         let content = Arc::new(Embedded::open(root.join("content"), EmbeddedOptions::default()).await.unwrap());
-        let mirrors = Mirrors::open(root.join("mirrors")).await.unwrap();
+        let sources = GitSettings { local_roots: vec![root.join("repository").display().to_string()], ..GitSettings::default() };
+        let mirrors = Mirrors::open(root.join("mirrors")).await.unwrap().with_settings(&sources).unwrap();
         let options = AttemptsOptions {
             data_dir: root.join("runner"),
             shim: ShimRuntime::with_executable(SWELL),
@@ -498,7 +499,7 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
     );
 
     let build = place.assign(&place.head());
-    let job = AttemptJob { source: GitSource { url: "http://127.0.0.1:1/x.git".into(), token: None }, ..place.job(build) };
+    let job = AttemptJob { source: GitSource { url: "https://127.0.0.1:1/x.git".into(), token: None }, ..place.job(build) };
     place.attempts.run(job, watch::channel(false).1).await;
     let unreachable = place.state.build(build);
     assert_eq!(unreachable.state, BuildState::Queued, "{:?}", unreachable.attempts);
@@ -508,7 +509,10 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
     );
 
     let build = place.assign(&place.head());
-    let job = AttemptJob { source: GitSource { url: "/no/such/repository".into(), token: None }, ..place.job(build) };
+    let job = AttemptJob {
+        source: GitSource { url: place.root.join("repository/none").display().to_string(), token: None },
+        ..place.job(build)
+    };
     place.attempts.run(job, watch::channel(false).1).await;
     assert_eq!(place.state.build(build).state, BuildState::BuildFailed);
     place.close().await;

@@ -9,6 +9,7 @@ use swell_cli::{
     roles::{AgentArgs, DevArgs, GatewayArgs, RunnerArgs, ServerArgs, Tuning, Upstream, default_data_dir},
 };
 use swell_gateway::{GatewayConfig, Listener, SessionConfig};
+use swell_git::GitSettings;
 use swell_model::{build::Resources, fleet::TargetInfo, ids::TargetName, principal::Role};
 use swell_runner::service::Membership;
 
@@ -38,6 +39,7 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
         id: 1,
         quota,
         webhooks,
+        git: git(&args.tuning)?,
         runner,
     })
 }
@@ -51,8 +53,15 @@ pub fn runner(args: RunnerArgs, globals: &Globals) -> Result<runner::Options> {
         data: args.data.unwrap_or_else(|| default_data_dir("runner")),
         membership: Membership { servers: args.servers, token: token(globals, Role::Runner)?, resources },
         caps: args.caps.within(resources),
+        git: git(&args.tuning)?,
         allow_unisolated: args.allow_unisolated,
     })
+}
+
+/// The table `[git]` of a role's file.
+fn git(tuning: &Tuning) -> Result<GitSettings> {
+    let read = tuning.keys.get("git").cloned().map_or_else(|| Ok(GitSettings::default()), toml::Value::try_into);
+    read.map_err(|error| anyhow::anyhow!("{}: [git]: {}", tuning.file.display(), error.to_string().trim_end().replace('\n', " ")))
 }
 
 /// The options of `swell dev`.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, anyhow};
-use swell_git::Mirrors;
+use swell_git::{GitSettings, Mirrors};
 use swell_model::{
     build::{Resources, caps::BuildCaps},
     units::ByteSize,
@@ -29,6 +29,8 @@ const LOCK_EVERY: Duration = Duration::from_millis(50);
 pub struct Options {
     /// Folder for attempts and mirrors; one runner at a time may use it.
     pub data: PathBuf,
+    /// Sources that this runner fetches from.
+    pub git: GitSettings,
     pub membership: Membership,
     /// The most that builds get, whatever they ask.
     pub caps: BuildCaps,
@@ -38,12 +40,12 @@ pub struct Options {
 
 /// Runs a runner until `stop`. Phases that it started keep running.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
-    let Options { data, membership, caps, allow_unisolated } = options;
+    let Options { data, git, membership, caps, allow_unisolated } = options;
     open_files_max();
     private_folder(&data)?;
     lock_until_exit(&data).await?;
     let isolation = probe_isolation(allow_unisolated).await?;
-    let mirrors = Mirrors::open(data.join("mirrors")).await?;
+    let mirrors = Mirrors::open(data.join("mirrors")).await?.with_settings(&git).map_err(|error| misconfigured(error.into()))?;
     tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
     let attempts = AttemptsOptions { data_dir: data, shim: ShimRuntime::default(), isolation, allow_unisolated, caps };
     service::run(membership, attempts, mirrors, stop).await.map_err(|error| match error {

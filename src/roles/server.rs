@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use swell_artifacts::store::{ContentStore, Embedded, EmbeddedOptions, scrubbing::scrub_next};
-use swell_git::Mirrors;
+use swell_git::{GitSettings, Mirrors};
 use swell_http::{
     Api,
     webhooks::{self, WebhookSettings},
@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     bind,
     child::{ChildProcess, keep},
-    local_tokens, memory, open_files_max, private_folder, remove_unused_mirrors,
+    local_tokens, memory, misconfigured, open_files_max, private_folder,
 };
 
 /// How often the content store is swept of leftovers of deletions.
@@ -51,6 +51,8 @@ pub struct Options {
     /// The limits of each token.
     pub quota: swell_http::Quota,
     pub webhooks: Vec<WebhookSettings>,
+    /// Sources that pipelines may have.
+    pub git: GitSettings,
     /// Options of the runner beside this server, if it runs builds.
     pub runner: Option<RunnerOptions>,
 }
@@ -87,8 +89,8 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     let proposer: Arc<dyn Proposer> = Arc::new(node.clone());
     let push_sink = RaftPushSink { node: node.clone(), proposer: Arc::clone(&proposer), content: Arc::clone(&content) };
     let repositories = HostedRepositories::open(folder("repositories"), Arc::new(push_sink)).await?;
-    let mirrors = Mirrors::open(folder("mirrors")).await?;
-    tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
+    let mirrors =
+        Mirrors::open(folder("mirrors")).await?.with_settings(&options.git).map_err(|error| misconfigured(error.into()))?;
     let runner = match &options.runner {
         Some(runner) => {
             let token_file = local_tokens::keep(&node, &options.data, Role::Runner, runner.name.as_str(), &stop).await?;
@@ -102,7 +104,6 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         gateways_file: folder("gateways"),
         content: Arc::clone(&content),
         repositories: repositories.clone(),
-        mirrors: mirrors.clone(),
         receivers,
         archive: ArchiveSettings::default(),
     })
@@ -213,8 +214,15 @@ mod tests {
         let disk = Disk(dir);
         let data = disk.0.path().join("data");
         let listen = "127.0.0.1:0".parse().unwrap();
-        let options =
-            Options { data: data.clone(), listen, id: 1, quota: Default::default(), webhooks: Vec::new(), runner: None };
+        let options = Options {
+            data: data.clone(),
+            listen,
+            id: 1,
+            quota: Default::default(),
+            webhooks: Vec::new(),
+            git: GitSettings::default(),
+            runner: None,
+        };
         let server = tokio::spawn(run(options, CancellationToken::new()));
         let client = reqwest::Client::builder().timeout(PATIENCE).build().unwrap();
         let ended = tokio::time::timeout(PATIENCE, async {

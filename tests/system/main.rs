@@ -20,6 +20,7 @@ mod policy;
 mod push;
 mod pusher;
 mod refusals;
+mod repositories;
 mod runner_token;
 mod runners;
 mod scene;

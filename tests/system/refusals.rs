@@ -45,8 +45,8 @@ fn what_does_not_exist_is_said_to_be_so() {
         return;
     }
     let (dev, _) = cluster(1);
-    let missing = dev.folder.path().join("no-such-repository");
-    dev.ok(&["pipeline", "create", "elsewhere", "--url", &missing.to_string_lossy()]);
+    let missing = format!("https://{}/no-such-repository", crate::harness::free_port());
+    dev.ok(&["pipeline", "create", "elsewhere", "--url", &missing]);
     let said = dev.fails(&["build", "elsewhere", "--ref", "main"], 9);
     assert!(said.contains("no-such-repository"), "{said}");
     let said = dev.fails(&["build", "nothing", "--ref", "main"], 2);

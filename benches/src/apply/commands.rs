@@ -37,7 +37,7 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
         ok(RepositoryAction::Create { name: "site".parse()?, default_branch: "main".into() })
     }),
     ("push", Growth::None, |_| {
-        let updates = vec![RefUpdate { name: MAIN.into(), old: None, new: Some(commit(1)?) }];
+        let updates = vec![RefUpdate { name: MAIN.into(), old: None, new: Some(commit(1)?), is_forced: false }];
         ok(RepositoryAction::Push { repository: "site".parse()?, updates, bundle: Some((Digest::of(b"bundle"), ByteSize(77))) })
     }),
     ("create a pipeline", Growth::None, |_| ok(create_pipeline("blog")?)),

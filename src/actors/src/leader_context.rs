@@ -13,7 +13,6 @@ use super::{
     sessions::Sessions, skipped_pushes::SkippedPushes, threads::Threads,
 };
 use swell_artifacts::store::ContentStore;
-use swell_git::Mirrors;
 use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
@@ -44,7 +43,6 @@ pub(super) struct LeaderArguments {
     pub runners: Arc<RunnerLiveness>,
     pub content: Arc<dyn ContentStore>,
     pub repositories: HostedRepositories,
-    pub mirrors: Mirrors,
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     pub archive: ArchiveSettings,
 }
@@ -74,11 +72,11 @@ pub(super) struct LeaderContext {
 impl LeaderContext {
     /// Starts the threads of its reconcilers.
     pub fn start(arguments: LeaderArguments) -> std::io::Result<Self> {
-        let LeaderArguments { node, epoch, server: _, sessions: _, runners, content, repositories, mirrors, receivers, archive } =
+        let LeaderArguments { node, epoch, server: _, sessions: _, runners, content, repositories, receivers, archive } =
             arguments;
         Ok(Self {
             absence_clock: AbsenceClock::new(),
-            pushes: PushReads::new(repositories.clone(), mirrors),
+            pushes: PushReads::new(repositories.clone()),
             skipped_pushes: SkippedPushes::new(),
             build_requests: Semaphore::new(BUILD_REQUESTS_MAX),
             threads: Threads::start("reconciler", RECONCILER_THREADS)?,
@@ -184,7 +182,6 @@ pub(crate) mod tests {
             .0,
             runners: Arc::new(RunnerLiveness::new()),
             repositories: HostedRepositories::open(dir.join("repositories"), Arc::new(sink)).await.unwrap(),
-            mirrors: Mirrors::open(dir.join("mirrors")).await.unwrap(),
             archive: ArchiveSettings::default(),
             receivers: Vec::new(),
             content,

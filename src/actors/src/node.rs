@@ -16,7 +16,6 @@ use super::{
     threads::Threads,
 };
 use swell_artifacts::store::ContentStore;
-use swell_git::Mirrors;
 use swell_model::{archive::decide::ArchiveSettings, cluster::Epoch, interfaces::NotificationReceiver};
 use swell_raft::{Leadership, Node};
 use swell_repositories::HostedRepositories;
@@ -36,8 +35,6 @@ pub struct Options {
     pub content: Arc<dyn ContentStore>,
     /// The repositories that Groundswell hosts.
     pub repositories: HostedRepositories,
-    /// Mirrors of repositories, for looking at pushes.
-    pub mirrors: Mirrors,
     /// The destinations of notifications.
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     /// When events and records go to the archive.
@@ -204,7 +201,6 @@ impl NodeState {
             runners: self.sessions.runner_liveness(),
             content: Arc::clone(&self.options.content),
             repositories: self.options.repositories.clone(),
-            mirrors: self.options.mirrors.clone(),
             receivers: self.options.receivers.clone(),
             archive: self.options.archive,
         };

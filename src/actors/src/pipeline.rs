@@ -16,7 +16,7 @@ use swell_model::{
     interfaces::ProposeError,
     pipeline::{
         ConsideredRef, Pipeline, SkipReason, Source, considered_key,
-        push::{MovedRef, PushDecision, decide_unreadable_push, moved_refs},
+        push::{MovedRef, PushDecision, decide_unreadable_push, default_ref, moved_refs},
     },
     rejection::Rejection,
     repository::{CommitId, Ref, Repository},
@@ -68,17 +68,27 @@ impl PipelineReconciler {
             && of_pipeline == pipeline.revision
             && let Some(since) = since(considered)
         {
-            let (mut refs, mut considered) = (Vec::new(), Vec::new());
-            for git_ref in &since.refs {
-                refs.extend(tables.get::<Ref>(&key(repository.as_str()).then(git_ref.as_str()))?);
-                considered.extend(tables.get::<ConsideredRef>(&considered_key(&self.name, git_ref))?);
-            }
             // One of the two may be ahead of the other.
-            return Ok((moved_refs(&considered, &refs), (of_pipeline, Some(present.min(since.up_to)))));
+            return Ok((self.moved_among(tables, repository, &since.refs)?, (of_pipeline, Some(present.min(since.up_to)))));
         }
         let refs: Vec<Ref> = tables.scan(&Scan::prefix(key(repository.as_str())), SCAN_RECORDS_MAX)?;
         let considered: Vec<ConsideredRef> = tables.scan(&Scan::prefix(key(self.name.as_str())), SCAN_RECORDS_MAX)?;
         Ok((moved_refs(&considered, &refs), revisions))
+    }
+
+    /// The branches with these full names that moved since they were considered.
+    fn moved_among<T: ReadTables>(
+        &self,
+        tables: &T,
+        repository: &RepositoryName,
+        names: &[String],
+    ) -> Result<Vec<MovedRef>, TablesError> {
+        let (mut refs, mut considered) = (Vec::new(), Vec::new());
+        for git_ref in names {
+            refs.extend(tables.get::<Ref>(&key(repository.as_str()).then(git_ref.as_str()))?);
+            considered.extend(tables.get::<ConsideredRef>(&considered_key(&self.name, git_ref))?);
+        }
+        Ok(moved_refs(&considered, &refs))
     }
 
     /// Considers one push. False: it could not be read, and is to be considered again.
@@ -122,14 +132,23 @@ impl PipelineReconciler {
         Ok(true)
     }
 
-    /// Considers the branches that moved. Returns whether all of them were.
+    /// Considers the branches that moved, the default one before each other: it may move while hundreds wait. Returns whether all of them were.
     async fn consider_moved(&mut self, context: &LeaderContext, pipeline: &Pipeline) -> Result<bool, ReconcileError> {
         let Source::Hosted(repository) = &pipeline.source else { return Ok(true) };
         let since = |revision| context.projections().moved_refs.since(repository, revision);
         let (moved, revisions) = self.moved(&context.node.view(), pipeline, repository, since)?;
+        let default = default_ref(&context.node.view(), pipeline)?;
+        let mut others = moved.into_iter().filter(|moved| Some(&moved.git_ref) != default.as_ref());
         let mut considered_all = true;
-        for moved in moved {
-            considered_all &= self.consider(context, pipeline, repository, moved).await?;
+        loop {
+            let first = self.moved_among(&context.node.view(), repository, default.as_slice())?.pop();
+            if let Some(first) = first
+                && !self.consider(context, pipeline, repository, first).await?
+            {
+                return Ok(false);
+            }
+            let Some(other) = others.next() else { break };
+            considered_all &= self.consider(context, pipeline, repository, other).await?;
         }
         if considered_all {
             self.considered = Some(revisions);
@@ -207,7 +226,7 @@ mod tests {
     }
 
     fn push(branch: &str) -> RepositoryAction {
-        let updates = vec![RefUpdate { name: format!("refs/heads/{branch}"), old: None, new: Some(commit(1)) }];
+        let updates = vec![RefUpdate { name: format!("refs/heads/{branch}"), old: None, new: Some(commit(1)), is_forced: false }];
         RepositoryAction::Push { repository: name("code"), updates, bundle: None }
     }
 

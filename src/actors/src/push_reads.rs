@@ -13,7 +13,7 @@ use futures::{
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
-use swell_git::{GitError, Mirrors};
+use swell_git::GitError;
 use swell_model::{
     ids::RepositoryName,
     pipeline::push::{PushDecision, PushedFile, decide_push},
@@ -42,7 +42,6 @@ type Read = Shared<BoxFuture<'static, Result<Arc<Decisions>, Arc<GitError>>>>;
 /// Reads pushes to hosted repositories.
 pub(super) struct PushReads {
     repositories: HostedRepositories,
-    mirrors: Mirrors,
     reads: SharedReads,
 }
 
@@ -51,9 +50,9 @@ pub(super) struct PushReads {
 struct SharedReads(Mutex<VecDeque<(PushedRange, Read)>>);
 
 impl PushReads {
-    /// Reads from `repositories`, by way of `mirrors`.
-    pub fn new(repositories: HostedRepositories, mirrors: Mirrors) -> Self {
-        Self { repositories, mirrors, reads: SharedReads::default() }
+    /// Reads from the caches of `repositories`: nothing is fetched.
+    pub fn new(repositories: HostedRepositories) -> Self {
+        Self { repositories, reads: SharedReads::default() }
     }
 
     /// Returns the decision on a push for the pipelines with this `file`. `others` are the files of all pipelines of the repository, which
@@ -85,7 +84,7 @@ impl PushReads {
         push: &PushedRange,
         files: BTreeSet<String>,
     ) -> impl Future<Output = Result<Decisions, GitError>> + Send + use<> {
-        read(self.repositories.clone(), self.mirrors.clone(), push.clone(), files)
+        read(self.repositories.clone(), push.clone(), files)
     }
 }
 
@@ -137,17 +136,14 @@ async fn aside(
 /// Reads at the pushed commit what the rules need to decide on it, for the pipelines with `files`.
 async fn read(
     repositories: HostedRepositories,
-    mirrors: Mirrors,
     PushedRange { repository, old, new }: PushedRange,
     files: BTreeSet<String>,
 ) -> Result<Decisions, GitError> {
-    let path = repositories.refresh(&repository).await?;
-    let mirror = mirrors.of(&path.to_string_lossy(), None).await?;
-    mirror.fetch_commit(&new).await?;
-    let changed = mirror.changed_paths(old.as_ref(), &new).await.ok();
+    let commits = repositories.commit_files(&repository).await?;
+    let changed = commits.changed_paths(old.as_ref(), &new).await.ok();
     let mut decisions = Decisions::new();
     let paths: Vec<&str> = files.iter().map(String::as_str).collect();
-    let found = mirror.files_at(&new, &paths, FILE_BYTES_MAX, |path, content| {
+    let found = commits.files_at(&new, &paths, FILE_BYTES_MAX, |path, content| {
         let text = content.map(String::from_utf8_lossy);
         let file = text.as_deref().map_or(PushedFile::TooLarge, PushedFile::Text);
         decisions.insert(path.to_owned(), decide_push(file, changed.as_deref()));

@@ -159,7 +159,7 @@ mod tests {
 
         apply(&node, RepositoryAction::Create { name: "shop".parse().unwrap(), default_branch: "main".into() }).await;
         let new = Some("4b825dc642cb6eb9a060e54bf8d69288fbee4904".parse().unwrap());
-        let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new }];
+        let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new, is_forced: false }];
         let repository = "shop".parse().unwrap();
         apply(&node, RepositoryAction::Push { repository, updates, bundle: Some((bundle, ByteSize(6))) }).await;
         let create = PipelineAction::Create {

@@ -4,8 +4,8 @@ use clap::{Parser, Subcommand};
 
 use super::{
     commands::{
-        act, artifact, audit, build, cluster, completion, config, deploy, diff, env, events, fleet, history, init, login, logs,
-        pipeline, plan, reconfigure, repo, restart, rollback, status, token, undeploy, validate, why,
+        act, artifact, audit, build, cluster, completion, config, deploy, diff, env, events, fleet, git_credential, history,
+        init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, status, token, undeploy, validate, why,
     },
     globals::Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, RunnerArgs, ServerArgs},
@@ -126,6 +126,9 @@ pub enum Command {
     Login(login::LoginArgs),
     /// Shows the role and name that the server knows you by
     Whoami,
+    /// Gives git your token, as its credential helper
+    #[command(hide = true)]
+    GitCredential(git_credential::GitCredentialArgs),
     /// Checks this machine and the server for common problems
     Doctor,
     /// Shows the settings of this program

@@ -53,6 +53,7 @@ impl RoleFile {
             "gateway" => &GATEWAY_TABLES,
             "agent" => &["policy"],
             "server" => &SERVER_TABLES,
+            "runner" => &["git"],
             _ => &[],
         };
         let beside = ["listen", "service"].into_iter().find(|key| self.table.contains_key(*key));

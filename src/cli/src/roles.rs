@@ -52,7 +52,7 @@ pub struct DevArgs {
 }
 
 /// The keys of a server's configuration file that have no flag.
-pub const SERVER_TABLES: [&str; 1] = ["webhook"];
+pub const SERVER_TABLES: [&str; 2] = ["webhook", "git"];
 
 /// Options of `swell server`
 #[derive(Debug, Clone, Args)]
@@ -122,6 +122,9 @@ pub struct RunnerArgs {
     /// Run builds as plain processes where this machine forbids containers; only for `swell dev`
     #[arg(long, hide = true)]
     pub allow_unisolated: bool,
+    /// The table `[git]` of the configuration file.
+    #[arg(skip)]
+    pub tuning: Tuning,
 }
 
 /// The connection of an agent or gateway to the servers.

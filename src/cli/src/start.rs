@@ -7,9 +7,9 @@ use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind};
 use super::{
     args::{Cli, Command},
     commands::{
-        act, artifact, audit, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, history, init, login,
-        logs, pipeline, plan, reconfigure, repo, restart, rollback, schema, status, token, undeploy, validate, version, whoami,
-        why,
+        act, artifact, audit, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, git_credential,
+        history, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, schema, status, token, undeploy,
+        validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -92,6 +92,7 @@ pub(super) fn parse_with(
     match &mut cli.command {
         Command::Agent(args) => args.tuning = tuning,
         Command::Gateway(args) => args.tuning = tuning,
+        Command::Runner(args) => args.tuning = tuning,
         Command::Server(args) => args.tuning = tuning,
         _ => {}
     }
@@ -171,6 +172,7 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Cluster(command) => cluster::run(context, command).await,
         Command::Login(args) => login::run(context, args).await,
         Command::Whoami => whoami::run(context).await,
+        Command::GitCredential(args) => git_credential::run(context, args),
         Command::Doctor => doctor::run(context).await,
         Command::Config(command) => config::run(context, command),
         Command::Completion(args) => completion::run(context, args, &mut Cli::command()),

@@ -163,9 +163,14 @@ views! {
     Pipeline {
         name: String, source: Value, file: String, concurrency: u32, supersede: bool, retention_releases: u32,
         retention_age_ms: u64, retention_history_ms: u64, newest_release: Option<String>, created_at: u64,
+        skipped_pushes: Vec<SkippedPush>,
     }
+    /// The last push to a branch, which led to no build.
+    SkippedPush { git_ref: String, commit: String, pushed_at: u64, why: String, }
     /// A hosted repository.
-    Repository { name: String, path: String, default_branch: String, created_at: u64, ref_count: u64, refs: Vec<Ref>, }
+    Repository {
+        name: String, path: String, default_branch: String, protected: Vec<String>, created_at: u64, ref_count: u64, refs: Vec<Ref>,
+    }
     /// A ref of a hosted repository.
     Ref { name: String, commit: String, moved_at: u64, moved_by: String, }
     /// An artifact in the content store; `deleted_at` is set once its bytes are gone.

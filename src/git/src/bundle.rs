@@ -9,9 +9,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use nix::fcntl::OFlag;
+
 use crate::{
     command::{Git, NETWORK_TIMEOUT},
     error::GitError,
+    files,
 };
 use swell_model::repository::{CommitId, RefUpdate};
 
@@ -111,12 +114,12 @@ fn copy_pack(header: &str, packs: &Path, path: &Path) -> std::io::Result<()> {
     let pack = pack.ok_or_else(|| std::io::Error::other("the repository has no pack"))?;
     let mut file = File::options().write(true).create_new(true).open(path)?;
     file.write_all(header.as_bytes())?;
-    std::io::copy(&mut File::open(pack)?, &mut file).map(drop)
+    std::io::copy(&mut files::open(&pack, OFlag::O_RDONLY)?, &mut file).map(drop)
 }
 
-/// Adds a bundle's objects to a repository that has the objects they build on. Refs stay as they are. Returns the commits that the bundle
-/// builds on.
-pub async fn apply(git: &Git, git_dir: &Path, path: &Path) -> Result<Vec<CommitId>, GitError> {
+/// Adds a bundle's objects to a repository that has the objects they build on, or finds them in the repository `lender`. Refs stay as
+/// they are. Returns the commits that the bundle builds on.
+pub async fn apply(git: &Git, git_dir: &Path, lender: Option<&Path>, path: &Path) -> Result<Vec<CommitId>, GitError> {
     let mut reader = BufReader::new(File::open(path).map_err(GitError::io("open", path))?);
     let (mut header_len, mut bases) = (0, Vec::new());
     loop {
@@ -141,7 +144,10 @@ pub async fn apply(git: &Git, git_dir: &Path, path: &Path) -> Result<Vec<CommitI
     }
     let mut file = reader.into_inner();
     file.seek(SeekFrom::Start(header_len)).map_err(GitError::io("read", path))?;
-    let index = git.command("unpacking a bundle").in_repository(git_dir).args(["index-pack", "--stdin", "--fix-thin"]);
+    let mut index = git.command("unpacking a bundle").in_repository(git_dir).args(["index-pack", "--stdin", "--fix-thin"]);
+    if let Some(lender) = lender {
+        index = index.reading(lender).envs([("GIT_ALTERNATE_OBJECT_DIRECTORIES", lender.join("objects"))]);
+    }
     index.timeout(NETWORK_TIMEOUT).run_with_files(Some(file), None).await?;
     Ok(bases)
 }

@@ -1,26 +1,35 @@
-//! Runs the git command: in a clean environment, with a time-out and bounded output, leaving no process behind.
+//! Runs the git command: confined, in a clean environment, with a time-out and bounded output, leaving no process behind.
 //! Knows nothing of repositories or protocols.
 
 use std::{
     ffi::OsStr,
     io,
-    os::unix::process::ExitStatusExt as _,
+    os::unix::{
+        fs::{MetadataExt as _, lchown},
+        process::ExitStatusExt as _,
+    },
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
+    sync::Arc,
     time::Duration,
 };
 
 use nix::{
     sys::signal::{Signal, killpg},
-    unistd::Pid,
+    unistd::{Pid, geteuid},
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _},
     process::{Child, Command},
 };
 
-use crate::error::{GitError, gist};
-use swell_model::repository::CommitId;
+use crate::{
+    confinement::{Confinement, Grants},
+    error::{GitError, known_cause},
+    files,
+    jail::{GIT_ID, Jail},
+};
+use swell_model::{pipeline::Transport, repository::CommitId};
 
 /// Time for a command on the local disk.
 pub const LOCAL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -28,36 +37,19 @@ pub const LOCAL_TIMEOUT: Duration = Duration::from_secs(120);
 pub const NETWORK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Time for a command to remove its locks after it was asked to end.
 const GRACE: Duration = Duration::from_secs(5);
+/// Memory of one process: enough to pack some million objects. A few nested trees can name more paths than any machine holds.
+const MEMORY_BYTES_MAX: u64 = 4 << 30;
 const STDOUT_BYTES_MAX: usize = 1 << 20;
 const STDERR_BYTES_KEPT: usize = 16 << 10;
 
-/// Variables that a git command inherits: where programs and keys are, and how to reach the network.
-const PASSED_ON: &[&str] = &[
-    "PATH",
-    "HOME",
-    "TMPDIR",
-    "SSH_AUTH_SOCK",
-    "http_proxy",
-    "https_proxy",
-    "HTTPS_PROXY",
-    "no_proxy",
-    "NO_PROXY",
-    "ALL_PROXY",
-    "SSL_CERT_FILE",
-    "SSL_CERT_DIR",
-    "GIT_SSL_CAINFO",
-];
+/// Folders in which git finds `sh` and `ssh`.
+const PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
-/// Configuration of every git command. Ownership is not checked: the folders belong to the product, and an address on the local disk
-/// was given by somebody who may build it. Hooks of other repositories never run.
+/// Configuration of every git command. Hooks of other repositories never run.
 const CONFIG: &str = "\
-[safe]
-\tdirectory = *
 [core]
 \thooksPath = /dev/null
 \tautocrlf = false
-[protocol \"ext\"]
-\tallow = never
 [gc]
 \tautoDetach = false
 [maintenance]
@@ -68,63 +60,147 @@ const CONFIG: &str = "\
 \tdetachedHead = false
 ";
 
-/// The git command with the one configuration file that it may read.
+/// The git command, with its one configuration file and its confinement. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Git {
-    config: PathBuf,
+    program: PathBuf,
+    folder: PathBuf,
+    confinement: Arc<Confinement>,
 }
 
 impl Git {
-    /// Writes the configuration into `folder`, which is created.
+    /// Writes the configuration into `folder`, which is created, and finds out how this machine can confine git. The repositories in
+    /// `folder` are given to git's user.
     pub async fn with_config_in(folder: &Path) -> Result<Self, GitError> {
         tokio::fs::create_dir_all(folder).await.map_err(GitError::io("create", folder))?;
-        let config = std::path::absolute(folder.join("gitconfig")).map_err(GitError::io("locate", folder))?;
-        // Written to another file and renamed, as another process may be reading it.
-        let new = folder.join(format!("gitconfig.{}", std::process::id()));
-        tokio::fs::write(&new, CONFIG).await.map_err(GitError::io("write", &new))?;
-        tokio::fs::rename(&new, &config).await.map_err(GitError::io("write", &config))?;
-        Ok(Self { config })
+        let folder = tokio::fs::canonicalize(folder).await.map_err(GitError::io("locate", folder))?;
+        let path = std::env::var_os("PATH").unwrap_or_else(|| PATH.into());
+        let mut programs = std::env::split_paths(&path).filter_map(|folder| folder.join("git").canonicalize().ok());
+        let program = programs.find(|program| program.is_file()).unwrap_or_else(|| "git".into());
+        let mut git = Self { confinement: Arc::new(Confinement::of(&program)), program, folder };
+        files::aside("write", &git.config(), |path| files::publish(path, CONFIG.as_bytes(), 0o644)).await?;
+        if geteuid().is_root() {
+            git.try_jail().await?;
+            let owner = git.user().unwrap_or(0);
+            files::aside("hand over the repositories in", &git.folder, move |folder| hand_over_repositories(folder, owner))
+                .await?;
+        }
+        if !git.is_confined() {
+            tracing::warn!(
+                "GIT IS NOT CONFINED: it can read and change what this user can; use Linux 5.19 or later with Landlock"
+            );
+        }
+        Ok(git)
     }
 
-    /// A command with the clean environment, its own process group, and all three streams closed.
-    pub fn raw(&self) -> Command {
-        let mut command = Command::new("git");
-        command.env_clear().envs(PASSED_ON.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+    /// Uses a jail from now on, unless this root may make none, as in a container.
+    async fn try_jail(&mut self) -> Result<(), GitError> {
+        let jail = files::aside("create", &self.folder.join(".jail"), |folder| Jail::create(folder.to_owned())).await?;
+        Arc::make_mut(&mut self.confinement).jail = Some(jail);
+        if let Err(GitError::Start(error)) = self.command("starting git").args(["version"]).run().await
+            && matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput)
+        {
+            tracing::warn!(%error, "git cannot have a user of its own and runs as root without capabilities; run this role as another user");
+            Arc::make_mut(&mut self.confinement).jail = None;
+        }
+        Ok(())
+    }
+
+    /// The canonical path of the folder with its configuration.
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    fn config(&self) -> PathBuf {
+        self.folder.join("gitconfig")
+    }
+
+    /// Whether a command reaches only the paths that it was granted.
+    pub(crate) fn is_confined(&self) -> bool {
+        self.confinement.has_landlock || self.confinement.jail.is_some()
+    }
+
+    /// Git's user and group, where they are not those of this process.
+    fn user(&self) -> Option<u32> {
+        self.confinement.jail.as_ref().map(|_| GIT_ID)
+    }
+
+    /// Gives a file or an empty folder to git's user.
+    pub(crate) fn hand_over(&self, path: &Path) -> Result<(), GitError> {
+        self.user().map_or(Ok(()), |id| lchown(path, Some(id), Some(id))).map_err(GitError::io("hand over", path))
+    }
+
+    /// Creates a bare repository whose `HEAD` names `branch`. One that is there keeps what it has.
+    pub async fn init(&self, git_dir: &Path, branch: &str) -> Result<(), GitError> {
+        tokio::fs::create_dir_all(git_dir).await.map_err(GitError::io("create", git_dir))?;
+        self.hand_over(git_dir)?;
+        let init = self.command("creating a repository").writing(git_dir);
+        init.args(["init", "--quiet", "--bare", "--template=", "--initial-branch", branch])
+            .args([git_dir])
+            .run_ok()
+            .await
+            .map(drop)
+    }
+
+    /// A command in its own process group, without any repository or transport so far; `what` completes "… failed" in errors.
+    pub fn command(&self, what: impl Into<String>) -> Invocation {
+        let mut command = Command::new(&self.program);
         command
+            .env_clear()
+            .current_dir("/")
+            .env("PATH", PATH)
             .env("LC_ALL", "C")
             .env("GIT_CONFIG_NOSYSTEM", "1")
-            .env("GIT_CONFIG_GLOBAL", &self.config)
+            .env("GIT_CONFIG_GLOBAL", self.config())
             .env("GIT_ATTR_NOSYSTEM", "1")
             .env("GIT_TERMINAL_PROMPT", "0")
             .env("GIT_ASKPASS", "/bin/false")
             .env("GIT_LITERAL_PATHSPECS", "1")
-            .env("GIT_SSH_COMMAND", "ssh -oBatchMode=yes -oConnectTimeout=15")
+            .env("GIT_ALLOW_PROTOCOL", "")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .process_group(0)
             .kill_on_drop(true);
-        command
+        Invocation {
+            command,
+            confinement: Arc::clone(&self.confinement),
+            grants: Grants { read: vec![self.config()], memory_bytes: MEMORY_BYTES_MAX, ..Grants::default() },
+            what: what.into(),
+            timeout: LOCAL_TIMEOUT,
+            stdout_bytes_max: STDOUT_BYTES_MAX,
+            stdin: Vec::new(),
+        }
     }
+}
 
-    /// A command that runs to its end; `what` completes "… failed" in errors.
-    pub fn command(&self, what: impl Into<String>) -> Invocation {
-        let what = what.into();
-        Invocation { command: self.raw(), what, timeout: LOCAL_TIMEOUT, stdout_bytes_max: STDOUT_BYTES_MAX, stdin: Vec::new() }
+/// Gives `owner` the repositories in `folder` that another user has, as after a restore from a backup.
+fn hand_over_repositories(folder: &Path, owner: u32) -> io::Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let git_dir = entry?.path();
+        if git_dir.extension().is_some_and(|extension| extension == "git") && git_dir.metadata()?.uid() != owner {
+            // The top comes last, so that whoever is interrupted begins again.
+            for entry in walkdir::WalkDir::new(git_dir).contents_first(true) {
+                lchown(entry?.path(), Some(owner), Some(owner))?;
+            }
+        }
     }
+    Ok(())
 }
 
 /// Output and exit status of a command.
 pub struct Output {
     pub success: bool,
     pub stdout: Vec<u8>,
-    /// Last 16 KiB of standard error.
+    /// Last 16 KiB of standard error. Never for users: it repeats what files and remote servers say.
     pub stderr: String,
 }
 
 /// A git command under construction.
 pub struct Invocation {
     command: Command,
+    confinement: Arc<Confinement>,
+    grants: Grants,
     what: String,
     timeout: Duration,
     stdout_bytes_max: usize,
@@ -132,10 +208,34 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// Runs it in the repository at `git_dir`; to be called before [`Self::args`].
+    /// Runs it in the repository at `git_dir`, which it may change; to be called before [`Self::args`].
     pub fn in_repository(mut self, git_dir: &Path) -> Self {
         self.command.arg("--git-dir").arg(git_dir);
+        self.writing(git_dir)
+    }
+
+    /// Lets it read what is at and below an absolute path.
+    pub fn reading(mut self, path: &Path) -> Self {
+        self.grants.read.push(path.to_owned());
         self
+    }
+
+    /// Lets it read and change what is at and below an absolute path.
+    pub fn writing(mut self, path: &Path) -> Self {
+        self.grants.write.push(path.to_owned());
+        self
+    }
+
+    /// Lets it fetch by one transport, whatever a redirect asks for.
+    pub(crate) fn over(mut self, transport: Transport) -> Self {
+        self.grants.network = transport != Transport::File;
+        self.envs([("GIT_ALLOW_PROTOCOL", transport.name())])
+    }
+
+    /// The confined command with all three streams closed, for a caller who streams and keeps the time itself.
+    pub fn into_command(mut self) -> Result<Command, GitError> {
+        self.confinement.apply(&mut self.command, self.grants).map_err(GitError::Start)?;
+        Ok(self.command)
     }
 
     /// Appends arguments, without a shell.
@@ -168,6 +268,12 @@ impl Invocation {
         self
     }
 
+    /// Sets the most memory that each of its processes may allocate.
+    pub(crate) fn memory_bytes_max(mut self, bytes: u64) -> Self {
+        self.grants.memory_bytes = bytes;
+        self
+    }
+
     /// Runs to the end and returns the output, whatever the exit code. One that was killed has none: [`GitError::Killed`].
     pub async fn run(self) -> Result<Output, GitError> {
         self.run_to(None).await
@@ -177,7 +283,7 @@ impl Invocation {
     pub async fn run_ok(self) -> Result<Vec<u8>, GitError> {
         let what = self.what.clone();
         let output = self.run().await?;
-        if output.success { Ok(output.stdout) } else { Err(GitError::Failed { what, detail: gist(&output.stderr) }) }
+        if output.success { Ok(output.stdout) } else { Err(GitError::Failed { what, detail: known_cause(&output.stderr) }) }
     }
 
     /// Like [`Self::run_ok`], with standard input from `input` or standard output to `output`.
@@ -187,7 +293,7 @@ impl Invocation {
             self.command.stdout(file);
         }
         let output = self.run_to(Some(input)).await?;
-        if output.success { Ok(()) } else { Err(GitError::Failed { what, detail: gist(&output.stderr) }) }
+        if output.success { Ok(()) } else { Err(GitError::Failed { what, detail: known_cause(&output.stderr) }) }
     }
 
     /// `files` says whether streams were given as files, and which one is standard input.
@@ -203,6 +309,7 @@ impl Invocation {
                 self.command.stdin(Stdio::piped());
             }
         }
+        self.confinement.apply(&mut self.command, self.grants).map_err(GitError::Start)?;
         let mut child = self.command.stderr(Stdio::piped()).spawn().map_err(GitError::Start)?;
         // The parent's copy of the files given above goes with the command.
         drop(self.command);
@@ -274,7 +381,7 @@ struct Ending {
 }
 
 impl ProcessGroup {
-    /// The group of a child that was started by [`Git::raw`].
+    /// The group of a child that was started from [`Invocation::into_command`].
     pub fn of(child: Child) -> Self {
         let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         Self(group.map(|group| Ending { group, child }))
@@ -335,49 +442,4 @@ pub async fn local_refs(git: &Git, git_dir: &Path) -> Result<Vec<(String, Commit
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    async fn until(what: &str, holds: impl Fn() -> bool) {
-        let deadline = tokio::time::Instant::now() + 4 * GRACE;
-        while !holds() {
-            assert!(tokio::time::Instant::now() < deadline, "{what}");
-            tokio::task::yield_now().await;
-        }
-    }
-
-    #[tokio::test]
-    async fn dropped_command_may_clean_up_and_is_killed_when_it_does_not_end() {
-        let dir = tempfile::tempdir().unwrap();
-        let there = |name: &str| dir.path().join(name).exists();
-        let start = |script: &str| {
-            let mut command = Command::new("sh");
-            command.args(["-c", script]).current_dir(dir.path()).process_group(0).kill_on_drop(true);
-            ProcessGroup::of(command.spawn().unwrap())
-        };
-        let tidy = start("touch lock; trap 'rm lock; exit' TERM; touch tidy; while :; do sleep 0.05; done");
-        until("it runs", || there("tidy")).await;
-        drop(tidy);
-        until("it removes its lock", || !there("lock")).await;
-
-        // Its child holds the pipe as long as it lives.
-        let (alive, held) = std::os::unix::net::UnixStream::pair().unwrap();
-        alive.set_nonblocking(true).unwrap();
-        let mut command = Command::new("sh");
-        command.args(["-c", "trap '' TERM; touch stubborn; sleep 1000; sleep 1000"]).current_dir(dir.path());
-        command.process_group(0).kill_on_drop(true).stdin(std::os::fd::OwnedFd::from(held));
-        let stubborn = ProcessGroup::of(command.spawn().unwrap());
-        drop(command);
-        until("it runs", || there("stubborn")).await;
-        drop(stubborn);
-        until("it is killed with its child", || matches!(std::io::Read::read(&mut &alive, &mut [0]), Ok(0))).await;
-    }
-
-    #[tokio::test]
-    async fn killed_command_gives_no_answer() {
-        let dir = tempfile::tempdir().unwrap();
-        let git = Git::with_config_in(dir.path()).await.unwrap();
-        let ended = git.command("looking").args(["-c", "alias.end=!kill -9 $PPID", "end"]).run().await;
-        assert!(matches!(ended, Err(GitError::Killed { signal: 9, .. })));
-    }
-}
+mod tests;

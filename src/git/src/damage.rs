@@ -2,14 +2,14 @@
 //! had again.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, Read as _},
     path::Path,
 };
 
-use nix::libc::EIO;
+use nix::{fcntl::OFlag, libc::EIO};
 
-use crate::{command::Git, error::GitError};
+use crate::{command::Git, error::GitError, files};
 
 /// First byte of a loose object, which is a zlib stream. One that was not synced is empty or has zeros there.
 const LOOSE_OBJECT: u8 = 0x78;
@@ -49,7 +49,7 @@ fn has_unfinished_object(objects: &Path) -> bool {
 /// `None`: the file is empty.
 fn first_byte(path: &Path) -> io::Result<Option<u8>> {
     let mut first = [0];
-    Ok((File::open(path)?.read(&mut first)? == 1).then_some(first[0]))
+    Ok((files::open(path, OFlag::O_RDONLY)?.read(&mut first)? == 1).then_some(first[0]))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::{io, path::PathBuf, time::Duration};
 
+use swell_model::pipeline::AddressError;
 use swell_system::disk_space::NoSpace;
 
 /// Why an operation on a repository failed.
@@ -9,37 +10,32 @@ use swell_system::disk_space::NoSpace;
 #[non_exhaustive]
 pub enum GitError {
     /// There is no repository at the address, or it is hidden from these credentials.
-    #[error("no repository at `{url}`; check the address, and give a token that may read it where it is private ({detail})")]
-    NoRepository {
-        /// The address, without credentials.
-        url: String,
-        detail: String,
-    },
+    #[error(
+        "no repository at `{url}`; check the address, and where it is private ask the operator for a `[[git.credential]]` ({detail})"
+    )]
+    NoRepository { url: String, detail: String },
     /// The machine at the address does not answer.
     #[error("cannot reach `{url}`; check the host name, the network and its proxy, then try again ({detail})")]
-    Unreachable {
-        /// The address, without credentials.
-        url: String,
-        detail: String,
-    },
+    Unreachable { url: String, detail: String },
     /// The server refuses these credentials, or requires some.
     #[error(
-        "`{url}` refuses access; give a token or deploy key that may read it; some forges say this of an unknown repository ({detail})"
+        "`{url}` refuses access; ask the operator for a `[[git.credential]]` that may read it; some forges say this of an unknown repository ({detail})"
     )]
-    Denied {
-        /// The address, without credentials.
-        url: String,
-        detail: String,
-    },
+    Denied { url: String, detail: String },
+    /// The address is none that git may see.
+    #[error("source: {0}")]
+    Address(#[from] AddressError),
+    /// The operator of this machine does not allow the address; `key` of `[git]` would.
+    #[error("`{url}` is not allowed as a source: it is below none of `[git] {key}` in the settings of this server or runner")]
+    NotAllowed { url: String, key: &'static str },
+    /// A key of `[git]` cannot be used.
+    #[error("`[git] {key}`: {why}")]
+    Settings { key: &'static str, why: String },
     /// No such branch, tag or commit; it may have been deleted.
     #[error(
         "`{reference}` is no branch, tag or commit of `{url}`: it may have been deleted or never pushed; `git ls-remote` lists what there is"
     )]
-    RefNotFound {
-        reference: String,
-        /// The address, without credentials.
-        url: String,
-    },
+    RefNotFound { reference: String, url: String },
     /// No such file in that commit.
     #[error("commit {commit} has no file `{path}`; add it, or correct the path in the pipeline")]
     PathNotFound { commit: String, path: String },
@@ -52,7 +48,7 @@ pub enum GitError {
     /// Something else ended it, such as the kernel where memory ran out.
     #[error("{what} was ended by signal {signal}: this machine may be short of memory; try again")]
     Killed { what: String, signal: i32 },
-    /// An address or a name that must not be given to git.
+    /// A name that must not be given to git.
     #[error("`{text}` is not {expected}")]
     Invalid {
         text: String,
@@ -91,49 +87,15 @@ impl GitError {
         move |source| Self::Io { what, path, source }
     }
 
-    /// Finds out why an operation on `url` failed from git's message (`LC_ALL=C`; git 2.30 to 2.50 and the common forges).
-    pub fn of_remote(url: &str, what: &str, stderr: &str) -> Self {
-        let has = |needles: &[&str]| needles.iter().any(|needle| stderr.contains(needle));
-        let (url, detail) = (without_credentials(url), gist(stderr));
-        if has(&[
-            "does not appear to be a git repository",
-            "epository not found",
-            "error: 404",
-            "does not exist",
-            "could not be found",
-            "no such repository",
-        ]) || (stderr.contains("fatal: repository '") && stderr.contains("' not found"))
-        {
+    /// Finds out why an operation on `url` failed from git's message.
+    pub(crate) fn of_remote(url: &str, what: &str, stderr: &str) -> Self {
+        let has = |phrases: &[&str]| phrases.iter().any(|phrase| stderr.contains(phrase));
+        let (url, detail) = (url.to_owned(), known_cause(stderr));
+        if has(NO_REPOSITORY) || (stderr.contains("fatal: repository '") && stderr.contains("' not found")) {
             Self::NoRepository { url, detail }
-        } else if has(&[
-            "Authentication failed",
-            "could not read Username",
-            "could not read Password",
-            "Permission denied",
-            "error: 401",
-            "error: 403",
-            "Access denied",
-            "access denied",
-            "Host key verification failed",
-        ]) {
+        } else if has(DENIED) {
             Self::Denied { url, detail }
-        } else if has(&[
-            "Could not resolve host",
-            "Failed to connect",
-            "Couldn't connect",
-            "Connection refused",
-            "Connection timed out",
-            "Connection reset",
-            "Network is unreachable",
-            "No route to host",
-            "unable to access",
-            "unable to connect",
-            "error: 5",
-            "early EOF",
-            "unexpected disconnect",
-            "hung up unexpectedly",
-            "Could not read from remote repository",
-        ]) {
+        } else if has(UNREACHABLE) {
             Self::Unreachable { url, detail }
         } else {
             Self::Failed { what: what.to_owned(), detail }
@@ -141,34 +103,94 @@ impl GitError {
     }
 }
 
-/// The address without credentials, to be shown and logged.
-pub fn without_credentials(url: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
-    let authority_len = rest.find('/').unwrap_or(rest.len());
-    match rest[..authority_len].rfind('@') {
-        Some(at) => format!("{scheme}://{}", &rest[at + 1..]),
-        None => url.to_owned(),
-    }
-}
+// Phrases of git (`LC_ALL=C`; 2.30 to 2.50) and of the common forges. Nothing else of their messages is shown to anyone but the operator.
+const NO_REPOSITORY: &[&str] = &[
+    "does not appear to be a git repository",
+    "Repository not found",
+    "repository not found",
+    "error: 404",
+    "does not exist",
+    "could not be found",
+    "no such repository",
+];
+const DENIED: &[&str] = &[
+    "Authentication failed",
+    "could not read Username",
+    "could not read Password",
+    "Permission denied",
+    "error: 401",
+    "error: 403",
+    "Access denied",
+    "access denied",
+    "Host key verification failed",
+];
+const UNREACHABLE: &[&str] = &[
+    "Could not resolve host",
+    "Failed to connect",
+    "Couldn't connect",
+    "Connection refused",
+    "Connection timed out",
+    "Connection reset",
+    "Network is unreachable",
+    "No route to host",
+    "unable to access",
+    "unable to connect",
+    "error: 429",
+    "error: 500",
+    "error: 502",
+    "error: 503",
+    "error: 504",
+    "early EOF",
+    "unexpected disconnect",
+    "hung up unexpectedly",
+    "Could not read from remote repository",
+];
+const MISSING_OBJECTS: &[&str] = &[
+    // Of a push that arrived, whatever its unpacker met first: `unresolved deltas`, `object of unexpected type`.
+    "unpacker error",
+    "unresolved delta",
+    "missing necessary objects",
+    "not our ref",
+    "unable to read ",
+    "fatal: bad object",
+    "invalid sha1 pointer",
+    "repository corruption",
+];
+const OTHER: &[&str] = &[
+    MISSING_PARENTS,
+    "No space left on device",
+    "Disk quota exceeded",
+    "File name too long",
+    "Out of memory",
+    "invalid path",
+    "exceeded maximum allowed tree depth",
+    "certificate verification failed",
+    "SSL certificate problem",
+    "error: 301",
+    "error: 302",
+    "not found",
+];
+
+/// Git's phrase for a commit whose history is not there.
+pub const MISSING_PARENTS: &str = "Failed to traverse parents";
 
 /// Whether git says that the repository in which it worked lacks objects. So does one that lacks none, where a client sends or wants what
 /// builds on nothing there.
 pub fn misses_objects(said: &str) -> bool {
-    const SIGNS: [&str; 8] = [
-        // Of a push that arrived, whatever its unpacker met first: `unresolved deltas`, `object of unexpected type`.
-        "unpacker error",
-        "unresolved delta",
-        "missing necessary objects",
-        "not our ref",
-        "unable to read ",
-        "fatal: bad object",
-        "invalid sha1 pointer",
-        "repository corruption",
-    ];
-    SIGNS.iter().any(|sign| said.contains(sign))
+    MISSING_OBJECTS.iter().any(|phrase| said.contains(phrase))
 }
 
-/// The lines that give the cause, without progress and hints, in at most 300 characters.
+/// Returns the known phrases in the message of a git that failed, and logs the message. The rest may repeat a file, or the answer of a host
+/// that the user cannot reach.
+pub fn known_cause(stderr: &str) -> String {
+    tracing::info!(said = ?gist(stderr), "git failed");
+    let mut known = [NO_REPOSITORY, DENIED, UNREACHABLE, MISSING_OBJECTS, OTHER].concat();
+    known.retain(|phrase| stderr.contains(phrase));
+    known.sort_by_key(|phrase| stderr.find(phrase));
+    if known.is_empty() { "git's message is in the log of the machine that ran it".to_owned() } else { known.join("; ") }
+}
+
+/// The lines that give the cause, without progress and hints, in at most 300 characters. For logs alone.
 pub fn gist(stderr: &str) -> String {
     let says_why = |line: &&str| ["fatal:", "error:", "remote:", "ERROR:"].iter().any(|mark| line.starts_with(mark));
     let lines: Vec<&str> = stderr.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
@@ -184,7 +206,7 @@ mod tests {
 
     #[test]
     fn error_kind_is_read_from_gits_message() {
-        let kind = |stderr: &str| match GitError::of_remote("https://u:p@host/x.git", "fetching", stderr) {
+        let kind = |stderr: &str| match GitError::of_remote("https://host/x.git", "fetching", stderr) {
             GitError::NoRepository { url, .. } => format!("none {url}"),
             GitError::Denied { .. } => "denied".to_owned(),
             GitError::Unreachable { .. } => "unreachable".to_owned(),
@@ -202,7 +224,8 @@ mod tests {
         assert_eq!(kind("git@host: Permission denied (publickey).\nfatal: Could not read from remote repository."), "denied");
         assert_eq!(kind("fatal: unable to access 'https://host/x.git/': Could not resolve host: host"), "unreachable");
         assert_eq!(kind("fatal: unable to access 'https://h/': The requested URL returned error: 403"), "denied");
-        assert_eq!(kind("fatal: the sky fell"), "fetching failed: fatal: the sky fell");
+        assert_eq!(kind("fatal: the sky fell"), "fetching failed: git's message is in the log of the machine that ran it");
+        assert_eq!(kind("fatal: cannot write 'secret': No space left on device"), "fetching failed: No space left on device");
     }
 
     #[test]

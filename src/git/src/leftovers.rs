@@ -61,12 +61,11 @@ fn begins(path: &Path, prefixes: &[&str]) -> bool {
 }
 
 fn remove(path: &Path) {
-    let removed = match path.symlink_metadata() {
-        Ok(metadata) if metadata.is_dir() => std::fs::remove_dir_all(path),
-        Ok(_) => std::fs::remove_file(path),
-        Err(error) => Err(error),
-    };
-    match removed {
+    // A link on the way would lead out of the repository.
+    if !path.parent().is_some_and(|folder| folder.canonicalize().is_ok_and(|real| real == folder)) {
+        return;
+    }
+    match swell_system::removal::remove_tree(path) {
         Ok(()) => tracing::warn!(path = %path.display(), "removed leftovers of a killed git command"),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => tracing::warn!(%error, path = %path.display(), "failed to remove leftovers of a git command"),

@@ -1,6 +1,9 @@
 //! Git as a client: the git command, mirrors of repositories, bundles. Must not know of Raft, HTTP or builds.
 //!
 //! - `command`: runs git, with a time-out and bounded output
+//! - `confinement`, `jail`: what a git command can reach; `files`: files that it shares with this process
+//! - `sources`: the addresses that the operator allows, and their credentials
+//! - `commit_files`: reads files of commits without a check-out
 //! - `mirror`: remote repositories, fetched once a machine and then read locally
 //! - `packs`: keeps the packs of a mirror few
 //! - `bundle`: a push's new objects as one file
@@ -11,12 +14,19 @@
 
 pub mod bundle;
 pub mod command;
+mod commit_files;
+mod confinement;
 pub mod damage;
 pub mod error;
+pub mod files;
+mod jail;
 pub mod leftovers;
 mod mirror;
 pub mod names;
 mod packs;
+mod sources;
 
+pub use commit_files::CommitFiles;
 pub use error::GitError;
 pub use mirror::{Checkout, Mirror, Mirrors, RemoteRefs};
+pub use sources::{CredentialSettings, GitSettings};

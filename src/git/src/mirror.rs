@@ -1,6 +1,6 @@
 //! Mirrors of remote repositories: fetched once a machine, then read locally. Knows nothing of builds.
 
-mod files;
+mod size;
 mod unused;
 
 use std::{
@@ -10,17 +10,18 @@ use std::{
     time::Duration,
 };
 
-use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use tokio::sync::Semaphore;
 
 use crate::{
     command::{Git, Invocation, NETWORK_TIMEOUT},
+    commit_files::CommitFiles,
     damage::is_damaged,
-    error::{GitError, without_credentials},
+    error::GitError,
+    files::{self, remove},
     leftovers, packs,
+    sources::{GitSettings, Remote, Sources},
 };
-use swell_model::{digest::Digest, repository::CommitId};
-use swell_system::removal::remove_tree;
+use swell_model::{digest::Digest, pipeline::Transport, repository::CommitId, units::ByteSize};
 
 /// Time to list a repository's refs, which is done often and for many repositories.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -43,6 +44,8 @@ struct Turns {
 pub struct Mirrors {
     root: PathBuf,
     git: Git,
+    sources: Arc<Sources>,
+    size_max: ByteSize,
     /// As many entries as there are repositories.
     turns: Arc<Mutex<HashMap<String, Turns>>>,
 }
@@ -67,8 +70,8 @@ pub struct Checkout {
 /// One repository's bare mirror on this machine. One that a power cut damaged is fetched anew when git fails on it. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Mirror {
-    url: String,
-    token: Option<String>,
+    remote: Remote,
+    size_max: ByteSize,
     git_dir: PathBuf,
     git: Git,
     turns: Turns,
@@ -77,45 +80,47 @@ pub struct Mirror {
 impl Mirrors {
     /// Keeps mirrors below `root`, which is created. Errors: the disk.
     pub async fn open(root: impl Into<PathBuf>) -> Result<Self, GitError> {
-        let root = std::path::absolute(root.into()).map_err(GitError::io("locate", "the mirrors' folder"))?;
-        let git = Git::with_config_in(&root).await?;
-        Ok(Self { root, git, turns: Arc::default() })
+        let git = Git::with_config_in(&root.into()).await?;
+        let size_max = GitSettings::default().mirror_size_max;
+        Ok(Self { root: git.folder().to_owned(), git, sources: Arc::default(), size_max, turns: Arc::default() })
     }
 
-    /// The mirror of the repository at `url` (https, http, ssh, git, file or a path), empty at first. `token` goes to http and
-    /// https addresses alone, as the password of basic authentication, and never onto a command line or a disk.
+    /// Follows the operator's settings instead of the defaults, and reads the credentials that they name. Errors: `Settings`; the disk.
+    pub fn with_settings(self, settings: &GitSettings) -> Result<Self, GitError> {
+        Ok(Self { sources: Arc::new(Sources::new(settings, &self.git)?), size_max: settings.mirror_size_max, ..self })
+    }
+
+    /// Checks that this machine may fetch from `url`, without looking there. Errors: `Address`, `NotAllowed`.
+    pub fn check(&self, url: &str) -> Result<(), GitError> {
+        self.sources.remote(url).map(drop)
+    }
+
+    /// The mirror of the repository at `url`, empty at first. `cluster_token` is given where `url` is at a server of this cluster, and never
+    /// with an address that a developer wrote: the operator's rules do not apply then.
     ///
-    /// Errors: an address that git must not see; the disk.
-    pub async fn of(&self, url: &str, token: Option<String>) -> Result<Mirror, GitError> {
-        check_url(url)?;
-        let name = Digest::of(without_credentials(url).as_bytes()).hex()[..32].to_owned();
+    /// Errors: as of [`Self::check`]; the disk.
+    pub async fn of(&self, url: &str, cluster_token: Option<String>) -> Result<Mirror, GitError> {
+        let remote = cluster_token.map_or_else(|| self.sources.remote(url), |token| Remote::of_cluster(url, &token))?;
+        let name = Digest::of(format!("{}\n{}", remote.address, remote.identity).as_bytes()).hex()[..32].to_owned();
         let git_dir = self.root.join(format!("{name}.git"));
         let turns = {
             let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
             let one = || Arc::new(Semaphore::new(1));
             turns.entry(name).or_insert_with(|| Turns { fetching: one(), merging: one() }).clone()
         };
-        let mirror = Mirror { url: url.to_owned(), token, git_dir, git: self.git.clone(), turns };
+        let mirror = Mirror { remote, size_max: self.size_max, git_dir, git: self.git.clone(), turns };
         mirror.create().await?;
-        if let Err(error) = tokio::fs::write(mirror.git_dir.join(USED), "\n").await {
+        if let Err(error) = files::touch(&mirror.git_dir.join(USED)).await {
             tracing::warn!(%error, url = %mirror.url(), "failed to note that a mirror is used");
         }
         Ok(mirror)
     }
 
     /// What the repository at `url` has now, without fetching it: for polling. Errors: as of [`Mirror::fetch`].
-    pub async fn ls_remote(&self, url: &str, token: Option<&str>) -> Result<RemoteRefs, GitError> {
-        check_url(url)?;
-        let listing = self.git.command("listing its refs").args([
-            "ls-remote",
-            "--symref",
-            "--",
-            url,
-            "HEAD",
-            "refs/heads/*",
-            "refs/tags/*",
-        ]);
-        let listing = listing.envs(credentials(url, token)).timeout(LISTING_TIMEOUT).stdout_bytes_max(LISTING_BYTES_MAX);
+    pub async fn ls_remote(&self, url: &str) -> Result<RemoteRefs, GitError> {
+        let listing = self.sources.remote(url)?.reach(self.git.command("listing its refs").args(["ls-remote", "--symref"]));
+        let listing =
+            listing.args(["HEAD", "refs/heads/*", "refs/tags/*"]).timeout(LISTING_TIMEOUT).stdout_bytes_max(LISTING_BYTES_MAX);
         Ok(parse_listing(&String::from_utf8_lossy(&ask_remote(listing, url, "listing its refs").await?)))
     }
 }
@@ -138,34 +143,6 @@ fn parse_listing(listing: &str) -> RemoteRefs {
     found
 }
 
-/// Refuses an address that git would read as an option or a helper program.
-fn check_url(url: &str) -> Result<(), GitError> {
-    let schemes = ["https://", "http://", "ssh://", "git://", "file://"];
-    let has_scheme = schemes.iter().any(|scheme| url.starts_with(scheme));
-    let clean = !url.is_empty() && !url.starts_with('-') && !url.chars().any(|c| c.is_control());
-    // `host:path` and plain paths have no `://`; `helper::address` would run a program.
-    if clean && (has_scheme || !(url.contains("://") || url.contains("::"))) {
-        return Ok(());
-    }
-    let expected =
-        "a repository's address, such as `https://host/team/shop.git`, `git@host:team/shop.git` or `/srv/git/shop.git`";
-    Err(GitError::Invalid { text: without_credentials(url), expected })
-}
-
-/// Environment that gives git the token for this host alone, without showing it to other users of the machine.
-fn credentials(url: &str, token: Option<&str>) -> Vec<(&'static str, String)> {
-    let Some(token) = token else { return Vec::new() };
-    let Some((scheme @ ("https" | "http"), rest)) = url.split_once("://") else { return Vec::new() };
-    let host = rest.split('/').next().unwrap_or_default();
-    let host = host.rsplit('@').next().unwrap_or_default();
-    let basic = BASE64.encode(format!("oauth2:{token}"));
-    vec![
-        ("GIT_CONFIG_COUNT", "1".to_owned()),
-        ("GIT_CONFIG_KEY_0", format!("http.{scheme}://{host}/.extraHeader")),
-        ("GIT_CONFIG_VALUE_0", format!("Authorization: Basic {basic}")),
-    ]
-}
-
 async fn ask_remote(invocation: Invocation, url: &str, what: &str) -> Result<Vec<u8>, GitError> {
     let output = invocation.run().await?;
     if output.success { Ok(output.stdout) } else { Err(GitError::of_remote(url, what, &output.stderr)) }
@@ -185,17 +162,15 @@ impl Mirror {
         let (new, damaged) = (self.git_dir.with_extension("new"), self.git_dir.with_extension("damaged"));
         remove(&new).await?;
         remove(&damaged).await?;
-        let init = self.git.command("creating a mirror").args(["init", "--quiet", "--bare", "--template="]).args([&new]);
-        init.run_ok().await?;
+        self.git.init(&new, "main").await?;
         // Check-outs ask for commits by id; see `checkout`.
         let allow = self.git.command("configuring a mirror").in_repository(&new);
         allow.args(["config", "uploadpack.allowAnySHA1InWant", "true"]).run_ok().await?;
         tokio::fs::rename(&new, &self.git_dir).await.map_err(GitError::io("create", &self.git_dir))
     }
 
-    /// The address, without credentials.
-    pub fn url(&self) -> String {
-        without_credentials(&self.url)
+    fn url(&self) -> String {
+        self.remote.address.to_string()
     }
 
     fn local(&self, what: impl Into<String>) -> Invocation {
@@ -204,7 +179,7 @@ impl Mirror {
 
     /// Updates branches and tags to those of the remote. Refs that are gone there are removed; their commits stay for a while.
     ///
-    /// Errors: `NoRepository`, `Unreachable`, `Denied`, `TimedOut`, `Failed`.
+    /// Errors: `NoRepository`, `Unreachable`, `Denied`, `TooLarge`, `TimedOut`, `Failed`.
     pub async fn fetch(&self) -> Result<(), GitError> {
         self.fetch_refs(&["+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*"]).await
     }
@@ -230,6 +205,10 @@ impl Mirror {
 
     async fn fetch_refs(&self, refspecs: &[&str]) -> Result<(), GitError> {
         let fetched = self.try_fetch(refspecs).await;
+        if let Err(GitError::TooLarge { .. }) = fetched {
+            // Frees the space, and lets the next fetch succeed once the remote is smaller.
+            self.renew_if(async { true }).await?;
+        }
         if self.renew_after(&fetched).await? { self.try_fetch(refspecs).await } else { fetched }
     }
 
@@ -238,13 +217,18 @@ impl Mirror {
         if !matches!(result, Err(GitError::Failed { .. } | GitError::Unreachable { .. } | GitError::RefNotFound { .. })) {
             return Ok(false);
         }
+        self.renew_if(is_damaged(&self.git, &self.git_dir)).await
+    }
+
+    /// Makes the mirror anew, with nothing in it, if `is_due` says so while nobody changes it. Returns whether it did.
+    async fn renew_if(&self, is_due: impl Future<Output = bool>) -> Result<bool, GitError> {
         {
             let _no_merge = self.turns.merging.acquire().await.ok();
             let _one_at_a_time = self.turns.fetching.acquire().await.ok();
-            if !is_damaged(&self.git, &self.git_dir).await {
+            if !is_due.await {
                 return Ok(false);
             }
-            tracing::warn!(url = %self.url(), "mirror is damaged, fetching it anew");
+            tracing::warn!(url = %self.url(), "mirror is damaged or too large, emptying it");
             // Under another name first: what is half removed must not be taken for a mirror.
             let aside = self.git_dir.with_extension("damaged");
             remove(&aside).await?;
@@ -267,9 +251,8 @@ impl Mirror {
         if refspecs.len() > 1 {
             fetch = fetch.args(["--prune"]);
         }
-        let fetch = fetch.args(["--", &self.url]).args(refspecs);
-        let fetch = fetch.envs(credentials(&self.url, self.token.as_deref())).timeout(NETWORK_TIMEOUT);
-        ask_remote(fetch, &self.url, "fetching").await?;
+        let fetch = self.remote.reach(fetch).args(refspecs).timeout(NETWORK_TIMEOUT);
+        self.within_size(ask_remote(fetch, self.remote.address.as_str(), "fetching")).await?;
         if packs::are_many(&self.git_dir).await {
             self.merge_packs().await;
         }
@@ -301,6 +284,35 @@ impl Mirror {
         Ok(check.run().await?.success)
     }
 
+    /// A file of a commit, at most `bytes_max` bytes; links are not followed.
+    ///
+    /// Errors: `PathNotFound` (also for folders, links and submodules), `TooLarge`, `Invalid`, `RefNotFound`.
+    pub async fn file_at(&self, commit: &CommitId, path: &str, bytes_max: usize) -> Result<Vec<u8>, GitError> {
+        let is_inside = !path.is_empty() && path.split('/').all(|part| !matches!(part, "" | "." | ".."));
+        if !is_inside || path.contains('\0') {
+            return Err(GitError::Invalid {
+                text: path.to_owned(),
+                expected: "a path from the repository's root, such as `services/shop/swell.toml`",
+            });
+        }
+        let read = self.read_file(commit, path, bytes_max).await;
+        if !self.renew_after(&read).await? {
+            return read;
+        }
+        self.fetch_commit(commit).await?;
+        self.read_file(commit, path, bytes_max).await
+    }
+
+    async fn read_file(&self, commit: &CommitId, path: &str, bytes_max: usize) -> Result<Vec<u8>, GitError> {
+        let files = CommitFiles { git: self.git.clone(), git_dir: self.git_dir.clone(), name: self.url() };
+        let mut found = Err(GitError::PathNotFound { commit: commit.short().to_owned(), path: path.to_owned() });
+        let keep = |_: &str, content: Option<&[u8]>| {
+            found = content.map(<[u8]>::to_vec).ok_or_else(|| GitError::TooLarge { what: format!("`{path}`"), bytes_max });
+        };
+        files.files_at(commit, &[path], bytes_max, keep).await?;
+        found
+    }
+
     /// When a commit was made, in seconds since 1970. Errors: `RefNotFound`.
     async fn committed_at_s(&self, commit: &CommitId) -> Result<u64, GitError> {
         let show = self.local("reading a commit").args(["log", "-1", "--no-show-signature", "--format=%ct", commit.as_str()]);
@@ -311,11 +323,12 @@ impl Mirror {
     }
 
     /// Checks `commit` out to `dest`, which must be absent or empty: a repository of its own, one commit deep, independent of the
-    /// mirror. Submodules and LFS files stay pointers. After a failure `dest` is incomplete: remove it.
+    /// mirror and owned by git's user. Submodules and LFS files stay pointers. After a failure `dest` is incomplete: remove it.
     ///
     /// Errors: `RefNotFound`, `Failed`, `Io`, `TimedOut`.
     pub async fn checkout(&self, commit: &CommitId, dest: &Path) -> Result<Checkout, GitError> {
         tokio::fs::create_dir_all(dest).await.map_err(GitError::io("create", dest))?;
+        let dest = &tokio::fs::canonicalize(dest).await.map_err(GitError::io("locate", dest))?;
         let mut entries = tokio::fs::read_dir(dest).await.map_err(GitError::io("read", dest))?;
         if entries.next_entry().await.map_err(GitError::io("read", dest))?.is_some() {
             return Err(GitError::Failed {
@@ -323,6 +336,7 @@ impl Mirror {
                 detail: format!("`{}` is not empty", dest.display()),
             });
         }
+        self.git.hand_over(dest)?;
         let copied = self.copy_commit(commit, dest).await;
         if !self.renew_after(&copied).await? {
             return copied;
@@ -337,9 +351,10 @@ impl Mirror {
         if !self.has(commit).await? {
             return Err(self.not_found(commit.as_str()));
         }
-        let at = |what: &str| self.git.command(what).args(["-C"]).args([dest]);
+        let at = |what: &str| self.git.command(what).writing(dest).args(["-C"]).args([dest]);
         at("preparing a check-out").args(["init", "--quiet", "--template="]).run_ok().await?;
-        let fetch = at("copying a commit").args(["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--depth=1"]);
+        let fetch = at("copying a commit").over(Transport::File).reading(&self.git_dir);
+        let fetch = fetch.args(["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--depth=1"]);
         fetch.args(["--"]).args([&self.git_dir]).args([commit.as_str()]).timeout(NETWORK_TIMEOUT).run_ok().await?;
         let checkout = at("checking out").args(["checkout", "--quiet", "--force", "--detach", commit.as_str()]);
         checkout.timeout(NETWORK_TIMEOUT).run_ok().await?;
@@ -347,57 +362,6 @@ impl Mirror {
     }
 }
 
-async fn remove(path: &Path) -> Result<(), GitError> {
-    let tree = path.to_owned();
-    let removed = tokio::task::spawn_blocking(move || remove_tree(&tree)).await;
-    removed.unwrap_or_else(|error| Err(std::io::Error::other(error))).map_err(GitError::io("remove", path))
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn address_that_runs_a_program_is_refused() {
-        for good in ["https://h/x.git", "ssh://git@h/x", "git@h:team/x.git", "/srv/x.git", "../x", "file:///x"] {
-            assert!(check_url(good).is_ok(), "{good}");
-        }
-        for bad in ["", "-u", "--upload-pack=touch /tmp/x", "ext::sh -c id", "ftp://h/x", "a\nb", "fd::17"] {
-            assert!(check_url(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn token_is_sent_to_its_host_only() {
-        let env = credentials("https://user:old@host:8443/team/x.git", Some("t0k"));
-        assert_eq!(env[1].1, "http.https://host:8443/.extraHeader");
-        assert_eq!(env[2].1, format!("Authorization: Basic {}", BASE64.encode("oauth2:t0k")));
-        assert!(credentials("git@host:x", Some("t0k")).is_empty());
-    }
-
-    /// A repository with one commit.
-    async fn remote(git: &Git, path: &Path) {
-        let run = async |args: &[&str]| git.command("preparing").args(["-C"]).args([path]).args(args).run_ok().await.unwrap();
-        std::fs::create_dir(path).unwrap();
-        run(&["init", "--quiet"]).await;
-        run(&["-c", "user.name=Ada", "-c", "user.email=ada@x", "commit", "--quiet", "--allow-empty", "-m", "first"]).await;
-    }
-
-    #[tokio::test]
-    async fn fetch_does_not_wait_for_packs_that_are_merged() {
-        let dir = tempfile::tempdir().unwrap();
-        let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap();
-        let url = dir.path().join("remote");
-        remote(&mirrors.git, &url).await;
-        let mirror = mirrors.of(url.to_str().unwrap(), None).await.unwrap();
-        let half = mirror.git_dir.join("objects/pack/.tmp-1-pack-x.pack");
-        std::fs::write(&half, "x").unwrap();
-        let merge = mirror.turns.merging.acquire().await.unwrap();
-        mirror.fetch().await.unwrap();
-        assert!(half.exists(), "what is being merged was taken for a leftover");
-        drop(merge);
-        mirror.fetch().await.unwrap();
-        assert!(!half.exists());
-    }
-}
+mod tests;

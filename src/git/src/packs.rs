@@ -8,6 +8,7 @@ use std::{
 use crate::{
     command::{Git, NETWORK_TIMEOUT},
     error::GitError,
+    files,
 };
 
 /// How a mirror survives power cuts: what it fetches stays in packs, which are synced with the refs that lead to them. A loose object would
@@ -44,7 +45,7 @@ pub(crate) async fn merge(git: &Git, git_dir: &Path) -> Result<(), GitError> {
         git.command("merging packs").in_repository(git_dir).args(DURABLE).args(["repack", "-d", "-n", "--quiet"]).args(how);
     repack.timeout(NETWORK_TIMEOUT).run_ok().await?;
     if is_due || age.is_none() {
-        tokio::fs::write(&packed, "\n").await.map_err(GitError::io("write", &packed))?;
+        files::touch(&packed).await?;
     }
     Ok(())
 }
@@ -79,7 +80,7 @@ mod tests {
     async fn small_packs_are_merged_and_the_large_one_is_not_written_again() {
         let dir = tempfile::tempdir().unwrap();
         let (git, git_dir) = (Git::with_config_in(dir.path()).await.unwrap(), dir.path().join("x.git"));
-        git.command("creating").args(["init", "--quiet", "--bare"]).args([&git_dir]).run_ok().await.unwrap();
+        git.init(&git_dir, "main").await.unwrap();
         add_pack(&git, &git_dir, 100, 0).await;
         let large = packs(&git_dir);
         for seed in 1..=PACKS_MAX {

@@ -77,6 +77,8 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(repositories::list)),
         of(WORK, routes!(repositories::create)),
         of(READ, routes!(repositories::get)),
+        of(WORK, routes!(repositories::protect)),
+        of(ADMIN, routes!(repositories::unprotect)),
         of(READ, routes!(pipelines::list)),
         of(WORK, routes!(pipelines::create)),
         of(READ, routes!(pipelines::get)),

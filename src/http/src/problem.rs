@@ -166,6 +166,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::StaleEpoch { .. }
         | Rejection::StaleAttempt(..)
         | Rejection::RefMoved { .. }
+        | Rejection::ProtectedBranch { .. }
         | Rejection::Held { .. }
         | Rejection::Restarting { .. }
         | Rejection::NewerRelease { .. }
@@ -262,6 +263,11 @@ impl From<ResolveError> for Problem {
                 (StatusCode::NOT_FOUND, "no_ref", "push it first, or name another branch, tag or commit".to_owned())
             }
             ResolveError::NoMirrors => (StatusCode::BAD_REQUEST, "invalid", "name the commit".to_owned()),
+            ResolveError::Refused(_) => {
+                let hint =
+                    "use an https or ssh address without credentials, or push to a hosted repository: `swell repo create NAME`";
+                (StatusCode::UNPROCESSABLE_ENTITY, "source_refused", hint.to_owned())
+            }
             ResolveError::Remote(_) => {
                 (StatusCode::BAD_GATEWAY, "repository_unreachable", "check the address of the repository".to_owned())
             }

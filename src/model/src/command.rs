@@ -139,7 +139,7 @@ pub enum RepositoryAction {
     /// Removes a repository with its refs and bundles: `repository.removed`. Proposed by people. Rejected while a pipeline has it.
     Remove { name: RepositoryName },
     /// Moves refs, all or none, after the objects were stored: `repository.ref-moved` for each. Proposed for the pusher. Rejected when a
-    /// ref is no longer where the pusher saw it.
+    /// ref is no longer where the pusher saw it, or a protected branch would lose commits.
     Push {
         repository: RepositoryName,
         /// Old and new commits of the refs that are moved, created or deleted.
@@ -147,6 +147,10 @@ pub enum RepositoryAction {
         /// The bundle with the new objects, where there are any.
         bundle: Option<(Digest, ByteSize)>,
     },
+    /// Protects a branch, or with `*` at the end all that begin so: `repository.branch-protected`. Proposed by people.
+    Protect { repository: RepositoryName, branch: String },
+    /// Ends a protection: `repository.branch-unprotected`. Proposed by administrators.
+    Unprotect { repository: RepositoryName, branch: String },
     /// Puts one bundle that has all of their objects in the place of several: `repository.bundles-merged`. Proposed by a server. Refused where
     /// these are not all there any more, as after another merge.
     MergeBundles { repository: RepositoryName, replaced: BundleRange, bundle: (Digest, ByteSize) },

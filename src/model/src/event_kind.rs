@@ -83,6 +83,8 @@ names! {
     RepositoryRemoved => "repository.removed",
     /// A push moved, created or deleted a ref.
     RepositoryRefMoved => "repository.ref-moved",
+    RepositoryBranchProtected => "repository.branch-protected",
+    RepositoryBranchUnprotected => "repository.branch-unprotected",
     /// What many pushes brought is one object in the content store now.
     RepositoryBundlesMerged => "repository.bundles-merged",
     PipelineCreated => "pipeline.created",

@@ -10,7 +10,7 @@ use crate::{
     archive::ArchiveRejection,
     clock::CLOCK_CONFIRM_AFTER,
     event::Subject,
-    ids::{EnvironmentName, Epoch, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
+    ids::{EnvironmentName, Epoch, PipelineName, PortName, ReleaseId, RepositoryName, RolloutId, ServiceName, TargetName},
     lifecycle::Blocker,
     tables::{SCAN_RECORDS_MAX, TablesError},
 };
@@ -106,6 +106,9 @@ pub enum Rejection {
     /// A ref has moved since the pusher fetched it.
     #[error("{git_ref} of {subject} has moved: it is at {now}")]
     RefMoved { subject: Subject, git_ref: String, now: String },
+    /// A push would take commits from a branch that `pattern` protects.
+    #[error("branch {branch} of {repository} is protected: it cannot be force-pushed or deleted")]
+    ProtectedBranch { repository: RepositoryName, branch: String, pattern: String },
     /// Another rollout is at work in the environment.
     #[error("{subject} is held by {holder}")]
     Held { subject: Subject, holder: Subject },
@@ -237,6 +240,7 @@ impl Rejection {
             Rejection::RevisionChanged { .. } => "revision_changed",
             Rejection::IdempotencyKeyReused => "idempotency_key_reused",
             Rejection::RefMoved { .. } => "ref_moved",
+            Rejection::ProtectedBranch { .. } => "protected_branch",
             Rejection::Held { .. } => "held",
             Rejection::Restarting { .. } => "restarting",
             Rejection::NewerRelease { .. } => "newer_release",
@@ -289,6 +293,9 @@ impl Rejection {
             Rejection::RevisionChanged { .. } => "look again, then repeat the command if it still applies".into(),
             Rejection::IdempotencyKeyReused => "a key is for one request and its retries: choose a new one, such as a UUID".into(),
             Rejection::RefMoved { .. } => "fetch, merge or rebase, and push again".into(),
+            Rejection::ProtectedBranch { repository, pattern, .. } => {
+                format!("undo commits with `git revert`, or ask an administrator for `swell repo unprotect {repository} '{pattern}'`")
+            }
             Rejection::NewerRelease { release, .. } => {
                 format!("nothing, or deploy the older one: `swell deploy {} --release RELEASE`", release.pipeline)
             }

@@ -137,8 +137,8 @@ impl BuildQueue {
         if build.state != BuildState::Queued {
             return was_queued.is_some() || was_running.is_some();
         }
-        let (pipeline, queued_at) = (build.pipeline.clone(), build.queued_at);
-        let queued = PendingBuild { build: build.id, pipeline, resources: build.resources, queued_at };
+        let (pipeline, queued_at, is_of_default_branch) = (build.pipeline.clone(), build.queued_at, build.is_of_default_branch);
+        let queued = PendingBuild { build: build.id, pipeline, resources: build.resources, queued_at, is_of_default_branch };
         let is_same = was_queued.as_ref() == Some(&queued);
         self.queue.insert(build.id, queued);
         !is_same

@@ -123,7 +123,8 @@ mod tests {
         };
         let push = |repository: &str, range: std::ops::Range<usize>, is_new: bool| {
             let at = |is_there: bool| is_there.then(|| commit(1));
-            let update = |number| RefUpdate { name: format!("refs/heads/{number}"), old: at(!is_new), new: at(is_new) };
+            let update =
+                |number| RefUpdate { name: format!("refs/heads/{number}"), old: at(!is_new), new: at(is_new), is_forced: false };
             RepositoryAction::Push { repository: name(repository), updates: range.map(update).collect(), bundle: None }
         };
         apply(&mut moved, RepositoryAction::Create { name: name("new"), default_branch: "main".into() });

@@ -201,7 +201,7 @@ impl History {
         let branch = format!("refs/heads/{}", self.random.below(8));
         let old = self.world.tables.get::<Ref>(&key("code").then(branch.as_str())).unwrap().map(|old| old.commit);
         let new = (self.random.below(4) > 0).then(|| commit(self.random.below(200) as u8));
-        let updates = vec![RefUpdate { name: branch, old, new }];
+        let updates = vec![RefUpdate { name: branch, old, new, is_forced: false }];
         self.attempt(RepositoryAction::Push { repository: name("code"), updates, bundle: None });
     }
 

@@ -24,21 +24,30 @@ use hyper::{
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     process::{ChildStdin, ChildStdout, Command},
-    sync::OwnedSemaphorePermit,
+    sync::mpsc,
     time::error::Elapsed,
 };
 
+use crate::{least_rate::Credit, places::Place};
 use swell_git::{
     command::{ProcessGroup, read_tail},
-    error::{GitError, gist, misses_objects},
+    error::{GitError, gist, known_cause, misses_objects},
 };
 
 /// The body of an answer. Dropping it ends the program.
 pub type GitBody = UnsyncBoxBody<Bytes, io::Error>;
 
-/// How long nothing may move in either direction before the exchange is given up. Git says nothing while a pack comes in, and
-/// sends progress every few seconds once it has it.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// Times after which an exchange is given up.
+#[derive(Clone, Copy)]
+pub(super) struct Timeouts {
+    /// For git to take or say anything. It says nothing while a pack comes in, and sends progress every few seconds once it has it.
+    idle: Duration,
+    /// For the client to be behind the least rate.
+    client: Duration,
+}
+
+/// The time-outs of a server.
+pub(super) const TIMEOUTS: Timeouts = Timeouts { idle: Duration::from_secs(300), client: Duration::from_secs(60) };
 const HEADER_BYTES_MAX: u64 = 16 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
 /// How much of a program's last output is looked at for why it failed.
@@ -76,14 +85,14 @@ pub(super) fn plain(status: StatusCode, text: impl Into<String>) -> Response<Git
     response
 }
 
-/// Runs the program over the request's body, until nothing moves for `idle`. `running` is given back when it has ended; `suspect` is
-/// set when it says that objects are missing.
+/// Runs the program over the request's body. `place` is given back with the answer's body, so that a client who stops reading gets no
+/// further one for it; `suspect` is set when the program says that objects are missing.
 pub(super) async fn call<B>(
     mut command: Command,
     body: B,
-    running: OwnedSemaphorePermit,
+    place: Place,
     suspect: Arc<AtomicBool>,
-    idle: Duration,
+    Timeouts { idle, client }: Timeouts,
 ) -> Result<Response<GitBody>, GitError>
 where
     B: Body<Data = Bytes> + Send + 'static,
@@ -99,7 +108,7 @@ where
     };
     let stderr = tokio::spawn(read_tail(stderr));
     let life = Life { idle, fed: Arc::default() };
-    let feeding = AbortOnDrop(tokio::spawn(feed(body, stdin, life.clone())));
+    let feeding = AbortOnDrop(tokio::spawn(feed(body, stdin, life.clone(), Credit::new(client))));
     let mut stdout = BufReader::with_capacity(CHUNK_BYTES, stdout);
     let head = match life.span(read_head(&mut stdout)).await {
         Ok(Ok(head)) => head,
@@ -107,13 +116,12 @@ where
             drop(group);
             let said = stderr.await.unwrap_or_default();
             suspect.fetch_or(misses_objects(&said), Ordering::Relaxed);
-            return Err(GitError::Failed { what: "answering".to_owned(), detail: format!("{detail}; {}", gist(&said)) });
+            return Err(GitError::Failed { what: "answering".to_owned(), detail: format!("{detail}; {}", known_cause(&said)) });
         }
         Err(_) => return Err(GitError::TimedOut { what: "answering".to_owned(), after: idle }),
     };
-    let running = Running { stdout, tail: Vec::new(), group, stderr, feeding, life, suspect, _permit: running };
-    let body = StreamBody::new(stream::unfold(Some(running), next_chunk)).boxed_unsync();
-    let mut response = Response::new(body);
+    let running = Running { stdout, tail: Vec::new(), group, stderr, feeding, life, suspect };
+    let mut response = Response::new(answer_body(running, Credit::new(client), place));
     *response.status_mut() = head.status;
     for (name, value) in head.headers {
         // The length of what is streamed is hyper's to tell.
@@ -146,26 +154,27 @@ impl Life {
 }
 
 /// Copies the request's body to the program, a chunk at a time. When the client is cut off the program sees an early end.
-async fn feed<B>(body: B, mut stdin: ChildStdin, life: Life)
+async fn feed<B>(body: B, mut stdin: ChildStdin, life: Life, mut credit: Credit)
 where
     B: Body<Data = Bytes> + Send,
     B::Error: Display,
 {
     let mut body = pin!(body);
     loop {
-        let frame = match tokio::time::timeout(life.idle, body.frame()).await {
-            Ok(None) => return,
-            Ok(Some(Ok(frame))) => frame,
-            Ok(Some(Err(error))) => {
+        let frame = match credit.wait(body.frame()).await {
+            Some(None) => return,
+            Some(Some(Ok(frame))) => frame,
+            Some(Some(Err(error))) => {
                 tracing::debug!(%error, "a request to git broke off");
                 return;
             }
-            Err(_) => {
-                tracing::debug!("a request to git fell silent");
+            None => {
+                tracing::debug!("a request to git came too slowly");
                 return;
             }
         };
         let Ok(data) = frame.into_data() else { continue };
+        credit.earn(data.len());
         let written = tokio::time::timeout(life.idle, stdin.write_all(&data)).await;
         if !matches!(written, Ok(Ok(()))) {
             // The program has read enough, for instance because it refuses; its answer says why.
@@ -194,13 +203,13 @@ async fn read_head(stdout: &mut BufReader<ChildStdout>) -> Result<Head, String> 
         if line.is_empty() {
             return Ok(head);
         }
-        let (name, value) = line.split_once(':').ok_or_else(|| format!("`{line}` is no header"))?;
+        let (name, value) = line.split_once(':').ok_or("the program wrote a malformed header")?;
         if name.eq_ignore_ascii_case("status") {
             let code = value.trim().get(..3).and_then(|code| code.parse().ok());
-            head.status = code.ok_or_else(|| format!("`{line}` is no status"))?;
+            head.status = code.ok_or("the program wrote a malformed status")?;
         } else {
-            let name = name.parse().map_err(|_| format!("`{line}` is no header"))?;
-            let value = value.trim().parse().map_err(|_| format!("`{line}` is no header"))?;
+            let name = name.parse().map_err(|_| "the program wrote a malformed header")?;
+            let value = value.trim().parse().map_err(|_| "the program wrote a malformed header")?;
             head.headers.push((name, value));
         }
     }
@@ -224,24 +233,43 @@ struct Running {
     feeding: AbortOnDrop,
     life: Life,
     suspect: Arc<AtomicBool>,
-    _permit: OwnedSemaphorePermit,
 }
 
-async fn next_chunk(running: Option<Running>) -> Option<(Result<Frame<Bytes>, io::Error>, Option<Running>)> {
-    let mut running = running?;
-    let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
-    match running.life.span(running.stdout.read_buf(&mut chunk)).await {
-        Ok(Ok(0)) => running.end().await.map(|error| (Err(error), None)),
-        Ok(Ok(_)) => {
-            running.keep_tail(&chunk);
-            Some((Ok(Frame::data(chunk.freeze())), Some(running)))
-        }
-        Ok(Err(error)) => Some((Err(error), None)),
-        Err(_) => Some((Err(io::Error::new(io::ErrorKind::TimedOut, "git fell silent")), None)),
-    }
+/// Streams the program's output. A task of its own reads it: nobody polls the body while the client takes nothing.
+fn answer_body(mut running: Running, mut credit: Credit, place: Place) -> GitBody {
+    // `Ok(None)` is the good end.
+    let (sender, receiver) = mpsc::channel::<io::Result<Option<Bytes>>>(1);
+    let reading = AbortOnDrop(tokio::spawn(async move {
+        let end = loop {
+            match running.next_chunk().await {
+                Ok(chunk) if chunk.is_empty() => break running.end().await,
+                Ok(chunk) => {
+                    credit.earn(chunk.len());
+                    let Some(Ok(())) = credit.wait(sender.send(Ok(Some(chunk)))).await else { return };
+                }
+                Err(error) => break Some(error),
+            }
+        };
+        credit.wait(sender.send(end.map_or(Ok(None), Err))).await;
+    }));
+    let frames = stream::try_unfold((receiver, reading, place), |(mut receiver, reading, place)| async move {
+        let too_slow = || Err(io::Error::new(io::ErrorKind::TimedOut, "the client read too slowly"));
+        let chunk = receiver.recv().await.unwrap_or_else(too_slow);
+        chunk.map(|chunk| Some((Frame::data(chunk?), (receiver, reading, place))))
+    });
+    StreamBody::new(frames).boxed_unsync()
 }
 
 impl Running {
+    /// Returns the next output; none at its end.
+    async fn next_chunk(&mut self) -> io::Result<Bytes> {
+        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        let read = self.life.span(self.stdout.read_buf(&mut chunk)).await;
+        read.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "git fell silent"))??;
+        self.keep_tail(&chunk);
+        Ok(chunk.freeze())
+    }
+
     fn keep_tail(&mut self, chunk: &[u8]) {
         let chunk = &chunk[chunk.len().saturating_sub(TAIL_BYTES)..];
         let beyond = (self.tail.len() + chunk.len()).saturating_sub(TAIL_BYTES);
@@ -264,7 +292,7 @@ impl Running {
         if status.success() {
             return None;
         }
-        tracing::info!(%status, said = %gist(&said), "git ended an exchange with an error");
+        tracing::info!(%status, said = ?gist(&said), "git ended an exchange with an error");
         Some(io::Error::other("git failed"))
     }
 }
@@ -275,15 +303,37 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
+    use crate::places::Places;
+    use swell_model::principal::Principal;
 
     const IDLE: Duration = Duration::from_secs(1);
 
-    async fn run(script: &str, upload: impl Body<Data = Bytes, Error = io::Error> + Send + 'static) -> Result<Bytes, io::Error> {
+    async fn start(
+        script: &str,
+        upload: impl Body<Data = Bytes, Error = io::Error> + Send + 'static,
+        suspect: Arc<AtomicBool>,
+    ) -> GitBody {
         let mut command = Command::new("sh");
         command.args(["-c", script]).process_group(0).kill_on_drop(true);
-        let turns = Arc::new(tokio::sync::Semaphore::new(1));
-        let response = call(command, upload, turns.acquire_owned().await.unwrap(), Arc::default(), IDLE).await.unwrap();
-        response.into_body().collect().await.map(|body| body.to_bytes())
+        let place = Places::default().take(&Principal::system("test"), false).unwrap();
+        call(command, upload, place, suspect, Timeouts { idle: IDLE, client: IDLE }).await.unwrap().into_body()
+    }
+
+    async fn run(script: &str, upload: impl Body<Data = Bytes, Error = io::Error> + Send + 'static) -> Result<Bytes, io::Error> {
+        start(script, upload, Arc::default()).await.collect().await.map(|body| body.to_bytes())
+    }
+
+    #[tokio::test]
+    async fn client_below_the_least_rate_loses_its_process() {
+        let ticks = tokio_stream::wrappers::IntervalStream::new(tokio::time::interval(IDLE / 20));
+        let trickle = StreamBody::new(futures::StreamExt::map(ticks, |_| Ok(Frame::data(Bytes::from_static(b"x")))));
+        let said = tokio::time::timeout(30 * IDLE, run("echo; cat >/dev/null; echo cut off", trickle)).await;
+        assert_eq!(said.expect("each byte keeps it alive").unwrap(), "cut off\n");
+
+        let suspect = Arc::default();
+        let unread = start("echo; exec yes", StreamBody::new(stream::empty()), Arc::clone(&suspect)).await;
+        crate::tests::until("the program should be given up", || Arc::strong_count(&suspect) == 1).await;
+        assert_eq!(unread.collect().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     /// Like receive-pack: not a word until all of a long upload is there.
@@ -292,7 +342,7 @@ mod tests {
         let begun = Instant::now();
         let ticks = tokio_stream::wrappers::IntervalStream::new(tokio::time::interval(IDLE / 20));
         let lasts = futures::StreamExt::take_while(ticks, move |_| std::future::ready(begun.elapsed() < 4 * IDLE));
-        let upload = StreamBody::new(futures::StreamExt::map(lasts, |_| Ok(Frame::data(Bytes::from_static(b"more ")))));
+        let upload = StreamBody::new(futures::StreamExt::map(lasts, |_| Ok(Frame::data(Bytes::from_static(&[0; 8192])))));
         let said = run("printf 'Content-Type: text/plain\\n\\n'; cat >/dev/null; echo received", upload).await;
         assert_eq!(said.unwrap(), "received\n");
     }

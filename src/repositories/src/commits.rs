@@ -38,6 +38,9 @@ pub enum ResolveError {
     /// This server was started without mirrors of remote repositories.
     #[error("this server reads no remote repositories; name the commit")]
     NoMirrors,
+    /// The source is no address, or none that this server's operator allows.
+    #[error(transparent)]
+    Refused(GitError),
     /// The remote repository could not be read.
     #[error(transparent)]
     Remote(#[from] GitError),
@@ -72,11 +75,23 @@ impl Commits {
         Self { node, mirrors }
     }
 
+    /// Checks a source before it is proposed: the log keeps what the rules refuse, too, and an address may hold a password.
+    ///
+    /// # Errors
+    /// [`ResolveError::Refused`], where this server would not fetch from it.
+    pub fn check_source(&self, source: &Source) -> Result<(), ResolveError> {
+        match (source, &self.mirrors) {
+            (Source::Remote(url), Some(mirrors)) => mirrors.check(url).map_err(ResolveError::Refused),
+            _ => Ok(()),
+        }
+    }
+
     /// The commit that `wanted` (a ref's full or short name; none: the default branch) names in `source` now.
     ///
     /// # Errors
     /// [`ResolveError`], when there is no such ref or the repository cannot be read.
     pub async fn resolve(&self, source: &Source, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {
+        self.check_source(source)?;
         match source {
             Source::Hosted(repository) => self.resolve_hosted(repository.clone(), wanted).await,
             Source::Remote(url) => self.resolve_remote(url, wanted).await,
@@ -103,7 +118,7 @@ impl Commits {
 
     async fn resolve_remote(&self, url: &str, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {
         let mirrors = self.mirrors.as_ref().ok_or(ResolveError::NoMirrors)?;
-        let listed = mirrors.ls_remote(url, None).await?;
+        let listed = mirrors.ls_remote(url).await?;
         let no_ref = |wanted: &str| ResolveError::NoRef { wanted: wanted.to_owned(), place: "the repository".to_owned() };
         let wanted = wanted.or(listed.head).ok_or_else(|| no_ref("HEAD"))?;
         for candidate in candidates(&wanted) {

@@ -19,18 +19,18 @@ use std::{
 
 use bytes::Bytes;
 use hyper::{Method, Request, Response, StatusCode, body::Body, header::CONTENT_LENGTH};
-use tokio::{io::AsyncWriteExt as _, sync::Semaphore};
 
 use crate::{
     GitBody, PushSink, RepositoryState, SinkError,
     cache::Cache,
     cgi,
+    places::Places,
     pre_receive::{PRE_RECEIVE, PushSession},
 };
 use swell_git::{
-    GitError, bundle,
+    CommitFiles, GitError, bundle,
     command::{Git, local_refs},
-    leftovers,
+    files, leftovers,
 };
 use swell_model::{
     digest::Digest,
@@ -40,8 +40,6 @@ use swell_model::{
 };
 use swell_system::disk_space::{self, DiskSpace, NoSpace};
 
-/// Most fetches and pushes that run at once; further ones wait.
-const RUNNING_MAX: usize = 64;
 /// How long a request waits for its turn before it is refused as busy.
 const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The largest pack that one push may send, in bytes.
@@ -59,7 +57,7 @@ const APPLIED: &str = "groundswell-bundles";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Access {
     /// Fetch and clone.
-    Read,
+    Read { fetcher: Principal },
     /// Fetch, clone and push.
     Write {
         /// Recorded in the event log, and inherited by the builds that the push starts.
@@ -75,7 +73,7 @@ pub struct HostedRepositories {
     sink: Arc<dyn PushSink>,
     /// As many entries as there are repositories.
     pub(super) caches: Arc<Mutex<HashMap<RepositoryName, Cache>>>,
-    pub(super) running: Arc<Semaphore>,
+    pub(super) places: Places,
     /// Returns the disk space at a path.
     pub(super) disk_space: fn(&Path) -> std::io::Result<DiskSpace>,
 }
@@ -83,16 +81,15 @@ pub struct HostedRepositories {
 impl HostedRepositories {
     /// Keeps caches below `root`, which is created. Left-overs of an earlier process are removed. Errors: the disk.
     pub async fn open(root: impl Into<PathBuf>, sink: Arc<dyn PushSink>) -> Result<Self, GitError> {
-        let root = std::path::absolute(root.into()).map_err(GitError::io("locate", "the repositories' folder"))?;
-        let git = Git::with_config_in(&root).await?;
-        let running = Arc::new(Semaphore::new(RUNNING_MAX));
-        let hosted = Self { root, git, sink, caches: Arc::default(), running, disk_space: disk_space::of };
-        remove_folder(&hosted.incoming()).await?;
+        let git = Git::with_config_in(&root.into()).await?;
+        let root = git.folder().to_owned();
+        let hosted = Self { root, git, sink, caches: Arc::default(), places: Places::default(), disk_space: disk_space::of };
+        files::remove(&hosted.incoming()).await?;
         leftovers::remove_all(&hosted.root).await?;
         for folder in [hosted.incoming(), hosted.hooks()] {
             tokio::fs::create_dir_all(&folder).await.map_err(GitError::io("create", &folder))?;
         }
-        let hook = hosted.hooks().join("pre-receive");
+        let hook = hosted.hook();
         let new = hosted.hooks().join("pre-receive.new");
         tokio::fs::write(&new, PRE_RECEIVE).await.map_err(GitError::io("write", &new))?;
         let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
@@ -108,6 +105,10 @@ impl HostedRepositories {
 
     fn hooks(&self) -> PathBuf {
         self.root.join(".hooks")
+    }
+
+    fn hook(&self) -> PathBuf {
+        self.hooks().join("pre-receive")
     }
 
     fn git_dir(&self, name: &RepositoryName) -> PathBuf {
@@ -147,17 +148,17 @@ impl HostedRepositories {
             return cgi::plain(StatusCode::METHOD_NOT_ALLOWED, format!("`{sub_path}` takes {method} only"));
         }
         let is_push = Self::is_push(sub_path, request.uri().query());
-        let pusher = match access {
-            Access::Write { pusher } => Some(pusher),
-            Access::Read if is_push => {
+        let client = match access {
+            Access::Write { pusher } => pusher,
+            Access::Read { .. } if is_push => {
                 return cgi::plain(
                     StatusCode::FORBIDDEN,
                     format!("you may fetch from `{name}`, not push; ask for a token that may deploy"),
                 );
             }
-            Access::Read => None,
+            Access::Read { fetcher } => fetcher,
         };
-        match self.answer(name, sub_path, pusher.filter(|_| is_push), request).await {
+        match self.answer(name, sub_path, client, is_push, request).await {
             Ok(response) => response,
             Err(error) => {
                 tracing::warn!(%error, repository = %name, sub_path, "failed to serve a repository");
@@ -178,7 +179,8 @@ impl HostedRepositories {
         &self,
         name: &RepositoryName,
         sub_path: &str,
-        pusher: Option<Principal>,
+        client: Principal,
+        is_push: bool,
         request: Request<B>,
     ) -> Result<Response<GitBody>, GitError>
     where
@@ -187,14 +189,18 @@ impl HostedRepositories {
     {
         let git_dir = self.refresh(name).await?;
         // Only now, so that those who wait for a busy repository take no place from other repositories.
-        let turn = tokio::time::timeout(TURN_TIMEOUT, Arc::clone(&self.running).acquire_owned()).await;
-        let Ok(Ok(running)) = turn else {
-            return Err(GitError::TimedOut { what: "waiting for other fetches and pushes".to_owned(), after: TURN_TIMEOUT });
+        let Some(place) = self.places.take(&client, is_push) else {
+            let kind = if is_push { "pushes" } else { "fetches" };
+            let why =
+                format!("{client} has its share of the {kind} that this server serves at once; try again when some have ended");
+            return Ok(cgi::plain(StatusCode::TOO_MANY_REQUESTS, why));
         };
-        let mut command = self.git.raw();
+        let command = self.git.command("answering");
+        let command = if is_push { command.writing(&git_dir).reading(&self.hook()) } else { command.reading(&git_dir) };
+        let mut command = command.into_command()?;
         command.arg("http-backend").env("GIT_PROJECT_ROOT", &self.root).env("GIT_HTTP_EXPORT_ALL", "1");
         cgi::describe(&mut command, &request, &format!("/{name}.git/{sub_path}"));
-        if pusher.is_some() {
+        if is_push {
             // Git lets known users push, and this is enough for it to know; the name itself goes another way.
             command.env("REMOTE_USER", "pusher");
             // Said anew each time, and last: a push past our hook would be accepted by nobody.
@@ -205,19 +211,19 @@ impl HostedRepositories {
                 .env("GIT_CONFIG_VALUE_1", self.push_bytes_max()?.to_string());
         }
         // Nothing is pushed in a probe, so nobody waits for what it brings.
-        if let Some(pusher) = pusher.filter(|_| sub_path == "git-receive-pack" && !is_probe(&request)) {
+        if sub_path == "git-receive-pack" && !is_probe(&request) {
             let session = PushSession {
                 git: self.git.clone(),
                 git_dir,
                 incoming: self.incoming(),
                 repository: name.clone(),
-                pusher,
+                pusher: client,
                 sink: Arc::clone(&self.sink),
                 cache: self.cache(name),
             };
             session.attach(&mut command).await?;
         }
-        cgi::call(command, request.into_body(), running, self.cache(name).suspect, cgi::IDLE_TIMEOUT).await
+        cgi::call(command, request.into_body(), place, self.cache(name).suspect, cgi::TIMEOUTS).await
     }
 
     /// How many bytes a push may send now. Errors: the disk is full, which git shows before it sends anything.
@@ -239,6 +245,11 @@ impl HostedRepositories {
             return Err(NoSpace { needed, available: space.available, path: self.root.clone() }.into());
         }
         Ok(())
+    }
+
+    /// Reads commits of a repository as it is agreed now. Errors: as of [`Self::refresh`].
+    pub async fn commit_files(&self, name: &RepositoryName) -> Result<CommitFiles, GitError> {
+        Ok(CommitFiles { git: self.git.clone(), git_dir: self.refresh(name).await?, name: name.to_string() })
     }
 
     /// Makes the cache what is agreed now, from bundles where objects are missing, from nothing where it is lost or broken;
@@ -277,8 +288,8 @@ impl HostedRepositories {
         let state = self.sink.state(name).await.map_err(|error| in_state("reading the refs of", name, &error))?;
         let Some(state) = state else {
             // Deleted, or never there: nothing may be served from an old cache.
-            remove_folder(&git_dir).await?;
-            remove_folder(&self.rebuilt(name)).await?;
+            files::remove(&git_dir).await?;
+            files::remove(&self.rebuilt(name)).await?;
             return Err(no_repository(name));
         };
         let is_broken = match &check {
@@ -319,18 +330,11 @@ impl HostedRepositories {
     }
 
     async fn create(&self, git_dir: &Path, default_branch: &str) -> Result<(), GitError> {
-        let head = tokio::fs::read_to_string(git_dir.join("HEAD")).await.unwrap_or_default();
+        let head = files::read(&git_dir.join("HEAD")).await.unwrap_or_default();
         if head.trim_end() == format!("ref: refs/heads/{default_branch}") {
             return Ok(());
         }
-        let init = self.git.command("creating a repository").args([
-            "init",
-            "--quiet",
-            "--bare",
-            "--template=",
-            "--initial-branch=not-ready",
-        ]);
-        init.args([git_dir]).run_ok().await?;
+        self.git.init(git_dir, "not-ready").await?;
         let settings = [
             ("core", "logAllRefUpdates = false"),
             ("http", "getanyfile = false"),
@@ -348,12 +352,8 @@ impl HostedRepositories {
             ("uploadpack", "allowAnySHA1InWant = true"),
             ("uploadpack", "allowFilter = true"),
         ];
-        let path = git_dir.join("config");
-        let mut config = tokio::fs::read_to_string(&path).await.map_err(GitError::io("read", &path))?;
-        for (section, setting) in settings {
-            config.push_str(&format!("[{section}]\n\t{setting}\n"));
-        }
-        tokio::fs::write(&path, config).await.map_err(GitError::io("write", &path))?;
+        let config = settings.map(|(section, setting)| format!("[{section}]\n\t{setting}\n")).concat();
+        files::append(&git_dir.join("config"), config).await?;
         // Last, since its presence says that the rest is done.
         let head = self.git.command("naming the default branch").in_repository(git_dir);
         head.args(["symbolic-ref", "HEAD", &format!("refs/heads/{default_branch}")]).run_ok().await?;
@@ -376,23 +376,24 @@ impl HostedRepositories {
 
     async fn apply_bundles(&self, git_dir: &Path, bundles: &[Bundle]) -> Result<(), GitError> {
         let list_path = git_dir.join(APPLIED);
-        let list = tokio::fs::read_to_string(&list_path).await.unwrap_or_default();
+        let list = files::read(&list_path).await.unwrap_or_default();
         let applied: BTreeSet<String> = list.lines().map(str::to_owned).collect();
         for digest in bundles.iter().map(|bundle| &bundle.digest).filter(|digest| !applied.contains(&digest.hex())) {
-            self.apply_bundle(git_dir, digest).await?;
-            note_applied(&list_path, digest).await.map_err(GitError::io("write", &list_path))?;
+            self.apply_bundle(git_dir, None, digest).await?;
+            // Not synced: whoever reads a shorter list takes a bundle in twice, which is harmless.
+            files::append(&list_path, format!("{}\n", digest.hex())).await?;
         }
         Ok(())
     }
 
-    /// Returns the commits that the bundle builds on.
-    async fn apply_bundle(&self, git_dir: &Path, digest: &Digest) -> Result<Vec<CommitId>, GitError> {
+    /// Returns the commits that the bundle builds on, which may be in the repository `lender`.
+    async fn apply_bundle(&self, git_dir: &Path, lender: Option<&Path>, digest: &Digest) -> Result<Vec<CommitId>, GitError> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         // A rebuild and a merge may take in the same bundle at once.
         let path = self.incoming().join(format!("{}-{}", digest.hex(), COUNT.fetch_add(1, Ordering::Relaxed)));
         let got = self.sink.bundle(digest, &path).await;
         let result = match got {
-            Ok(()) => bundle::apply(&self.git, git_dir, &path).await,
+            Ok(()) => bundle::apply(&self.git, git_dir, lender, &path).await,
             Err(detail) => {
                 Err(GitError::State { what: format!("fetching the bundle {}", digest.short()), detail: detail.to_string() })
             }
@@ -421,22 +422,7 @@ fn in_state(what: &str, name: &RepositoryName, error: &SinkError) -> GitError {
     GitError::State { what: format!("{what} `{name}`"), detail: error.to_string() }
 }
 
-/// Adds a bundle to the list of those that were taken in, so that whoever is interrupted goes on after it. Not synced: whoever reads a
-/// shorter list takes a bundle in twice, which is harmless.
-async fn note_applied(list: &Path, bundle: &Digest) -> std::io::Result<()> {
-    let mut file = tokio::fs::OpenOptions::new().create(true).append(true).open(list).await?;
-    file.write_all(format!("{}\n", bundle.hex()).as_bytes()).await?;
-    file.flush().await
-}
-
 /// Whether git only tries whether it may push, as it does before a large push: one flush packet, `0000` (remote-curl.c).
 fn is_probe<B>(request: &Request<B>) -> bool {
     request.headers().get(CONTENT_LENGTH).is_some_and(|length| length.as_bytes() == b"4")
-}
-
-async fn remove_folder(path: &Path) -> Result<(), GitError> {
-    match tokio::fs::remove_dir_all(path).await {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(GitError::io("remove", path)(error)),
-        _ => Ok(()),
-    }
 }

@@ -2,6 +2,7 @@
 //! protocol; this drives it. Must not know of builds, actors or the HTTP framework.
 //!
 //! - `hosted`: the repositories that clients fetch from and push to; `cgi`: git's HTTP back end
+//! - `places`, `least_rate`: how many requests a client may have, and how slow it may be
 //! - `cache`: who may change a repository on this server's disk
 //! - `pre_receive`: the hook that asks whether a push is accepted
 //! - `sink`: the [`PushSink`] that decides, and keeps what was pushed
@@ -12,6 +13,8 @@ mod cache;
 mod cgi;
 mod commits;
 mod hosted;
+mod least_rate;
+mod places;
 mod pre_receive;
 mod raft_sink;
 mod sink;

@@ -30,7 +30,7 @@ use swell_git::{
     GitError,
     bundle::{self, Quarantine},
     command::{Git, NETWORK_TIMEOUT, local_refs},
-    error::misses_objects,
+    error::{MISSING_PARENTS, misses_objects},
     leftovers,
     names::{exclude_each_other, is_ref_name, parse_or_none},
 };
@@ -190,11 +190,12 @@ impl PushSession {
 
     /// Checks what the state machine cannot, makes the bundle and stores it. Refs that move meanwhile do no harm: the bundle lacks only what
     /// accepted pushes have brought, and the state machine compares the refs. Returns the push, with the line for its pusher.
-    async fn prepare(&self, request: HookRequest) -> Result<(PushRequest, String), String> {
+    async fn prepare(&self, mut request: HookRequest) -> Result<(PushRequest, String), String> {
         let refs = local_refs(&self.git, &self.git_dir).await.map_err(|error| self.broken(error))?;
         check_names(&request.updates, refs.iter().map(|(name, _)| name.as_str()))?;
         let quarantine = self.quarantine(request.quarantine)?;
         self.check_branches_are_commits(&request.updates, &quarantine).await?;
+        self.mark_forced(&mut request.updates, &quarantine).await?;
 
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -228,6 +229,11 @@ impl PushSession {
     fn broken(&self, error: GitError) -> String {
         let why = error.to_string();
         self.cache.suspect.fetch_or(misses_objects(&why), Ordering::Relaxed);
+        if why.contains(MISSING_PARENTS) {
+            return "the push builds on commits that neither it nor this repository has, as from a shallow clone; \
+                    run `git fetch --unshallow` first"
+                .to_owned();
+        }
         format!("{why}; push again")
     }
 
@@ -243,6 +249,19 @@ impl PushSession {
                 ("GIT_ALTERNATE_OBJECT_DIRECTORIES", objects),
             ],
         })
+    }
+
+    /// Marks the branches that would lose commits, which the state machine cannot see. One whose ancestry git cannot tell counts as such.
+    async fn mark_forced(&self, updates: &mut [RefUpdate], quarantine: &Quarantine) -> Result<(), String> {
+        for update in updates {
+            let (Some(old), Some(new), true) = (&update.old, &update.new, update.name.starts_with("refs/heads/")) else {
+                continue;
+            };
+            let check = self.git.command("comparing commits").in_repository(&self.git_dir).envs(quarantine.env.iter().cloned());
+            let check = check.args(["merge-base", "--is-ancestor", old.as_str(), new.as_str()]);
+            update.is_forced = !check.run().await.map_err(|error| self.broken(error))?.success;
+        }
+        Ok(())
     }
 
     /// Git finds this out only after the hook, when we have agreed already.
@@ -289,7 +308,7 @@ fn parse_update(line: &str) -> Option<RefUpdate> {
     let mut fields = line.splitn(3, ' ');
     let old = parse_or_none(fields.next()?).ok()?;
     let new = parse_or_none(fields.next()?).ok()?;
-    Some(RefUpdate { name: fields.next()?.to_owned(), old, new })
+    Some(RefUpdate { name: fields.next()?.to_owned(), old, new, is_forced: false })
 }
 
 /// Refuses what git would refuse only after the hook, and what is not a branch or a tag.
@@ -357,7 +376,7 @@ mod tests {
 
     fn update(name: &str, new: bool) -> RefUpdate {
         let id: CommitId = "4b825dc642cb6eb9a060e54bf8d69288fbee4904".parse().unwrap();
-        RefUpdate { name: name.to_owned(), old: None, new: new.then_some(id) }
+        RefUpdate { name: name.to_owned(), old: None, new: new.then_some(id), is_forced: false }
     }
 
     #[test]

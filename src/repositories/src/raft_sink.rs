@@ -234,6 +234,7 @@ mod tests {
             default_branch: "main".into(),
             next_bundle: 3,
             ref_count: 0,
+            protected: Default::default(),
             created_at,
             revision: 0,
         };

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use crate::*;
-use swell_git::{Checkout, GitError, Mirrors};
+use swell_git::{Checkout, GitError, GitSettings, Mirrors};
 use swell_model::{
     digest::Digest,
     ids::RepositoryName,
@@ -35,6 +35,8 @@ mod costs;
 mod leftovers;
 mod merging;
 mod rebuilding;
+
+pub(crate) use leftovers::until;
 
 /// The cluster, as one server's memory.
 #[derive(Default)]
@@ -218,6 +220,12 @@ impl World {
         path
     }
 
+    /// Mirrors in the folder `name` that may fetch from this server.
+    async fn mirrors(&self, name: &str) -> Mirrors {
+        let settings = GitSettings { http_roots: vec![self.url("")], ..GitSettings::default() };
+        Mirrors::open(self.path(name)).await.unwrap().with_settings(&settings).unwrap()
+    }
+
     fn lose_cache(&self) {
         std::fs::remove_dir_all(self.path("hosted/shop.git")).unwrap();
     }
@@ -231,7 +239,7 @@ async fn answer(hosted: HostedRepositories, request: Request<Incoming>) -> Resul
     let path = request.uri().path().to_owned();
     let (access, rest) = match path.strip_prefix("/rw/") {
         Some(rest) => (Access::Write { pusher: ada() }, rest),
-        None => (Access::Read, path.strip_prefix("/ro/").unwrap()),
+        None => (Access::Read { fetcher: ada() }, path.strip_prefix("/ro/").unwrap()),
     };
     let (name, sub_path) = rest.split_once('/').unwrap();
     Ok(hosted.serve(&name.parse().unwrap(), sub_path, access, request).await)
@@ -253,7 +261,7 @@ async fn git(folder: &Path, args: &[&str]) -> Ended {
     let mut command = Command::new("git");
     command
         .current_dir(folder)
-        .args(["-c", "protocol.version=2"])
+        .args(["-c", "protocol.version=2", "-c", "safe.directory=*"])
         .args(args)
         .envs(identity)
         .env("GIT_CONFIG_GLOBAL", "/dev/null");
@@ -487,16 +495,17 @@ async fn mirror_lists_refs_and_checks_out() {
     ok(&work, &["tag", "-a", "v1", "-m", "first", first.as_str()]).await;
     ok(&work, &["push", "-q", "swell", "main", "v1"]).await;
 
-    let mirrors = Mirrors::open(world.path("mirrors")).await.unwrap();
+    let mirrors = world.mirrors("mirrors").await;
     let url = world.url("shop");
-    let listing = mirrors.ls_remote(&url, None).await.unwrap();
+    let listing = mirrors.ls_remote(&url).await.unwrap();
     assert_eq!(listing.head.as_deref(), Some("refs/heads/main"));
     assert_eq!(listing.refs, [("refs/heads/main".to_owned(), second.clone()), ("refs/tags/v1".to_owned(), first.clone())]);
 
     let mirror = mirrors.of(&url, Some("unused".to_owned())).await.unwrap();
     mirror.fetch().await.unwrap();
-    assert_eq!(mirror.changed_paths(Some(&first), &second).await.unwrap(), ["libs/ü b"]);
-    assert_eq!(mirror.changed_paths(None, &first).await.unwrap(), ["readme", "services/shop/swell.toml"]);
+    let hosted = world.hosted.commit_files(&"shop".parse().unwrap()).await.unwrap();
+    assert_eq!(hosted.changed_paths(Some(&first), &second).await.unwrap(), ["libs/ü b"]);
+    assert_eq!(hosted.changed_paths(None, &first).await.unwrap(), ["readme", "services/shop/swell.toml"]);
     assert_eq!(mirror.file_at(&second, "services/shop/swell.toml", 100).await.unwrap(), b"[build]\n");
     assert!(matches!(mirror.file_at(&second, "services/shop/swell.toml", 3).await, Err(GitError::TooLarge { .. })));
     assert!(matches!(mirror.file_at(&second, "services", 100).await, Err(GitError::PathNotFound { .. })));
@@ -508,7 +517,7 @@ async fn mirror_lists_refs_and_checks_out() {
     let paths: Vec<&str> = missing.iter().map(String::as_str).chain(names).collect();
     let mut files = BTreeMap::new();
     let each = |path: &str, content: Option<&[u8]>| drop(files.insert(path.to_owned(), content.map(<[u8]>::to_vec)));
-    mirror.files_at(&second, &paths, 7, each).await.unwrap();
+    hosted.files_at(&second, &paths, 7, each).await.unwrap();
     let expected = [("libs/ü b", Some(b"x".to_vec())), ("readme", Some(b"of work".to_vec())), ("services/shop/swell.toml", None)];
     assert_eq!(files, expected.map(|(path, content)| (path.to_owned(), content)).into());
 
@@ -536,7 +545,7 @@ async fn mirrored_commit_outlives_its_branch() {
     ok(&work, &["switch", "-q", "-c", "topic"]).await;
     let topic = commit(&work, "topic", "x").await;
     ok(&work, &["push", "-q", "swell", "topic"]).await;
-    let mirror = Mirrors::open(world.path("one")).await.unwrap().of(&world.url("shop"), None).await.unwrap();
+    let mirror = world.mirrors("one").await.of(&world.url("shop"), None).await.unwrap();
     mirror.fetch().await.unwrap();
     assert_eq!(mirrored(&world.path("one")).await, ["refs/heads/main", "refs/heads/topic"]);
 
@@ -546,7 +555,7 @@ async fn mirrored_commit_outlives_its_branch() {
     mirror.checkout(&topic, &world.path("checkout")).await.unwrap();
 
     // A machine that has never seen it.
-    let other = Mirrors::open(world.path("two")).await.unwrap().of(&world.url("shop"), None).await.unwrap();
+    let other = world.mirrors("two").await.of(&world.url("shop"), None).await.unwrap();
     other.fetch_commit(&topic).await.unwrap();
     other.checkout(&topic, &world.path("checkout-2")).await.unwrap();
     assert_eq!(mirrored(&world.path("two")).await, ["refs/heads/main"], "every later fetch would read a ref of its own");
@@ -582,7 +591,7 @@ async fn mirror_that_a_power_cut_damaged_is_fetched_anew() {
     let new = commit(&work, "folder/file", "content").await;
     ok(&work, &["push", "-q", "swell", "main"]).await;
     let folder = world.path("mirrors");
-    let mirror = Mirrors::open(&folder).await.unwrap().of(&world.url("shop"), None).await.unwrap();
+    let mirror = world.mirrors("mirrors").await.of(&world.url("shop"), None).await.unwrap();
     let mut paths = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
     let git_dir = paths.find(|path| path.extension().is_some_and(|extension| extension == "git")).unwrap();
     mirror.fetch().await.unwrap();
@@ -613,7 +622,7 @@ async fn unpack(git_dir: &Path) {
         let moved = git_dir.join(path.file_name().unwrap());
         std::fs::rename(&path, &moved).unwrap();
         if moved.extension().is_some_and(|extension| extension == "pack") {
-            let script = format!("git unpack-objects -q < '{}'", moved.display());
+            let script = format!("git --git-dir . unpack-objects -q < '{}' && chown -R --reference=. objects", moved.display());
             let status = Command::new("sh").args(["-c", &script]).current_dir(git_dir).status().await.unwrap();
             assert!(status.success());
         }
@@ -623,8 +632,12 @@ async fn unpack(git_dir: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_repositories_get_distinct_errors() {
     let world = World::new().await;
-    let mirrors = Mirrors::open(world.path("mirrors")).await.unwrap();
+    let mirrors = world.mirrors("mirrors").await;
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    std::fs::create_dir(world.path("nowhere")).unwrap();
+    let local_roots = vec![world.path("nowhere").display().to_string()];
+    let http_roots = vec![world.url(""), format!("http://{closed}")];
+    let mirrors = mirrors.with_settings(&GitSettings { local_roots, http_roots, ..GitSettings::default() }).unwrap();
     for (url, expected) in [
         (world.path("nowhere").to_str().unwrap().to_owned(), "no repository at"),
         (format!("file://{}", world.path("nowhere").display()), "no repository at"),
@@ -633,7 +646,7 @@ async fn unreachable_repositories_get_distinct_errors() {
         ("https://host.invalid/x.git".to_owned(), "cannot reach"),
         ("--upload-pack=id".to_owned(), "is not a repository's address"),
     ] {
-        let listed = mirrors.ls_remote(&url, None).await.map(|_| ()).unwrap_err().to_string();
+        let listed = mirrors.ls_remote(&url).await.map(|_| ()).unwrap_err().to_string();
         let fetched = match mirrors.of(&url, None).await {
             Ok(mirror) => mirror.fetch().await.unwrap_err().to_string(),
             Err(error) => error.to_string(),

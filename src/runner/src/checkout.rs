@@ -103,10 +103,11 @@ fn stop_for(error: GitError) -> Stop {
         GitError::PathNotFound { .. } => {
             "add the file and push again, or register the pipeline with the right path: `swell pipeline create`"
         }
-        GitError::NoRepository { .. } | GitError::Invalid { .. } => {
+        GitError::NoRepository { .. } | GitError::Invalid { .. } | GitError::Address(_) => {
             "register the pipeline with the right address: `swell pipeline create`"
         }
-        GitError::Denied { .. } => "give the pipeline a token or deploy key that may read the repository",
+        GitError::Denied { .. } => "the runner needs the same `[[git.credential]]` as the server; ask its operator",
+        GitError::NotAllowed { .. } => "the runner needs the same `[git]` as the server; ask its operator",
         GitError::TooLarge { .. } => "make it smaller and push again",
         _ => return lost(super::chain(&error)),
     };

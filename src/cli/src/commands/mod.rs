@@ -17,6 +17,7 @@ pub mod validate;
 pub mod audit;
 pub mod diff;
 pub mod events;
+pub mod git_credential;
 pub mod history;
 pub mod logs;
 pub mod status;

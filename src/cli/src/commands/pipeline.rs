@@ -10,6 +10,7 @@ use super::{
 use crate::{
     context::Context,
     failure::{Exit, Result},
+    follow::short_ref,
     human,
     output::{info, table},
     views::{self, Pipeline},
@@ -227,5 +228,16 @@ fn text(context: &Context, pipeline: &Pipeline) -> String {
             ),
         ),
         ("created", human::ago(pipeline.created_at, context.now_ms())),
-    ])
+    ]) + &skipped_pushes(context, &pipeline.skipped_pushes)
+}
+
+fn skipped_pushes(context: &Context, pushes: &[views::SkippedPush]) -> String {
+    if pushes.is_empty() {
+        return String::new();
+    }
+    let row = |push: &views::SkippedPush| {
+        let age = human::ago(push.pushed_at, context.now_ms());
+        [short_ref(&push.git_ref).to_owned(), human::short(&push.commit).to_owned(), age, push.why.clone()]
+    };
+    format!("\n{}", table(["BRANCH", "COMMIT", "PUSHED", "NOT BUILT BECAUSE"], pushes.iter().map(row), ""))
 }

@@ -52,6 +52,10 @@ pub enum RepoCommand {
         #[command(flatten)]
         flags: ChangeArgs,
     },
+    /// Protects branches from force pushes and deletion; the default branch begins protected
+    Protect(ProtectionArgs),
+    /// Allows force pushes to branches and their deletion again; takes an administrator
+    Unprotect(ProtectionArgs),
     /// Lists hosted repositories
     Ls,
     /// Shows a hosted repository with its branches and tags
@@ -59,6 +63,25 @@ pub enum RepoCommand {
         /// Name of the repository
         name: String,
     },
+}
+
+/// Options of `swell repo protect` and `swell repo unprotect`
+#[derive(Debug, clap::Args)]
+pub struct ProtectionArgs {
+    /// Name of the repository
+    name: String,
+    /// Name of a branch, or the beginning of names and *, such as 'release/*'
+    branch: String,
+}
+
+async fn change_protection(context: &Context, verb: &str, args: ProtectionArgs) -> Result<()> {
+    let value = context.client()?.post(&["v1", "repositories", &args.name, verb], &json!({ "branch": args.branch })).await?;
+    let repository: Repository = views::read(&value)?;
+    context.output.result(&value, || info([("repository", repository.name), ("protected", protected(&repository.protected))]))
+}
+
+fn protected(patterns: &[String]) -> String {
+    if patterns.is_empty() { "no branch".to_owned() } else { patterns.join(", ") }
 }
 
 /// Runs `swell repo`.
@@ -71,6 +94,8 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
             let repository: Repository = views::read(&value)?;
             let (addr, path) = (client.addr(), repository.path.clone());
             context.output.result(&value, || info([("repository", repository.name), ("address", format!("{addr}{path}"))]))?;
+            let helper = format!("git config credential.{addr}.helper '!swell git-credential --addr {addr}'");
+            context.output.progress(format!("let git use your token with `{helper}`"));
             context
                 .output
                 .progress(format!("push to it with `git remote add swell {addr}{path} && git push swell {default_branch}`"));
@@ -82,6 +107,8 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
             return Change::rename(Kind::Repository, &name, &new_name).run(context, flags).await;
         }
         RepoCommand::Rm { name, flags } => return Change::remove(Kind::Repository, &name).run(context, flags).await,
+        RepoCommand::Protect(args) => change_protection(context, "protect", args).await?,
+        RepoCommand::Unprotect(args) => change_protection(context, "unprotect", args).await?,
         RepoCommand::Ls => {
             let items = client.list(&["v1", "repositories"], &[], LIST_MAX).await?;
             let repositories: Vec<Repository> = views::read_all(&items)?;
@@ -106,6 +133,7 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
                     ("repository", repository.name),
                     ("address", format!("{}{}", client.addr(), repository.path)),
                     ("default branch", repository.default_branch),
+                    ("protected", protected(&repository.protected)),
                     ("created", human::ago(repository.created_at, now)),
                 ]);
                 let row = |r: views::Ref| {

@@ -124,6 +124,8 @@ const RUNS: &[&[&str]] = &[
     &["pipeline", "rename", "shop", "store"],
     &["pipeline", "rm", "shop", "--yes"],
     &["repo", "create", "shop"],
+    &["repo", "protect", "shop", "release/*"],
+    &["repo", "unprotect", "shop", "main"],
     &["repo", "ls"],
     &["repo", "edit", "shop", "--default-branch", "trunk"],
     &["repo", "rename", "shop", "store"],
@@ -157,8 +159,8 @@ const RUNS: &[&[&str]] = &[
     &["version"],
 ];
 
-/// Roles print no result; the output of `completion` is for a shell.
-const WITHOUT_RESULT: &[&str] = &["dev", "server", "runner", "agent", "gateway", "completion"];
+/// Roles print no result; the output of `completion` is for a shell, that of `git-credential` for git.
+const WITHOUT_RESULT: &[&str] = &["dev", "server", "runner", "agent", "gateway", "completion", "git-credential"];
 
 fn prepare(folder: &Path) {
     use std::os::unix::fs::PermissionsExt as _;

@@ -96,9 +96,9 @@ mod tests {
     async fn mirror_that_nobody_used_for_a_week_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let mirrors = Mirrors::open(dir.path()).await.unwrap();
-        let fresh = mirrors.of("/srv/fresh", None).await.unwrap().git_dir;
-        let old = mirrors.of("/srv/old", None).await.unwrap().git_dir;
-        let held = mirrors.of("/srv/held", None).await.unwrap();
+        let fresh = mirrors.of("https://host/fresh", None).await.unwrap().git_dir;
+        let old = mirrors.of("https://host/old", None).await.unwrap().git_dir;
+        let held = mirrors.of("https://host/held", None).await.unwrap();
         let left = dir.path().join("left.unused");
         fs::create_dir(&left).unwrap();
         for git_dir in [&old, &held.git_dir] {
@@ -107,8 +107,8 @@ mod tests {
         }
         assert_eq!(mirrors.remove_unused().await.unwrap(), 1);
         assert_eq!([&fresh, &old, &held.git_dir, &left].map(|path| path.exists()), [true, false, true, false]);
-        mirrors.of("/srv/old", None).await.unwrap();
-        mirrors.of("/srv/held", None).await.unwrap();
+        mirrors.of("https://host/old", None).await.unwrap();
+        mirrors.of("https://host/held", None).await.unwrap();
         drop(held);
         assert_eq!(mirrors.remove_unused().await.unwrap(), 0, "each use counts");
         assert!(old.exists());

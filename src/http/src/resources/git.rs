@@ -31,6 +31,7 @@ pub async fn serve(
         attempts::check_fetch(&app, &caller, name.clone()).await?;
     }
     // From the verified role, however the guard classified the request.
-    let access = if caller.role.allows(Role::Developer) { Access::Write { pusher: caller } } else { Access::Read };
+    let access =
+        if caller.role.allows(Role::Developer) { Access::Write { pusher: caller } } else { Access::Read { fetcher: caller } };
     Ok(hosted.serve(&name, &sub_path, access, request).await.map(Body::new).into_response())
 }

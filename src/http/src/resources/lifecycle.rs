@@ -191,6 +191,9 @@ pub async fn edit_pipeline(change: Change, At(name): At<PipelineName>, Body(edit
     if (source.is_some() || file.is_some()) && change.caller.0.role != Role::Admin {
         return Err(forbidden("only an admin may change the source or the file of a pipeline"));
     }
+    if let Some(source) = &source {
+        change.app.commits.check_source(source)?;
+    }
     let edit = PipelineEdit { source, file, concurrency, supersede, retention_releases, retention_age, retention_history };
     change.make(PipelineAction::Edit { name, edit }.into()).await
 }

@@ -11,6 +11,7 @@ use crate::{
     page::{self, Listing, Page},
     problem::Problem,
     views::pipeline::{PipelineView, SourceView},
+    views::skipped_push::skipped_pushes,
 };
 use swell_model::{
     command::PipelineAction,
@@ -53,7 +54,8 @@ fn shown(app: &App, name: PipelineName) -> Result<Answer<PipelineView>, Problem>
     app.read_here(|view| {
         let pipeline: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
         let revision = pipeline.revision;
-        Ok(Answer::read(view, pipeline.into(), Some(revision)))
+        let skipped_pushes = skipped_pushes(view, &pipeline)?;
+        Ok(Answer::read(view, PipelineView { skipped_pushes, ..pipeline.into() }, Some(revision)))
     })
 }
 
@@ -113,6 +115,7 @@ pub async fn create(
 ) -> Result<Answer<PipelineView>, Problem> {
     let CreatePipeline { name, source, file, concurrency, supersede, retention_releases, retention_age, retention_history } =
         wanted;
+    app.commits.check_source(&source)?;
     let default = Retention::default();
     let retention = Retention {
         releases: retention_releases.unwrap_or(default.releases),

@@ -60,6 +60,53 @@ async fn shown(app: &App, name: RepositoryName) -> Result<Answer<RepositoryView>
     .await
 }
 
+/// Branches whose protection changes.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BranchPattern {
+    /// Name of a branch, such as `main`, or the beginning of names and `*`, such as `release/*`.
+    #[schema(min_length = 1, max_length = 239)]
+    branch: String,
+}
+
+/// Protects branches from force pushes and deletion.
+#[utoipa::path(
+    post, path = "/v1/repositories/{name}/protect", operation_id = "protectBranch", tag = "repositories",
+    params(("name" = String, Path)),
+    request_body = BranchPattern,
+    responses((status = OK, body = RepositoryView)),
+)]
+pub async fn protect(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<RepositoryName>,
+    Body(wanted): Body<BranchPattern>,
+) -> Result<Answer<RepositoryView>, Problem> {
+    let action = RepositoryAction::Protect { repository: name.clone(), branch: wanted.branch };
+    let outcome = app.propose(caller, guards, action).await?;
+    Ok(shown(&app, name).await?.after(&outcome))
+}
+
+/// Allows force pushes to branches and their deletion again.
+#[utoipa::path(
+    post, path = "/v1/repositories/{name}/unprotect", operation_id = "unprotectBranch", tag = "repositories",
+    params(("name" = String, Path)),
+    request_body = BranchPattern,
+    responses((status = OK, body = RepositoryView)),
+)]
+pub async fn unprotect(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<RepositoryName>,
+    Body(wanted): Body<BranchPattern>,
+) -> Result<Answer<RepositoryView>, Problem> {
+    let action = RepositoryAction::Unprotect { repository: name.clone(), branch: wanted.branch };
+    let outcome = app.propose(caller, guards, action).await?;
+    Ok(shown(&app, name).await?.after(&outcome))
+}
+
 /// A hosted repository to create.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -215,7 +215,7 @@ async fn retry_is_answered_after_branch_was_deleted() {
     server.done("/v1/pipelines", json!({ "name": "shop", "source": { "hosted": "shop" } })).await;
     let first: CommitId = "1".repeat(40).parse().unwrap();
     let moved = async |old: Option<&CommitId>, new: Option<&CommitId>| {
-        let update = RefUpdate { name: "refs/heads/topic".into(), old: old.cloned(), new: new.cloned() };
+        let update = RefUpdate { name: "refs/heads/topic".into(), old: old.cloned(), new: new.cloned(), is_forced: false };
         let repository = "shop".parse().unwrap();
         server.apply(RepositoryAction::Push { repository, updates: vec![update], bundle: None }).await;
     };

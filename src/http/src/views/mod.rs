@@ -13,4 +13,5 @@ pub mod plan;
 pub mod reason;
 pub mod release;
 pub mod rollout;
+pub mod skipped_push;
 pub mod targets;

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::skipped_push::SkippedPushView;
 use swell_model::{
     pipeline::{Pipeline, Source},
     repository::{Ref, Repository},
@@ -39,6 +40,8 @@ pub struct PipelineView {
     pub retention_history_ms: u64,
     /// Id of the newest release.
     pub newest_release: Option<String>,
+    /// Branches whose last push led to no build: the newest five among the default branch and the first 100 by name. Empty in lists.
+    pub skipped_pushes: Vec<SkippedPushView>,
     /// Time of its creation.
     pub created_at: u64,
     /// Revision, also sent as `ETag`.
@@ -54,6 +57,7 @@ impl From<Pipeline> for PipelineView {
                 Source::Hosted(name) => SourceView::Hosted(name.to_string()),
                 Source::Remote(url) => SourceView::Remote(url),
             },
+            skipped_pushes: Vec::new(),
             file: pipeline.file,
             concurrency: pipeline.concurrency,
             supersede: pipeline.supersede,
@@ -88,6 +92,8 @@ pub struct RepositoryView {
     pub path: String,
     /// Name of the branch that a clone checks out.
     pub default_branch: String,
+    /// Names and patterns of the branches that cannot be force-pushed or deleted.
+    pub protected: Vec<String>,
     /// Time of its creation.
     pub created_at: u64,
     /// Number of its branches and tags.
@@ -113,6 +119,7 @@ impl RepositoryView {
             name: repository.name.to_string(),
             default_branch: repository.default_branch,
             created_at: repository.created_at.0,
+            protected: repository.protected.into_iter().collect(),
             ref_count: repository.ref_count,
             refs,
         }

@@ -214,11 +214,7 @@ fn event_sentence(event: &Event) -> Option<String> {
             let commit = data(DataKey::Commit).get(..12).unwrap_or_default();
             format!("{} is at {commit} by now: deploy the release by hand if it is meant", data(DataKey::Ref))
         }
-        EventKind::PipelinePushSkipped => match SkipReason::named(data(DataKey::Reason))? {
-            SkipReason::RefDeleted => "the ref was deleted".to_owned(),
-            SkipReason::NoPipelineFile => "the commit does not have the pipeline file".to_owned(),
-            SkipReason::NoMatchingPath => "no changed file matches the pipeline's path filter".to_owned(),
-        },
+        EventKind::PipelinePushSkipped => super::skipped_push::why(SkipReason::named(data(DataKey::Reason))?).to_owned(),
         _ => match LossReason::named(data(DataKey::Reason))? {
             LossReason::NotAcknowledged => "the runner did not acknowledge the attempt in time".to_owned(),
             LossReason::NotOnRunner => "the runner no longer has the attempt".to_owned(),

@@ -6,7 +6,7 @@ use crate::{
     apply::context::{Context, Draft, invalid},
     build::assign::assign,
     check::{Check, is_enforced},
-    pipeline::apply::consider,
+    pipeline::{apply::consider, push::default_ref},
     repository::apply::is_harmless_ref,
     rollout::apply as rollout_apply,
 };
@@ -31,6 +31,9 @@ use crate::{
 
 /// The most open builds of a pipeline. A push beyond that is considered again once some have ended.
 pub(crate) const OPEN_BUILDS_MAX: u32 = 1000;
+
+/// Further open builds that only the default branch may have.
+const DEFAULT_BRANCH_RESERVE: u32 = 100;
 
 /// The longest output of a failed phase that state keeps. The log has all of it.
 const OUTPUT_BYTES_MAX: usize = 4096;
@@ -109,9 +112,10 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
     }
     let mut moved_here = false;
     if *request.cause == Cause::Push {
-        let stood = consider(context, request.pipeline, request.git_ref, Some(request.commit))?;
+        let stood = consider(context, request.pipeline, request.git_ref, Some(request.commit), None)?;
         moved_here = stood.as_ref() != Some(request.commit);
     }
+    let is_of_default_branch = default_ref(context.tables, &pipeline)?.as_deref() == Some(request.git_ref);
     let commit_key = key(request.pipeline.as_str()).then(request.commit.as_str());
     let known: Option<BuildByCommit> = context.tables.get(&commit_key)?;
     if let Some(known) = known.filter(|_| !request.again) {
@@ -128,14 +132,18 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
         if stands && moved_here {
             deploy_known(context, &known, request.git_ref)?;
         }
+        if stands && is_of_default_branch && !known.is_of_default_branch && known.state == BuildState::Queued {
+            return save(context, Build { is_of_default_branch, ..known });
+        }
         if stands {
             return Ok(Subject::Build(known.id));
         }
     }
     let load: Option<PipelineLoad> = context.tables.get(&key(request.pipeline.as_str()))?;
-    if load.is_some_and(|load| load.open >= OPEN_BUILDS_MAX) {
+    let max = OPEN_BUILDS_MAX + if is_of_default_branch { DEFAULT_BRANCH_RESERVE } else { 0 };
+    if load.is_some_and(|load| load.open >= max) {
         let subject = Subject::Pipeline(request.pipeline.clone());
-        return Err(Rejection::TooManyOpenBuilds { subject, max: OPEN_BUILDS_MAX }.into());
+        return Err(Rejection::TooManyOpenBuilds { subject, max }.into());
     }
     let id = BuildId(context.cluster.next_build);
     context.cluster.next_build += 1;
@@ -147,6 +155,7 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
         pipeline: request.pipeline.clone(),
         commit: request.commit.clone(),
         git_ref: request.git_ref.to_owned(),
+        is_of_default_branch,
         cause: request.cause.clone(),
         state: BuildState::Queued,
         resources: request.resources,

@@ -43,6 +43,7 @@ pub struct QueuedBuild {
     pub resources: Resources,
     /// Time at which it last entered the queue.
     pub queued_at: Timestamp,
+    pub is_of_default_branch: bool,
 }
 
 impl QueuedBuild {
@@ -51,9 +52,16 @@ impl QueuedBuild {
         if build.state != BuildState::Queued || build.live_attempt().is_some() {
             return None;
         }
-        let Build { id, pipeline, git_ref, resources, queued_at, .. } = build;
+        let Build { id, pipeline, git_ref, resources, queued_at, is_of_default_branch, .. } = build;
         let (build, pipeline, git_ref) = (*id, pipeline.clone(), git_ref.clone());
-        Some(Self { build, pipeline, git_ref, resources: *resources, queued_at: *queued_at })
+        Some(Self {
+            build,
+            pipeline,
+            git_ref,
+            resources: *resources,
+            queued_at: *queued_at,
+            is_of_default_branch: *is_of_default_branch,
+        })
     }
 }
 

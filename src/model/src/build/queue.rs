@@ -42,8 +42,8 @@ pub fn scheduler_input<T: ReadTables>(
 ) -> Result<SchedulerInput, TablesError> {
     let mut found = SchedulerInput::default();
     tables.for_each(Scan::all(), |queued: QueuedBuild| {
-        let QueuedBuild { build, pipeline, resources, queued_at, .. } = queued;
-        found.queue.push(PendingBuild { build, pipeline, resources, queued_at });
+        let QueuedBuild { build, pipeline, resources, queued_at, is_of_default_branch, .. } = queued;
+        found.queue.push(PendingBuild { build, pipeline, resources, queued_at, is_of_default_branch });
     })?;
     if found.queue.is_empty() {
         return Ok(found);

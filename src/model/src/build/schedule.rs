@@ -17,6 +17,8 @@ pub struct PendingBuild {
     /// Resources that a runner must have free for it.
     pub resources: Resources,
     pub queued_at: Timestamp,
+    /// Whether it goes before the other builds of its pipeline.
+    pub is_of_default_branch: bool,
 }
 
 /// A connected runner, with the resources that it has left.
@@ -93,9 +95,9 @@ pub struct Schedule {
     pub waits: BTreeMap<BuildId, BuildWait>,
 }
 
-/// Assigns queued builds to runners. The pipeline with the fewest running builds comes first, and of its builds the oldest. A build goes
-/// to the runner with the most free CPU among those that have room for it. Takes O(n log n + r m) time for r runners and n queued builds, of
-/// which m do not wait for their pipeline's concurrency.
+/// Assigns queued builds to runners. The pipeline with the fewest running builds comes first, and of its builds the oldest, those of
+/// the default branch before others. A build goes to the runner with the most free CPU among those that have room for it.
+/// Takes O(n log n + r m) time for r runners and n queued builds, of which m do not wait for their pipeline's concurrency.
 pub fn schedule(queue: &[PendingBuild], runners: &[RunnerCapacity], usage: &BTreeMap<PipelineName, PipelineUsage>) -> Schedule {
     let mut free = runners.to_vec();
     let mut schedule = Schedule::default();
@@ -145,7 +147,7 @@ fn largest(runners: &[RunnerCapacity]) -> Resources {
 /// Priority of a pipeline's first queued build, lowest first: running builds of the pipeline, then the build's age, then its number.
 type Priority = (u32, Timestamp, BuildId);
 
-/// The queued builds of one pipeline, oldest first.
+/// The queued builds of one pipeline: those of the default branch, then the others, each oldest first.
 struct PipelineQueue<'a> {
     usage: PipelineUsage,
     builds: VecDeque<&'a PendingBuild>,
@@ -154,7 +156,7 @@ struct PipelineQueue<'a> {
 impl<'a> PipelineQueue<'a> {
     fn of_each_pipeline(queue: &'a [PendingBuild], usage: &BTreeMap<PipelineName, PipelineUsage>) -> Vec<Self> {
         let mut queue: Vec<&PendingBuild> = queue.iter().collect();
-        queue.sort_by_key(|queued| (queued.queued_at, queued.build));
+        queue.sort_by_key(|queued| (!queued.is_of_default_branch, queued.queued_at, queued.build));
         let mut queues: BTreeMap<&PipelineName, Self> = BTreeMap::new();
         for queued in queue {
             let none = PipelineUsage { running: 0, concurrency: 1 };
@@ -179,7 +181,13 @@ mod tests {
 
     fn queued(build: u64, pipeline: &str, cpu_millis: u32, at: u64) -> PendingBuild {
         let resources = Resources { cpu_millis, memory: ByteSize(1) };
-        PendingBuild { build: BuildId(build), pipeline: pipeline.parse().unwrap(), resources, queued_at: Timestamp(at) }
+        PendingBuild {
+            build: BuildId(build),
+            pipeline: pipeline.parse().unwrap(),
+            resources,
+            queued_at: Timestamp(at),
+            is_of_default_branch: false,
+        }
     }
 
     fn runner(name: &str, cpu_millis: u32) -> RunnerCapacity {

@@ -339,6 +339,8 @@ pub struct Build {
     pub commit: CommitId,
     /// The ref that led to it, such as `refs/heads/main`.
     pub git_ref: String,
+    /// Whether the default branch waits for it, so that it goes before the other builds of its pipeline.
+    pub is_of_default_branch: bool,
     pub cause: Cause,
     pub state: BuildState,
     /// Resources that a runner must have free for it.

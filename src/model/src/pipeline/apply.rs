@@ -8,7 +8,7 @@ use crate::{
     event::{DataKey, EventKind, Subject},
     ids::PipelineName,
     pipeline::{
-        CONCURRENCY_MAX, ConsideredRef, ConsideredRefByCommit, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention,
+        Address, CONCURRENCY_MAX, ConsideredRef, ConsideredRefByCommit, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention,
         SKIPPED_AT_ONCE_MAX, SkipReason, Source, considered_key,
         removal::{changeable, remove, rename, take_considered, take_name},
     },
@@ -69,9 +69,7 @@ fn check<T: Tables>(context: &Context<'_, T>, draft: &Pipeline) -> Result<(), Ru
             }
         }
         Source::Remote(address) => {
-            if address.is_empty() || address.starts_with('-') || address.len() > 2000 || address.chars().any(char::is_control) {
-                return Err(invalid("source", format!("`{address}` is not an address that git can fetch from")));
-            }
+            address.parse::<Address>().map_err(|error| invalid("source", error.to_string()))?;
         }
     }
     Ok(())
@@ -155,7 +153,7 @@ fn skip_push<T: Tables>(
             // Removed since it was proposed, which is nothing to the others.
             continue;
         }
-        consider(context, name, git_ref, commit)?;
+        consider(context, name, git_ref, commit, Some(*reason))?;
         subject = Subject::Pipeline(name.clone());
         let event = context.event(subject.clone(), EventKind::PipelinePushSkipped);
         event.data(DataKey::Ref, git_ref).data(DataKey::Reason, reason.name());
@@ -172,6 +170,7 @@ pub(crate) fn consider<T: Tables>(
     pipeline: &PipelineName,
     git_ref: &str,
     commit: Option<&CommitId>,
+    skipped: Option<SkipReason>,
 ) -> Result<Option<CommitId>, RuleError> {
     let before: Option<ConsideredRef> = context.tables.get(&considered_key(pipeline, git_ref))?;
     let stood = before.as_ref().map(|before| before.commit.clone());
@@ -183,7 +182,7 @@ pub(crate) fn consider<T: Tables>(
     }
     if let Some(commit) = commit {
         let (pipeline, git_ref, commit) = (pipeline.clone(), git_ref.to_owned(), commit.clone());
-        let considered = ConsideredRef { pipeline, git_ref, commit };
+        let considered = ConsideredRef { pipeline, git_ref, commit, skipped };
         context.tables.put(&considered)?;
         context.tables.put(&ConsideredRefByCommit::from(considered))?;
     }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::{
     build::Resources,
-    pipeline::{ConsideredRef, SkipReason},
+    pipeline::{ConsideredRef, Pipeline, SkipReason, Source},
     pipeline_file::PipelineFile,
     principal::Principal,
-    repository::{CommitId, Ref},
+    repository::{CommitId, Ref, Repository},
+    tables::{ReadTables, TablesError, key},
 };
 
 /// Failures to read a push after which it is built without its path filter.
@@ -46,6 +47,16 @@ pub fn moved_refs(considered: &[ConsideredRef], refs: &[Ref]) -> Vec<MovedRef> {
     let gone = considered.iter().filter(|(name, _)| !branches.contains_key(*name));
     let gone = gone.map(|(name, old)| MovedRef { git_ref: (*name).clone(), old: Some((*old).clone()), new: None });
     changed.chain(gone).collect()
+}
+
+/// Returns the full name of the branch whose pushes and builds go before the others of `pipeline`: the default one of its hosted repository.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn default_ref(tables: &impl ReadTables, pipeline: &Pipeline) -> Result<Option<String>, TablesError> {
+    let Source::Hosted(name) = &pipeline.source else { return Ok(None) };
+    let repository: Option<Repository> = tables.get(&key(name.as_str()))?;
+    Ok(repository.map(|repository| format!("refs/heads/{}", repository.default_branch)))
 }
 
 /// The pipeline file at a pushed commit.
@@ -92,7 +103,7 @@ mod tests {
     };
 
     fn seen(git_ref: &str, number: u8) -> ConsideredRef {
-        ConsideredRef { pipeline: name("shop"), git_ref: git_ref.into(), commit: commit(number) }
+        ConsideredRef { pipeline: name("shop"), git_ref: git_ref.into(), commit: commit(number), skipped: None }
     }
 
     fn ada() -> Principal {
@@ -150,7 +161,7 @@ mod tests {
         let subjects: Vec<_> = skipped.events.iter().map(|event| event.subject.clone()).collect();
         assert_eq!(subjects, [Subject::Pipeline(name("shop"))]);
         let considered: Vec<ConsideredRef> = world.tables.scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();
-        assert_eq!(considered, [seen("refs/heads/main", 1)]);
+        assert_eq!(considered, [ConsideredRef { skipped: Some(SkipReason::NoMatchingPath), ..seen("refs/heads/main", 1) }]);
     }
 
     #[test]

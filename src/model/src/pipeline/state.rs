@@ -166,6 +166,8 @@ pub struct ConsideredRef {
     /// The ref's full name.
     pub git_ref: String,
     pub commit: CommitId,
+    /// Reason why the push of that commit led to no build, if it did not.
+    pub skipped: Option<SkipReason>,
 }
 
 impl Record for ConsideredRef {
@@ -204,7 +206,7 @@ impl Record for ConsideredRefByCommit {
 }
 
 impl From<ConsideredRef> for ConsideredRefByCommit {
-    fn from(ConsideredRef { pipeline, git_ref, commit }: ConsideredRef) -> Self {
+    fn from(ConsideredRef { pipeline, git_ref, commit, .. }: ConsideredRef) -> Self {
         Self { pipeline, commit, git_ref }
     }
 }

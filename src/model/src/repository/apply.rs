@@ -11,6 +11,7 @@ use crate::{
     repository::{
         Bundle, Ref, RefUpdate, Repository,
         merge::{BundleRange, MERGED_MAX},
+        protection,
         removal::{check_free, remove, rename},
     },
     tables::{Record as _, Scan, Tables, key},
@@ -54,8 +55,15 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Repository
             for update in updates.iter().filter(|update| update.new.is_some()) {
                 move_ref(context, repository, update)?;
             }
+            // After the refs were compared: whoever is only behind hears that.
+            updates.iter().try_for_each(|update| protection::check(&kept, update))?;
             Ok(subject)
         }
+        RepositoryAction::Protect { repository, branch } => {
+            check_pattern(branch)?;
+            protection::protect(context, repository, branch)
+        }
+        RepositoryAction::Unprotect { repository, branch } => protection::unprotect(context, repository, branch),
         RepositoryAction::MergeBundles { repository, replaced, bundle } => merge_bundles(context, repository, *replaced, *bundle),
     }
 }
@@ -94,6 +102,7 @@ fn create<T: Tables>(context: &mut Context<'_, T>, name: &RepositoryName, defaul
     context.tables.put(&Repository {
         name: name.clone(),
         default_branch: default_branch.to_owned(),
+        protected: [default_branch.to_owned()].into(),
         next_bundle: 0,
         ref_count: 0,
         created_at: context.at,
@@ -115,6 +124,7 @@ fn set_default_branch<T: Tables>(
     if context.edited(&subject, EventKind::RepositoryEdited, settings(&repository.default_branch), settings(branch)) {
         (repository.default_branch, repository.revision) = (branch.to_owned(), context.index);
         context.tables.put(&repository)?;
+        protection::protect(context, name, branch)?;
         for pipeline in Pipeline::of_repository(context.tables, name)? {
             context.tables.put(&Pipeline { default_release: None, ..pipeline })?;
         }
@@ -186,6 +196,15 @@ fn check_no_folder<T: Tables>(context: &Context<'_, T>, repository: &RepositoryN
 pub(crate) fn is_harmless_ref(name: &str) -> bool {
     let harmless = |c: char| !c.is_control() && !matches!(c, ' ' | '~' | '^' | ':' | '?' | '*' | '[' | '\\');
     (1..=REF_NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(harmless)
+}
+
+/// Refuses what would protect no branch, such as a ref's full name.
+fn check_pattern(pattern: &str) -> Result<(), RuleError> {
+    let example = pattern.strip_suffix('*').map_or_else(|| pattern.to_owned(), |start| format!("{start}x"));
+    if pattern.starts_with("refs/") || check_ref_name(&format!("refs/heads/{example}")).is_err() {
+        return Err(invalid("branch", "write a name such as `main`, or the beginning of names and `*`, such as `release/*`"));
+    }
+    Ok(())
 }
 
 /// Refuses names by the rules of `git check-ref-format` that matter for keys and command lines.

@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 mod merge;
+mod protection;
 mod removal;
 mod state;
 

@@ -1,7 +1,7 @@
 //! Records of hosted repositories. Refs and bundles are state; the bare repositories on the servers are caches of them.
 
 use std::sync::Arc;
-use std::{fmt, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
@@ -62,6 +62,8 @@ pub struct Repository {
     pub name: RepositoryName,
     /// The branch that `HEAD` names.
     pub default_branch: String,
+    /// Branches that no push may rewrite or delete: short names, or beginnings of names followed by `*`.
+    pub protected: BTreeSet<String>,
     /// The number of the next bundle.
     pub next_bundle: u64,
     /// How many refs it has.
@@ -140,4 +142,6 @@ pub struct RefUpdate {
     pub old: Option<CommitId>,
     /// Commit to which the ref moves. None deletes it.
     pub new: Option<CommitId>,
+    /// Whether a branch moves to a commit that does not descend from `old`, as the server that has the objects found.
+    pub is_forced: bool,
 }

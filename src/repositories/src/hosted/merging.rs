@@ -7,12 +7,11 @@ use std::{
 };
 
 use super::{HostedRepositories, in_state};
-use swell_git::{GitError, bundle};
+use swell_git::{GitError, bundle, files};
 use swell_model::{
     ids::RepositoryName,
     repository::{Bundle, BundleRange, bundles_to_merge},
 };
-use swell_system::removal::remove_tree;
 
 /// How often the bundles are on the disk at once: unpacked, packed anew, as a bundle, and in the content store, which may share the disk.
 const MERGE_COPIES: u64 = 4;
@@ -56,8 +55,7 @@ impl HostedRepositories {
             Err(error) => Err(error),
         };
         for left in [git_dir, path] {
-            let removed = tokio::task::spawn_blocking(move || remove_tree(&left).map_err(GitError::io("remove", left))).await;
-            if let Ok(Err(error)) = removed {
+            if let Err(error) = files::remove(&left).await {
                 tracing::warn!(%error, "failed to remove what was left of merged bundles");
             }
         }
@@ -75,20 +73,11 @@ impl HostedRepositories {
     ) -> Result<(), GitError> {
         let state = self.sink.state(name).await.map_err(|error| in_state("reading the refs of", name, &error))?;
         let refs = state.unwrap_or_default().refs;
-        let init = self.git.command("creating a repository").args(["init", "--quiet", "--bare", "--template="]);
-        init.args([git_dir]).run_ok().await?;
-        // Objects that differ from those in the cache are made whole by git, which compares these with their names.
-        let borrowed = git_dir.join("objects/info/alternates");
-        if let Some(cache) = &cache {
-            let objects = format!("{}\n", cache.join("objects").display());
-            tokio::fs::write(&borrowed, objects).await.map_err(GitError::io("write", &borrowed))?;
-        }
+        self.git.init(git_dir, "main").await?;
         let mut bases = BTreeSet::new();
         for bundle in bundles {
-            bases.extend(self.apply_bundle(git_dir, &bundle.digest).await?);
-        }
-        if cache.is_some() {
-            tokio::fs::remove_file(&borrowed).await.map_err(GitError::io("remove", &borrowed))?;
+            // Objects that differ from those in the cache are made whole by git, which compares these with their names.
+            bases.extend(self.apply_bundle(git_dir, cache.as_deref(), &bundle.digest).await?);
         }
         bundle::write_all(&self.git, git_dir, &refs, &bases, path).await
     }

@@ -8,9 +8,9 @@ use std::{
     sync::atomic::Ordering,
 };
 
-use super::{HostedRepositories, MISSING_BYTES_MAX, remove_folder};
+use super::{HostedRepositories, MISSING_BYTES_MAX};
 use crate::RepositoryState;
-use swell_git::{GitError, leftovers};
+use swell_git::{GitError, files, leftovers};
 use swell_model::{ids::RepositoryName, repository::CommitId};
 
 /// How often the bundles are on the disk at once: unpacked, and the one that is being unpacked as a bundle.
@@ -67,14 +67,14 @@ impl HostedRepositories {
         self.check_space(&self.bundles(name).await?, REBUILD_COPIES)?;
         let (rebuilt, replaced) = (self.rebuilt(name), self.incoming().join(format!("{name}.replaced")));
         self.update(name, &rebuilt, state).await?;
-        remove_folder(&replaced).await?;
+        files::remove(&replaced).await?;
         // Killed between the two, the server begins with none, and the bundles are known to be whole.
         match tokio::fs::rename(git_dir, &replaced).await {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(GitError::io("set aside", git_dir)(error)),
             _ => {}
         }
         tokio::fs::rename(&rebuilt, git_dir).await.map_err(GitError::io("put in place", git_dir))?;
-        remove_folder(&replaced).await
+        files::remove(&replaced).await
     }
 
     /// The objects that git misses in a cache that may change meanwhile, one a line. What a push brings at that time may be among them.

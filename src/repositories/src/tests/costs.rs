@@ -2,7 +2,6 @@
 
 use http_body_util::Full;
 
-use super::leftovers::until;
 use crate::tests::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,16 +33,15 @@ async fn fetch_reads_no_refs_and_waits_for_nobody_while_no_ref_moves() {
 #[tokio::test(flavor = "multi_thread")]
 async fn those_who_wait_for_a_busy_repository_take_no_place_from_others() {
     let world = World::new().await;
-    let places = world.hosted.running.available_permits();
     let cache = world.hosted.cache(&"shop".parse().unwrap());
     let turn = cache.changing.acquire().await.unwrap();
     let hosted = world.hosted.clone();
     let waits = tokio::spawn(async move {
         let request = Request::get("/?service=git-upload-pack").body(Full::new(bytes::Bytes::new())).unwrap();
-        hosted.serve(&"shop".parse().unwrap(), "info/refs", Access::Read, request).await.status()
+        hosted.serve(&"shop".parse().unwrap(), "info/refs", Access::Read { fetcher: ada() }, request).await.status()
     });
     until("it asks for the repository", || world.cluster.revisions_read.load(Ordering::Relaxed) > 0).await;
-    assert_eq!(world.hosted.running.available_permits(), places);
+    assert!(world.hosted.places.are_all_free());
     drop(turn);
     assert_eq!(waits.await.unwrap(), hyper::StatusCode::OK);
 }

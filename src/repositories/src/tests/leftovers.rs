@@ -12,7 +12,7 @@ use swell_system::disk_space::DiskSpace;
 
 const SOON: Duration = Duration::from_secs(20);
 
-pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + SOON;
     while !holds() {
         assert!(Instant::now() < deadline, "{what}");
@@ -114,7 +114,7 @@ async fn mirror_removes_what_a_killed_fetch_left() {
     let world = World::new().await;
     let work = world.work_tree("work").await;
     ok(&work, &["push", "-q", "swell", "main"]).await;
-    let mirror = Mirrors::open(world.path("mirrors")).await.unwrap().of(&world.url("shop"), None).await.unwrap();
+    let mirror = world.mirrors("mirrors").await.of(&world.url("shop"), None).await.unwrap();
     mirror.fetch().await.unwrap();
     let folder = std::fs::read_dir(world.path("mirrors")).unwrap().flatten().map(|entry| entry.path());
     let git_dir = folder.into_iter().find(|path| path.extension().is_some_and(|extension| extension == "git")).unwrap();

@@ -16,8 +16,15 @@ use swell_model::{
 
 fn put(state: &StateStore, index: u64) {
     let name = format!("r{index}").parse().unwrap();
-    let record =
-        Repository { name, default_branch: "main".into(), next_bundle: 0, ref_count: 0, created_at: Timestamp(1), revision: 0 };
+    let record = Repository {
+        name,
+        default_branch: "main".into(),
+        next_bundle: 0,
+        ref_count: 0,
+        protected: Default::default(),
+        created_at: Timestamp(1),
+        revision: 0,
+    };
     let db = state.current();
     let mut tx = db.transaction();
     tx.put(&record).unwrap();

@@ -135,7 +135,7 @@ fn former_values_are_read_and_written_the_same() {
 fn print_golden() {
     let (mut world, file) = World::with_fleet(2, FILE);
     world.ok(RepositoryAction::Create { name: name("site"), default_branch: "main".into() });
-    let update = RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)) };
+    let update = RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)), is_forced: false };
     let bundle = Some((artifact(9).digest, ByteSize(77)));
     world.ok(RepositoryAction::Push { repository: name("site"), updates: vec![update], bundle });
     let release = world.release(1, &file);

@@ -41,6 +41,7 @@ fn repository(name: &str) -> Repository {
         default_branch: "main".into(),
         next_bundle: 0,
         ref_count: 0,
+        protected: Default::default(),
         created_at: Timestamp(1),
         revision: 0,
     }
@@ -223,10 +224,12 @@ const COMMANDS: &[(&str, Prepare)] = &[
         BuildAction::Succeed { build, attempt: 1, artifact: artifact(9), file: Box::new(file.clone()), log: None }.into()
     }),
     ("push", |_, _| {
-        let update = RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)) };
+        let update = RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)), is_forced: false };
         let bundle = Some((Digest::of(b"bundle"), ByteSize(77)));
         RepositoryAction::Push { repository: name("site"), updates: vec![update], bundle }.into()
     }),
+    ("protect", |_, _| RepositoryAction::Protect { repository: name("site"), branch: "release/*".into() }.into()),
+    ("unprotect", |_, _| RepositoryAction::Unprotect { repository: name("site"), branch: "main".into() }.into()),
     ("cordon", |_, _| FleetAction::Cordon { name: name("web-3"), why: "its disk is replaced".into() }.into()),
     ("uncordon", |world, _| {
         world.ok(FleetAction::Cordon { name: name("web-3"), why: "its disk is replaced".into() });

@@ -28,6 +28,7 @@ pub fn repository(name: &str, next_bundle: u64) -> Repository {
         default_branch: "main".into(),
         next_bundle,
         ref_count: 0,
+        protected: Default::default(),
         created_at: Timestamp(1),
         revision: 0,
     }
@@ -136,7 +137,7 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
             RepositoryAction::Create { name: "site".parse().unwrap(), default_branch: text() }.into(),
             RepositoryAction::Push {
                 repository: "site".parse().unwrap(),
-                updates: vec![RefUpdate { name: text(), old: None, new: Some(commit.clone()) }],
+                updates: vec![RefUpdate { name: text(), old: None, new: Some(commit.clone()), is_forced: false }],
                 bundle: None,
             }
             .into(),

@@ -59,7 +59,10 @@ fn pipeline_has_an_address_and_a_path_that_git_can_use() {
         retention: Retention::default(),
     };
     let of_address = |address: &str| create(address, "swell.toml");
-    check([of_address(&"x".repeat(2000))], [of_address(&"x".repeat(2001)), of_address(""), of_address("a\nb")]);
+    check(
+        [of_address(&"/x".repeat(1000))],
+        [of_address(&("/x".repeat(1000) + "x")), of_address("ext::id"), of_address(""), of_address("a\nb")],
+    );
     let of_file = |file: &str| create("https://git.example/p", file);
     let refused = [&*"x".repeat(501), "/swell.toml", "a//swell.toml", "a\nb"].map(of_file);
     check([of_file(&"x".repeat(500)), of_file("a/b/swell.toml")], refused);

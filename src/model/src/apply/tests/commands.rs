@@ -153,6 +153,7 @@ fn push(updates: &[(&str, Option<u8>, Option<u8>)]) -> RepositoryAction {
         name: (*name).to_owned(),
         old: old.map(commit),
         new: new.map(commit),
+        is_forced: false,
     };
     let bundle = Some((Digest::of(b"bundle"), ByteSize(10)));
     RepositoryAction::Push { repository: name("code"), updates: updates.iter().map(update).collect(), bundle }

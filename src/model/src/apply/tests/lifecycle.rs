@@ -267,7 +267,7 @@ fn repository_takes_refs_bundles_and_pipelines_to_its_new_name_and_goes_after_th
     let empty = world.tables.in_use();
     let host = || RepositoryAction::Create { name: name("code"), default_branch: "main".into() };
     world.ok(host());
-    let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)) }];
+    let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)), is_forced: false }];
     world.ok(RepositoryAction::Push { repository: name("code"), updates, bundle: Some((artifact(1).digest, ByteSize(1))) });
     world.ok(create("shop", Source::Hosted(name("code"))));
     let branch = |branch: &str| RepositoryAction::SetDefaultBranch { name: name("code"), branch: branch.into() };

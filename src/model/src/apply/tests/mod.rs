@@ -6,6 +6,7 @@ mod archive;
 mod attempts;
 mod backward;
 mod bounds;
+mod branches;
 mod builds;
 mod commands;
 mod deploys;

@@ -1,17 +1,35 @@
-//! Reads single files and changed paths of commits in a mirror, without a check-out.
+//! Reads single files and changed paths of commits in a repository on this disk, without a check-out. Knows nothing of how they came there.
 
-use super::Mirror;
-use crate::error::GitError;
+use std::path::PathBuf;
+
+use crate::{
+    command::{Git, Invocation},
+    error::GitError,
+};
 use swell_model::repository::CommitId;
 
 /// The most bytes of the paths that one push changed; more cannot be filtered.
 const CHANGED_PATHS_BYTES_MAX: usize = 16 << 20;
+/// Memory of one command: a server runs these for every pushed branch.
+const MEMORY_BYTES_MAX: u64 = 512 << 20;
 /// How many paths one command is given: with the longest names, a tenth of what the system allows.
 const FILES_AT_ONCE: usize = 400;
 /// The most bytes of files that are read at once, unless one is larger.
 const FILES_BYTES_AT_ONCE: usize = 8 << 20;
 
-impl Mirror {
+/// The files of the commits in a mirror or a hosted repository.
+pub struct CommitFiles {
+    pub git: Git,
+    pub git_dir: PathBuf,
+    /// Address or name of the repository, for errors.
+    pub name: String,
+}
+
+impl CommitFiles {
+    fn local(&self, what: &str) -> Invocation {
+        self.git.command(what).memory_bytes_max(MEMORY_BYTES_MAX).reading(&self.git_dir).args(["--git-dir"]).args([&self.git_dir])
+    }
+
     /// Paths that differ between two commits, both sides of a rename; all paths of `new` without `old`.
     ///
     /// Errors: `TooLarge` where they exceed 16 MiB; `Failed` where a commit is not here.
@@ -23,41 +41,6 @@ impl Mirror {
         };
         let paths = list.run_ok().await?;
         Ok(paths.split(|b| *b == 0).filter(|p| !p.is_empty()).map(|p| String::from_utf8_lossy(p).into_owned()).collect())
-    }
-
-    /// A file of a commit, at most `bytes_max` bytes; links are not followed.
-    ///
-    /// Errors: `PathNotFound` (also for folders, links and submodules), `TooLarge`, `Invalid`, `RefNotFound`.
-    pub async fn file_at(&self, commit: &CommitId, path: &str, bytes_max: usize) -> Result<Vec<u8>, GitError> {
-        let is_inside = !path.is_empty() && path.split('/').all(|part| !matches!(part, "" | "." | ".."));
-        if !is_inside || path.contains('\0') {
-            return Err(GitError::Invalid {
-                text: path.to_owned(),
-                expected: "a path from the repository's root, such as `services/shop/swell.toml`",
-            });
-        }
-        let read = self.read_file(commit, path, bytes_max).await;
-        if !self.renew_after(&read).await? {
-            return read;
-        }
-        self.fetch_commit(commit).await?;
-        self.read_file(commit, path, bytes_max).await
-    }
-
-    async fn read_file(&self, commit: &CommitId, path: &str, bytes_max: usize) -> Result<Vec<u8>, GitError> {
-        let list =
-            self.local("looking for a file").args(["ls-tree", "-z", "--full-tree", commit.as_str(), "--", path]).run().await?;
-        if !list.success {
-            return Err(self.not_found(commit.as_str()));
-        }
-        // `100644 blob <id>\t<path>`
-        let entry = String::from_utf8_lossy(&list.stdout);
-        let mut fields = entry.split_whitespace();
-        let (Some("100644" | "100755"), Some("blob"), Some(id)) = (fields.next(), fields.next(), fields.next()) else {
-            return Err(GitError::PathNotFound { commit: commit.short().to_owned(), path: path.to_owned() });
-        };
-        let read = self.local(format!("`{path}`")).args(["cat-file", "blob", id]);
-        read.stdout_bytes_max(bytes_max).run_ok().await
     }
 
     /// Gives `each` those of `paths` that are files of a commit, with their bytes; `None` for a file larger than `bytes_max`. Takes two
@@ -75,7 +58,7 @@ impl Mirror {
             let list = self.local("looking for files").args(["ls-tree", "-z", "--long", "--full-tree", commit.as_str(), "--"]);
             let list = list.args(paths).run().await?;
             if !list.success {
-                return Err(self.not_found(commit.as_str()));
+                return Err(GitError::RefNotFound { reference: commit.to_string(), url: self.name.clone() });
             }
             let listing = String::from_utf8_lossy(&list.stdout);
             let (large, small): (Vec<_>, Vec<_>) =
@@ -109,7 +92,9 @@ impl Mirror {
         let mut rest = read.as_slice();
         for (path, id, size) in files {
             let begin = rest.iter().position(|byte| *byte == b'\n').map_or(rest.len(), |end| end + 1);
-            let Some((content, after)) = rest[begin..].split_at_checked(*size) else {
+            let Some((content, after)) =
+                rest[begin..].split_at_checked(*size).filter(|_| !rest[..begin].ends_with(b" missing\n"))
+            else {
                 return Err(GitError::Failed {
                     what: format!("reading `{path}`"),
                     detail: format!("its object {id} is missing"),
@@ -127,5 +112,6 @@ fn parse_file(entry: &str) -> Option<(&str, &str, usize)> {
     let (about, path) = entry.split_once('\t')?;
     let mut fields = about.split_whitespace();
     let (Some("100644" | "100755"), Some("blob"), Some(id)) = (fields.next(), fields.next(), fields.next()) else { return None };
-    Some((path, id, fields.next()?.parse().ok()?))
+    // A lost object has the size `BAD`, and is missed when it is read.
+    Some((path, id, fields.next()?.parse().unwrap_or(0)))
 }

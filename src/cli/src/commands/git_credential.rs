@@ -1,0 +1,58 @@
+//! `swell git-credential`: gives git the token for the configured server (gitcredentials(7)), so that it stands in no address.
+
+use std::io::{self, BufRead as _, Read as _};
+
+use reqwest::Url;
+
+use crate::{
+    context::Context,
+    credentials,
+    failure::{Exit, Failure, Result},
+};
+
+/// The most bytes of git's request that are read.
+const REQUEST_BYTES_MAX: u64 = 64 << 10;
+
+/// Options of `swell git-credential`
+#[derive(Debug, clap::Args)]
+pub struct GitCredentialArgs {
+    /// Operation that git asks for; only `get` is answered
+    operation: String,
+}
+
+/// Runs `swell git-credential`. Says nothing about another host, so that git asks its next helper.
+pub fn run(context: &Context, args: GitCredentialArgs) -> Result<Exit> {
+    let lines = io::stdin().lock().take(REQUEST_BYTES_MAX).lines().map_while(io::Result::ok);
+    let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    let addr = context.settings.value("addr").unwrap_or_default();
+    if args.operation == "get" && is_for(&request, addr) {
+        let missing = || Failure::usage(format!("there is no token for {addr}")).hint("store one with `swell login`");
+        let token = credentials::find(&context.settings, &context.var)?.ok_or_else(missing)?;
+        context.output.print(&format!("username=token\npassword={token}\n"))?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Whether git asks about the scheme, host and port of `addr`.
+fn is_for(request: &[String], addr: &str) -> bool {
+    let value = |key: &str| request.iter().rev().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
+    let (Ok(asked), Ok(ours)) = (Url::parse(&format!("{}://{}", value("protocol="), value("host="))), Url::parse(addr)) else {
+        return false;
+    };
+    !value("host=").contains(['@', '/', '\\', '?', '#']) && asked.origin() == ours.origin()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_is_given_for_its_server_only() {
+        let asks = |protocol, host| is_for(&[format!("protocol={protocol}"), format!("host={host}")], "https://swell.example/");
+        assert!(asks("https", "swell.example") && asks("https", "swell.example:443"));
+        for host in ["", "swell.example:444", "swell.example.evil", "swell.example#.evil", "evil@swell.example"] {
+            assert!(!asks("https", host), "{host}");
+        }
+        assert!(!asks("http", "swell.example"));
+    }
+}

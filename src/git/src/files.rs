@@ -1,0 +1,84 @@
+//! Files that this process shares with git. In a folder that git writes, a link may lead anywhere, so none is followed: paths must be
+//! canonical. Knows nothing of what the files say.
+
+use std::{
+    fs::{self, File, Permissions},
+    io::{self, Read as _, Write as _},
+    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
+    path::Path,
+};
+
+use nix::{
+    fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2},
+    sys::stat::Mode,
+};
+
+use crate::error::GitError;
+use swell_system::removal::remove_tree;
+
+/// The most bytes of a file that are read.
+const READ_BYTES_MAX: u64 = 16 << 20;
+
+/// Opens a file without following links, and without waiting where it is a pipe.
+pub(crate) fn open(path: &Path, flags: OFlag) -> io::Result<File> {
+    let mode = Mode::from_bits_truncate(if flags.contains(OFlag::O_CREAT) { 0o644 } else { 0 });
+    let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK).mode(mode);
+    Ok(openat2(AT_FDCWD, path, how.resolve(ResolveFlag::RESOLVE_NO_SYMLINKS))?.into())
+}
+
+/// Returns the text of a file in a repository.
+pub async fn read(path: &Path) -> Result<String, GitError> {
+    aside("read", path, |path| io::read_to_string(open(path, OFlag::O_RDONLY)?.take(READ_BYTES_MAX))).await
+}
+
+/// Appends to a file in a repository, which is created where it is missing.
+pub async fn append(path: &Path, text: String) -> Result<(), GitError> {
+    aside("write", path, move |path| open(path, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_APPEND)?.write_all(text.as_bytes()))
+        .await
+}
+
+/// Writes a file in a repository whose time of modification is all that it says.
+pub(crate) async fn touch(path: &Path) -> Result<(), GitError> {
+    aside("write", path, |path| open(path, OFlag::O_WRONLY | OFlag::O_CREAT)?.write_all(b"\n")).await
+}
+
+/// Removes a file or a folder of any depth, if it is there.
+pub async fn remove(path: &Path) -> Result<(), GitError> {
+    aside("remove", path, remove_tree).await
+}
+
+/// Writes a file outside repositories for git to read, with exactly `mode`. Renames it into place, as a git may be reading the old one.
+pub(crate) fn publish(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let new = path.with_extension(std::process::id().to_string());
+    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&new)?;
+    file.set_permissions(Permissions::from_mode(mode))?;
+    file.write_all(bytes)?;
+    fs::rename(new, path)
+}
+
+/// Runs blocking `work` on a path; `what` completes "failed to …".
+pub(crate) async fn aside<T: Send + 'static>(
+    what: &'static str,
+    path: &Path,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, GitError> {
+    let owned = path.to_owned();
+    let done = tokio::task::spawn_blocking(move || work(&owned)).await;
+    done.map_err(io::Error::other).flatten().map_err(GitError::io(what, path))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn link_that_git_left_is_not_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (secret, link) = (dir.path().join("secret"), dir.path().join("link"));
+        append(&secret, "token".to_owned()).await.unwrap();
+        std::os::unix::fs::symlink(&secret, &link).unwrap();
+        assert!(read(&link).await.is_err() && touch(&link).await.is_err() && append(&link, "x".to_owned()).await.is_err());
+        assert_eq!(read(&secret).await.unwrap(), "token");
+    }
+}

@@ -1,0 +1,101 @@
+//! The view of the machine that root gives a git command: a user of its own, and a root folder that has only the paths that it needs, under
+//! their own names. So it reaches a repository within a data folder that only root may enter. Knows nothing of git.
+
+use std::{
+    collections::BTreeSet,
+    ffi::{CStr, CString},
+    io,
+    os::unix::ffi::OsStrExt as _,
+    path::{Path, PathBuf},
+};
+
+use nix::{
+    mount::{MsFlags, mount},
+    sched::{CloneFlags, unshare},
+    sys::stat::{Mode, SFlag, mknod, umask},
+    unistd::{Gid, Uid, chdir, chroot, mkdir, setgid, setgroups, setuid},
+};
+
+use crate::files;
+
+/// Git's user and group. Distributions and systemd give it to nobody, and containers with 65,536 ids have it.
+pub(crate) const GIT_ID: u32 = 65_530;
+
+const NONE: Option<&CStr> = None;
+
+/// The files that jails are made of.
+#[derive(Debug, Clone)]
+pub(crate) struct Jail {
+    folder: PathBuf,
+}
+
+/// One command's jail, worked out before the fork.
+pub(crate) struct Layout {
+    root: CString,
+    /// Folders to create, parents first. These and `files` are relative to `root`.
+    folders: BTreeSet<CString>,
+    files: Vec<CString>,
+    /// Paths of the machine, each with its place.
+    binds: Vec<(CString, CString)>,
+}
+
+impl Jail {
+    /// Keeps its files in `folder`, which is created.
+    pub fn create(folder: PathBuf) -> io::Result<Self> {
+        std::fs::create_dir_all(folder.join("root"))?;
+        let jail = Self { folder };
+        files::publish(&jail.passwd(), format!("swell-git:x:{GIT_ID}:{GIT_ID}::/:/bin/false\n").as_bytes(), 0o644)?;
+        Ok(jail)
+    }
+
+    /// The jail's `/etc/passwd`: ssh refuses to work for a user without a name.
+    pub fn passwd(&self) -> PathBuf {
+        self.folder.join("passwd")
+    }
+
+    /// Lays out a jail with those of the absolute `paths` that exist.
+    pub fn layout<'a>(&self, paths: impl Iterator<Item = &'a PathBuf>) -> io::Result<Layout> {
+        let text = |path: &Path| CString::new(path.as_os_str().as_bytes());
+        let root = text(&self.folder.join("root"))?;
+        let mut layout = Layout { root, folders: BTreeSet::new(), files: Vec::new(), binds: Vec::new() };
+        let paths: BTreeSet<&Path> = paths.map(PathBuf::as_path).collect();
+        for &path in paths.iter().filter(|path| !path.ancestors().skip(1).any(|above| paths.contains(above))) {
+            let (Ok(metadata), Ok(place)) = (path.metadata(), path.strip_prefix("/")) else { continue };
+            let folders = place.ancestors().skip(usize::from(!metadata.is_dir()));
+            for folder in folders.filter(|folder| folder.file_name().is_some()) {
+                layout.folders.insert(text(folder)?);
+            }
+            if !metadata.is_dir() {
+                layout.files.push(text(place)?);
+            }
+            let source = if path == Path::new("/etc/passwd") { &self.passwd() } else { path };
+            layout.binds.push((text(source)?, text(place)?));
+        }
+        Ok(layout)
+    }
+}
+
+impl Layout {
+    /// Moves this process in, between fork and exec: it allocates nothing. The mounts end with its last child.
+    pub fn enter(&self) -> nix::Result<()> {
+        unshare(CloneFlags::CLONE_NEWNS)?;
+        mount(NONE, c"/", NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE)?;
+        mount(Some(c"tmpfs"), &*self.root, Some(c"tmpfs"), MsFlags::empty(), Some(c"mode=755"))?;
+        chdir(&*self.root)?;
+        umask(Mode::from_bits_truncate(0o022));
+        for folder in &self.folders {
+            mkdir(&**folder, Mode::from_bits_truncate(0o755))?;
+        }
+        for file in &self.files {
+            mknod(&**file, SFlag::S_IFREG, Mode::empty(), 0)?;
+        }
+        for (source, place) in &self.binds {
+            mount(Some(&**source), &**place, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
+        }
+        // Unlike `pivot_root` this also forbids user namespaces, in which git would have capabilities again.
+        chroot(c".")?;
+        setgroups(&[])?;
+        setgid(Gid::from_raw(GIT_ID))?;
+        setuid(Uid::from_raw(GIT_ID))
+    }
+}

@@ -1,0 +1,123 @@
+//! Mirrors of sources that a hostile developer chose, with the real git.
+
+use std::{fs, os::unix::fs::symlink};
+
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+use super::*;
+use crate::sources::CredentialSettings;
+
+/// Creates a repository with one commit that has `content`, and returns its address.
+fn remote(path: &Path, content: &[u8]) -> String {
+    fs::create_dir_all(path).unwrap();
+    fs::write(path.join("file"), content).unwrap();
+    let script = "git init -q && git add . && git -c user.name=Ada -c user.email=ada@x commit -q -m first";
+    let mut command = std::process::Command::new("sh");
+    assert!(command.args(["-c", script]).env("GIT_CONFIG_GLOBAL", "/dev/null").current_dir(path).status().unwrap().success());
+    path.display().to_string()
+}
+
+/// Mirrors in `dir` that may also fetch from below `dir/root`.
+async fn mirrors(dir: &Path, settings: GitSettings) -> Mirrors {
+    fs::create_dir_all(dir.join("root")).unwrap();
+    let local_roots = vec![dir.join("root").display().to_string()];
+    Mirrors::open(dir.join("mirrors")).await.unwrap().with_settings(&GitSettings { local_roots, ..settings }).unwrap()
+}
+
+/// A host that answers every request with `head` and a secret. Returns its address, and the requests so far.
+async fn host(head: &str) -> (String, Arc<Mutex<String>>) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Arc::<Mutex<String>>::default());
+    let answer = format!("HTTP/1.1 {head}\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nsecret\n");
+    let seen = Arc::clone(&requests);
+    tokio::spawn(async move {
+        loop {
+            let (mut stream, mut request) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            while stream.read_line(&mut request).await.unwrap() > 2 {}
+            seen.lock().unwrap().push_str(&request);
+            stream.write_all(answer.as_bytes()).await.unwrap();
+        }
+    });
+    (url, requests)
+}
+
+#[tokio::test]
+async fn local_source_reaches_nothing_beyond_its_root() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mirrors, path) = (mirrors(dir.path(), GitSettings::default()).await, |name: &str| dir.path().join(name));
+    let (inside, outside) = (remote(&path("root/x"), b"x"), remote(&path("private"), b"x"));
+    assert_eq!(mirrors.ls_remote(&format!("file://{inside}")).await.unwrap().refs.len(), 1);
+    for url in [outside.clone(), format!("file://{outside}"), format!("{outside}-missing"), "http://127.0.0.1:1/x".to_owned()] {
+        assert!(matches!(mirrors.of(&url, None).await, Err(GitError::NotAllowed { .. })), "{url}");
+    }
+    symlink(&outside, path("root/link")).unwrap();
+    assert!(matches!(mirrors.ls_remote(path("root/link").to_str().unwrap()).await, Err(GitError::NoRepository { .. })));
+
+    // Git can read this one, and repeats it.
+    fs::write(path("root/token"), "secret\n").unwrap();
+    symlink(path("root/token"), path("root/x/.git/packed-refs")).unwrap();
+    let error = mirrors.ls_remote(&inside).await.unwrap_err();
+    assert!(!format!("{error} {error:?}").contains("secret"), "{error}");
+
+    let around_data = GitSettings { local_roots: vec![dir.path().display().to_string()], ..GitSettings::default() };
+    assert!(matches!(mirrors.with_settings(&around_data), Err(GitError::Settings { .. })));
+}
+
+#[tokio::test]
+async fn credential_stays_below_its_prefix_and_answers_are_not_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let (inner, inner_requests) = host("500 Oops").await;
+    let (forge, requests) = host(&format!("302 Found\r\nLocation: {inner}/x/info/refs?service=git-upload-pack")).await;
+    let file = dir.path().join("token");
+    fs::write(&file, "t0k\n").unwrap();
+    let credentials = vec![CredentialSettings { prefix: format!("{forge}/team"), file, user: None, known_hosts: None }];
+    let anonymous = GitSettings { http_roots: vec![forge.clone(), inner.clone()], ..GitSettings::default() };
+    let mirrors = mirrors(dir.path(), GitSettings { credentials, ..anonymous.clone() }).await;
+    let (url, basic) = (format!("{forge}/team/x"), "b2F1dGgyOnQwaw==");
+
+    mirrors.ls_remote(&format!("{forge}/teams/x")).await.unwrap_err();
+    assert!(!requests.lock().unwrap().contains(basic));
+    mirrors.ls_remote(&url).await.unwrap_err();
+    assert!(requests.lock().unwrap().contains(basic) && !format!("{mirrors:?}").contains(basic));
+    assert_eq!(*inner_requests.lock().unwrap(), "", "a redirect was followed");
+    let error = mirrors.ls_remote(&inner).await.unwrap_err().to_string();
+    assert!(error.contains("error: 500") && !error.contains("secret"), "{error}");
+
+    let private = mirrors.of(&url, None).await.unwrap().git_dir;
+    let hosted = mirrors.of(&url, Some("runner".to_owned())).await.unwrap().git_dir;
+    let public = mirrors.with_settings(&anonymous).unwrap().of(&url, None).await.unwrap().git_dir;
+    assert!(private != public && hosted != public && private != hosted);
+}
+
+#[tokio::test]
+async fn mirror_beyond_its_size_is_stopped_and_emptied() {
+    let dir = tempfile::tempdir().unwrap();
+    let mirrors = mirrors(dir.path(), GitSettings { mirror_size_max: ByteSize(256 << 10), ..GitSettings::default() }).await;
+    let noise: Vec<u8> = (0..16_384_u32).flat_map(|block| Digest::of(&block.to_le_bytes()).0).collect();
+    let path = dir.path().join("root/x");
+    let mirror = mirrors.of(&remote(&path, &noise), None).await.unwrap();
+    assert!(matches!(mirror.fetch().await, Err(GitError::TooLarge { .. })));
+    assert_eq!(fs::read_dir(mirror.git_dir.join("objects/pack")).unwrap().count(), 0);
+    fs::remove_dir_all(&path).unwrap();
+    remote(&path, b"small");
+    mirror.fetch().await.unwrap();
+
+    fs::write(mirror.git_dir.join("objects/pack/tmp_pack_x"), noise).unwrap();
+    let endless = mirror.within_size::<()>(std::future::pending()).await;
+    assert!(matches!(endless, Err(GitError::TooLarge { .. })));
+}
+
+#[tokio::test]
+async fn fetch_does_not_wait_for_packs_that_are_merged() {
+    let dir = tempfile::tempdir().unwrap();
+    let mirrors = mirrors(dir.path(), GitSettings::default()).await;
+    let mirror = mirrors.of(&remote(&dir.path().join("root/x"), b"x"), None).await.unwrap();
+    let half = mirror.git_dir.join("objects/pack/.tmp-1-pack-x.pack");
+    std::fs::write(&half, "x").unwrap();
+    let merge = mirror.turns.merging.acquire().await.unwrap();
+    mirror.fetch().await.unwrap();
+    assert!(half.exists(), "what is being merged was taken for a leftover");
+    drop(merge);
+    mirror.fetch().await.unwrap();
+    assert!(!half.exists());
+}

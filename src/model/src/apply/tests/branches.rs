@@ -1,0 +1,88 @@
+//! Branches that are not like the others: protected ones, and the default one.
+
+use crate::{
+    apply::testing::{FILE, World, commit, name},
+    build::{Cause, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, queue::scheduler_input},
+    command::{BuildAction, RepositoryAction},
+    ids::BuildId,
+    pipeline::{Pipeline, Source},
+    repository::RefUpdate,
+    tables::key,
+};
+
+/// A world whose pipeline `shop` builds the hosted repository `code`.
+fn world() -> World {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
+    world.put(&Pipeline { source: Source::Hosted(name("code")), ..world.get(key("shop")) });
+    world
+}
+
+fn push(branch: &str, old: Option<u8>, new: Option<u8>, is_forced: bool) -> RepositoryAction {
+    let update = RefUpdate { name: format!("refs/heads/{branch}"), old: old.map(commit), new: new.map(commit), is_forced };
+    RepositoryAction::Push { repository: name("code"), updates: vec![update], bundle: None }
+}
+
+fn protect(branch: &str) -> RepositoryAction {
+    RepositoryAction::Protect { repository: name("code"), branch: branch.into() }
+}
+
+fn unprotect(branch: &str) -> RepositoryAction {
+    RepositoryAction::Unprotect { repository: name("code"), branch: branch.into() }
+}
+
+fn request(branch: &str, number: u8) -> BuildAction {
+    let (git_ref, resources) = (format!("refs/heads/{branch}"), Resources::default());
+    BuildAction::Request { pipeline: name("shop"), commit: commit(number), git_ref, cause: Cause::Push, again: false, resources }
+}
+
+#[test]
+fn protected_branch_only_gains_commits_until_it_is_unprotected() {
+    let mut world = world();
+    assert_eq!([(); 2].map(|()| world.ok(protect("release/*")).events.len()), [1, 0]);
+    for other in ["main2", "releases"] {
+        world.ok(push(other, None, Some(1), false));
+        world.ok(push(other, Some(1), None, false));
+    }
+    assert_eq!(world.refused(unprotect("release/1")), "invalid", "the pattern would still protect it");
+    for (branch, pattern) in [("main", "main"), ("release/1", "release/*")] {
+        world.ok(push(branch, None, Some(1), false));
+        world.ok(push(branch, Some(1), Some(2), false));
+        assert_eq!(world.refused(push(branch, Some(2), Some(3), true)), "protected_branch");
+        assert_eq!(world.refused(push(branch, Some(2), None, false)), "protected_branch");
+        assert_eq!(world.refused(push(branch, None, None, false)), "ref_moved");
+        world.ok(unprotect(pattern));
+        world.ok(push(branch, Some(2), Some(3), true));
+        world.ok(push(branch, Some(3), None, false));
+    }
+}
+
+#[test]
+fn protected_patterns_are_well_formed_and_few() {
+    let mut world = world();
+    for bad in ["", "a*b", "**", "a b", "refs/heads/main"] {
+        assert_eq!(world.refused(protect(bad)), "invalid", "{bad}");
+    }
+    world.ok(RepositoryAction::SetDefaultBranch { name: name("code"), branch: "trunk".into() });
+    assert!(world.ok(protect("trunk")).events.is_empty(), "a new default branch is protected, too");
+    for number in 2..100 {
+        world.ok(protect(&format!("b{number}")));
+    }
+    assert_eq!(world.refused(protect("*")), "invalid");
+}
+
+#[test]
+fn default_branch_is_built_before_older_builds_and_when_other_branches_fill_the_queue() {
+    let mut world = world();
+    let next = |world: &World| scheduler_input(&world.tables, |_| true).unwrap().schedule().assign[0].0;
+    world.ok(request("a", 1));
+    world.ok(request("b", 2));
+    let BuildId(first) = next(&world);
+    world.put(&PipelineLoad { open: OPEN_BUILDS_MAX, ..world.get(key("shop")) });
+    assert_eq!(world.refused(request("c", 3)), "too_many_open_builds");
+    world.ok(request("main", 4));
+    assert_eq!(next(&world), BuildId(first + 2));
+    // A fast-forward to a commit whose build is queued.
+    world.ok(request("main", 2));
+    assert_eq!(next(&world), BuildId(first + 1));
+}

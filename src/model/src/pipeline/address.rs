@@ -1,0 +1,163 @@
+//! Addresses of repositories that Groundswell does not host. Only a spelling that git, curl and ssh all read the same way passes, so that
+//! an operator's rule about a prefix holds. Knows nothing of which addresses an operator allows.
+
+use std::{fmt, net::Ipv6Addr, str::FromStr};
+
+/// The longest address, in bytes.
+const ADDRESS_BYTES_MAX: usize = 2000;
+
+/// The way in which git reaches a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Transport {
+    Https,
+    Ssh,
+    Http,
+    /// A folder of the machine that fetches.
+    File,
+}
+
+impl Transport {
+    /// Git's name of it, as in `GIT_ALLOW_PROTOCOL`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Transport::Https => "https",
+            Transport::Ssh => "ssh",
+            Transport::Http => "http",
+            Transport::File => "file",
+        }
+    }
+}
+
+/// Reason why a text is no address. It never repeats the text, which may hold a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    #[error("it is not a repository's address, such as `https://host/team/shop.git` or `git@host:team/shop.git`")]
+    Malformed,
+    #[error(
+        "it holds credentials, which every viewer would see; remove them, and ask the operator for a `[[git.credential]]` instead"
+    )]
+    Credentials,
+}
+
+/// The checked address of a repository. It holds no secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Address {
+    transport: Transport,
+    text: String,
+}
+
+impl Address {
+    /// The only transport that git may use for it.
+    pub fn transport(&self) -> Transport {
+        self.transport
+    }
+
+    /// The address for git; an absolute path for [`Transport::File`].
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Whether it is `prefix` or lies below it, by whole names: `https://host/team` has neither `https://host/teams` nor
+    /// `https://host/team.evil` below it.
+    pub fn is_below(&self, prefix: &Address) -> bool {
+        let is_whole = |rest: &str| rest.is_empty() || rest.starts_with('/') || prefix.text.ends_with(['/', ':']);
+        self.transport == prefix.transport && self.text.strip_prefix(&prefix.text).is_some_and(is_whole)
+    }
+}
+
+impl FromStr for Address {
+    type Err = AddressError;
+
+    fn from_str(text: &str) -> Result<Self, AddressError> {
+        let text = text.strip_prefix("file://").filter(|path| path.starts_with('/')).unwrap_or(text);
+        let (transport, authority, path) = split(text).ok_or(AddressError::Malformed)?;
+        let host = match authority.rsplit_once('@') {
+            Some((user, host)) if transport == Transport::Ssh && is_name(user) => host,
+            Some(_) => return Err(AddressError::Credentials),
+            None => authority,
+        };
+        let is_good = text.len() <= ADDRESS_BYTES_MAX && (transport == Transport::File || is_host(host)) && is_path(path);
+        if is_good { Ok(Self { transport, text: text.to_owned() }) } else { Err(AddressError::Malformed) }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// Returns transport, authority and path.
+fn split(text: &str) -> Option<(Transport, &str, &str)> {
+    if text.starts_with('/') {
+        return Some((Transport::File, "", text));
+    }
+    let Some((scheme, rest)) = text.split_once("://") else {
+        return text.split_once(':').map(|(authority, path)| (Transport::Ssh, authority, path));
+    };
+    let transport = [Transport::Https, Transport::Ssh, Transport::Http].into_iter().find(|known| known.name() == scheme)?;
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    Some((transport, authority, path))
+}
+
+/// Whether it can be a user or a host, and no option of ssh.
+fn is_name(name: &str) -> bool {
+    !name.is_empty() && !name.starts_with('-') && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}
+
+fn is_host(text: &str) -> bool {
+    let host = text.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(text, |(host, _)| host);
+    let in_brackets = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    is_name(host) || in_brackets.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
+}
+
+/// Whether a path leads nowhere but down. Of escapes only the space passes, which some forges have in names; `:` would name a helper program.
+fn is_path(path: &str) -> bool {
+    !path.starts_with('-')
+        && path.split('/').all(|part| !matches!(part, "." | ".."))
+        && path.split("%20").flat_map(str::chars).all(|c| c.is_alphanumeric() || "/._-~+".contains(c))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_has_one_transport() {
+        for (text, transport) in [
+            ("https://host:8443/my%20team/x.git", Transport::Https),
+            ("http://[::1]:7400/git/x", Transport::Http),
+            ("ssh://git@host:2222/~ada/x", Transport::Ssh),
+            ("git@host:team/x.git", Transport::Ssh),
+            ("/srv/x.git", Transport::File),
+            ("file:///srv/x.git", Transport::File),
+        ] {
+            assert_eq!(text.parse::<Address>().unwrap().transport(), transport, "{text}");
+        }
+    }
+
+    #[test]
+    fn address_that_runs_a_program_leaves_its_prefix_or_holds_credentials_is_refused() {
+        let programs = ["ext::sh -c id", "ext::id", "fd::17", "--upload-pack=x", "ssh://-oProxyCommand=id/x", "host:-x"];
+        let escapes = ["/srv/../etc", "https://h/a/%2e%2e/b", "https://h/a/..;/b", "https://h/a\\..", "https://h/x?token=1"];
+        let others = ["", "../x", "a/b:c", "git://h/x", "file://h/x", "HTTP://h/x", "https:///x", "https://h/a\nb", "u:p@h:x"];
+        for text in programs.iter().chain(&escapes).chain(&others) {
+            assert_eq!(text.parse::<Address>(), Err(AddressError::Malformed), "{text}");
+        }
+        for text in ["https://ada:secret@h/x", "https://secret@h/x", "ssh://git:secret@h/x"] {
+            assert_eq!(text.parse::<Address>(), Err(AddressError::Credentials), "{text}");
+        }
+    }
+
+    #[test]
+    fn prefix_matches_whole_names() {
+        let is_below = |text: &str, prefix: &str| text.parse::<Address>().unwrap().is_below(&prefix.parse().unwrap());
+        assert!(is_below("https://h/a/x", "https://h/a") && is_below("https://h/a/x", "https://h/"));
+        assert!(is_below("git@h:a/x", "git@h:") && is_below("file:///srv/x", "/srv/x"));
+        for other in ["https://h.evil/x", "https://h:444/x", "http://h/x"] {
+            assert!(!is_below(other, "https://h"), "{other}");
+        }
+        assert!(!is_below("/srv/github", "/srv/git") && !is_below("https://h/x", "https:"));
+    }
+}

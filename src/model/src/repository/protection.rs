@@ -1,0 +1,62 @@
+//! Protected branches: a push may create them and add commits, and neither rewrite nor delete them. Knows nothing of commits' ancestry.
+
+use crate::{
+    apply::context::{Context, invalid},
+    event::{DataKey, EventKind, Subject},
+    ids::RepositoryName,
+    rejection::{Rejection, RuleError},
+    repository::{RefUpdate, Repository},
+    tables::Tables,
+};
+
+/// The most names and patterns that a repository protects.
+const PROTECTED_MAX: usize = 100;
+
+/// Refuses an update that rewrites or deletes a protected branch.
+pub(super) fn check(repository: &Repository, update: &RefUpdate) -> Result<(), Rejection> {
+    let loses_commits = update.old.is_some() && (update.new.is_none() || update.is_forced);
+    let Some(branch) = update.name.strip_prefix("refs/heads/").filter(|_| loses_commits) else { return Ok(()) };
+    let covers = |pattern: &&String| pattern.strip_suffix('*').map_or(*pattern == branch, |start| branch.starts_with(start));
+    let Some(pattern) = repository.protected.iter().find(covers) else { return Ok(()) };
+    Err(Rejection::ProtectedBranch { repository: repository.name.clone(), branch: branch.to_owned(), pattern: pattern.clone() })
+}
+
+/// Protects the branches of a pattern. Protecting them again changes nothing.
+pub(super) fn protect<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RepositoryName,
+    pattern: &str,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Repository(name.clone());
+    let mut repository = context.repository(name)?;
+    if repository.protected.insert(pattern.to_owned()) {
+        if repository.protected.len() > PROTECTED_MAX {
+            return Err(invalid(
+                "branch",
+                format!("at most {PROTECTED_MAX} can be protected; use a pattern such as `release/*`"),
+            ));
+        }
+        context.tables.put(&repository)?;
+        context.event(subject.clone(), EventKind::RepositoryBranchProtected).data(DataKey::Ref, format!("refs/heads/{pattern}"));
+    }
+    Ok(subject)
+}
+
+/// Removes a pattern. One that is not there is refused: another may protect the same branch, and would go on doing so.
+pub(super) fn unprotect<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RepositoryName,
+    pattern: &str,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Repository(name.clone());
+    let mut repository = context.repository(name)?;
+    if !repository.protected.remove(pattern) {
+        return Err(invalid(
+            "branch",
+            format!("it is none of the protected names and patterns that `swell repo show {name}` lists"),
+        ));
+    }
+    context.tables.put(&repository)?;
+    context.event(subject.clone(), EventKind::RepositoryBranchUnprotected).data(DataKey::Ref, format!("refs/heads/{pattern}"));
+    Ok(subject)
+}
