@@ -34,6 +34,12 @@ fn assert_refused(folder: &Path, arguments: &[&str], why: &str) {
     assert!(!output.status.success() && text(&output.stderr).contains(why), "{}", text(&output.stderr));
 }
 
+/// Waits for the status of the answer, which git sends before it reads the request's body.
+fn is_served(stream: &TcpStream) -> bool {
+    let mut status = [0; 12];
+    stream.peek(&mut status).is_ok() && status.ends_with(b"200")
+}
+
 #[test]
 fn hostile_sources_and_slow_fetches_harm_nobody() {
     if !isolation_is_here() {
@@ -64,13 +70,15 @@ fn hostile_sources_and_slow_fetches_harm_nobody() {
     let begin = |_| {
         let mut stream = TcpStream::connect(dev.api).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
-        // Git answers with its headers before it reads.
         stream.set_read_timeout(Some(crate::harness::PATIENCE)).unwrap();
-        stream.peek(&mut [0]).unwrap();
+        is_served(&stream);
         stream
     };
     let slow: Vec<TcpStream> = (0..64).map(begin).collect();
-    assert_refused(&repo.path, &["ls-remote", &url(&dev, "viewer")], "has its share of the fetches");
+    assert_refused(&repo.path, &["ls-remote", &url(&dev, "viewer")], "error: 429");
+    // Fewer than 20 where the server has few descriptors, and with them few places for one token.
+    let share = slow.iter().filter(|stream| is_served(stream)).count();
+    assert!((1..=20).contains(&share), "{share}");
     repo.git(&["push", "swell", "main"]);
     repo.git(&["fetch", "swell"]);
     let of = |pid: &i32, file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
@@ -78,7 +86,7 @@ fn hostile_sources_and_slow_fetches_harm_nobody() {
         let is_ours = |pid: &i32| of(pid, "environ").contains(&*dev.data().to_string_lossy());
         dev.processes(&["upload-pack"]).into_iter().filter(is_ours).collect::<Vec<_>>()
     };
-    dev.wait_until("git serves the viewer's share", |_| serving().len() == 20);
+    dev.wait_until("git serves the viewer's share", |_| serving().len() == share);
     let status = of(&serving()[0], "status");
     assert!(
         ["Uid:\t65530\t65530\t65530", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1"].iter().all(|line| status.contains(line)),

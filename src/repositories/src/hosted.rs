@@ -253,7 +253,7 @@ impl HostedRepositories {
     }
 
     /// Makes the cache what is agreed now, from bundles where objects are missing, from nothing where it is lost or broken;
-    /// returns its folder, a bare repository that git can fetch from by path. While no ref moves it waits for nobody, starts no process and
+    /// returns its folder, a bare repository. While no ref moves it waits for nobody, starts no process and
     /// reads one record.
     ///
     /// Errors: `NoRepository` for a name that state does not know; `State`; `Io`; `Failed` when the bundles do not hold the refs.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use swell_model::principal::{Principal, Role};
 
-/// Places of each pool. The three together are fewer than the transfers that a server takes.
+/// Places of each pool. One is smaller than the fewest transfers that a server takes, and all three than the usual number.
 const POOL_SIZE: usize = 40;
 
 /// Requests that compete with each other, and with no others.
