@@ -86,7 +86,7 @@ fn build_beside_a_server_is_followed_through_kills_of_runner_and_server_and_ends
         assert_eq!(gate_processes(&dev), [waiting], "the phase outlives the {role}");
     }
     Dev::kill(waiting);
-    assert_eq!(numbers.collect::<Vec<_>>(), [40_001, 40_002]);
+    assert_eq!(numbers.collect::<Vec<_>>(), [40_001, 40_002], "{}", dev.ok(&["logs", &id, "--tail", "12"]));
     assert!(follower.wait().unwrap().success());
     assert_built_once(&dev, &id);
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use tokio::{sync::watch, task::JoinSet, time::sleep};
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{AttemptJob, Attempts, client::ApiClient};
 use swell_model::build::{
@@ -41,6 +41,8 @@ struct Converger {
     fenced: BTreeSet<AttemptKey>,
     /// Each ends with the next state of its attempt; None where nothing is left of it.
     tasks: JoinSet<(AttemptKey, Option<Local>)>,
+    /// Tracks the runs of attempts, which end a moment after this is dropped.
+    runs: TaskTracker,
 }
 
 /// Converges on `assignments` until their sender is gone, and says in `status` what it works on. Before the first it touches nothing.
@@ -49,9 +51,10 @@ pub(super) async fn converge(
     client: Arc<ApiClient>,
     mut assignments: watch::Receiver<Option<Vec<Assignment>>>,
     status: watch::Sender<Option<RunnerStatus>>,
+    runs: TaskTracker,
 ) {
     let local = attempts.on_disk().into_iter().map(|attempt| (attempt, Local::Idle)).collect();
-    let mut this = Converger { attempts, client, local, fenced: BTreeSet::new(), tasks: JoinSet::new() };
+    let mut this = Converger { attempts, client, local, fenced: BTreeSet::new(), tasks: JoinSet::new(), runs };
     let mut tick = Box::pin(sleep(TICK));
     loop {
         if let Some(assigned) = &*assignments.borrow_and_update() {
@@ -112,8 +115,9 @@ impl Converger {
         self.local.insert(key, Local::Running(stop));
         let (attempts, job) =
             (self.attempts.clone(), AttemptJob { build, attempt, file, source: self.client.git_source(&source) });
+        let run = self.runs.track_future(async move { attempts.run(job, stopped).await });
         self.tasks.spawn(async move {
-            let is_settled = contained(key, async move { attempts.run(job, stopped).await }).await.unwrap_or(false);
+            let is_settled = contained(key, run).await.unwrap_or(false);
             (key, Some(if is_settled { Local::Settled } else { Local::Interrupted }))
         });
     }
@@ -169,7 +173,8 @@ mod tests {
         let hold = attempts.hold((BuildId(1), 1)).await;
 
         let ((_assign, assignments), (status, mut statuses)) = (watch::channel(Some(Vec::new())), watch::channel(None));
-        let _task = AbortOnDropHandle::new(tokio::spawn(converge(attempts.clone(), client, assignments, status)));
+        let _task =
+            AbortOnDropHandle::new(tokio::spawn(converge(attempts.clone(), client, assignments, status, TaskTracker::new())));
         let mut until = async |accepts_work| {
             let wanted = Some(RunnerStatus { attempts: BTreeSet::new(), accepts_work });
             timeout(PATIENCE, statuses.wait_for(|status| *status == wanted)).await.unwrap().unwrap();

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::sync::watch;
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{AbortOnDropHandle, TaskTracker},
+};
 
 use super::{AttemptError, Attempts, AttemptsOptions, client::ApiClient, converge::converge, session::Connection};
 use swell_git::Mirrors;
@@ -50,16 +53,21 @@ pub async fn run(
     let attempts = Attempts::open(options, mirrors, client.clone()).await?;
     let (assignments, status) = (watch::Sender::new(None), watch::Sender::new(None));
     let connection = Connection { client, resources, logs: Arc::new(attempts.clone()), assignments, status };
-    tokio::select! {
-        () = stop.cancelled() => {}
-        ended = connection.keep(&servers) => ended.map_err(RunnerError::Token)?,
-        () = keep_converging(&attempts, &connection) => {}
-    }
-    Ok(())
+    let tasks = TaskTracker::new();
+    let ended = tokio::select! {
+        () = stop.cancelled() => Ok(()),
+        ended = connection.keep(&servers) => ended.map_err(RunnerError::Token),
+        () = keep_converging(&attempts, &connection, &tasks) => Ok(()),
+    };
+    // They are aborted by now. One that outlived this would take the errors of a runtime that shuts down for the loss of its attempt.
+    tasks.close();
+    tasks.wait().await;
+    ended
 }
 
-async fn keep_converging(attempts: &Attempts, Connection { client, assignments, status, .. }: &Connection) {
-    let start = || tokio::spawn(converge(attempts.clone(), Arc::clone(client), assignments.subscribe(), status.clone()));
+async fn keep_converging(attempts: &Attempts, Connection { client, assignments, status, .. }: &Connection, tasks: &TaskTracker) {
+    let start =
+        || tasks.spawn(converge(attempts.clone(), Arc::clone(client), assignments.subscribe(), status.clone(), tasks.clone()));
     while let Err(error) = AbortOnDropHandle::new(start()).await {
         tracing::error!(%error, "runner failed, adopting its attempts again");
         tokio::time::sleep(RESTART_AFTER).await;
