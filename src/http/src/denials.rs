@@ -75,7 +75,9 @@ async fn propose(proposer: Arc<dyn Proposer>, shared: Arc<(Mutex<Window>, Notify
         }
         let due = window.lock().unwrap_or_else(PoisonError::into_inner).take(has_ended);
         for Entry { sender, denial, request, count } in due {
-            tracing::warn!(%sender, origin = ?sender.origin, reason = denial.name(), request, count, "access denied");
+            let token = sender.origin.as_ref().and_then(|origin| origin.token).map(|token| token.to_string());
+            let address = sender.origin.as_ref().map(|origin| origin.address.to_string());
+            tracing::warn!(%sender, token, address, reason = denial.name(), request, count, "access denied");
             if let Err(error) =
                 proposer.propose(Proposal::new(TokenAction::RecordDenial { denial, request, count }, sender)).await
             {

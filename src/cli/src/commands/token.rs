@@ -114,7 +114,9 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
         TokenCommand::Revoke(args) => change(&client, args, "revoke", json!({})).await?,
     };
     let tokens: Vec<Token> = views::read_all(&items)?;
-    let expiring = tokens.iter().filter(|token| token.state == "expiring").count() as u64;
+    // A server lets its own expire only once it has replaced them.
+    let expiring =
+        tokens.iter().filter(|token| token.state == "expiring" && !token.created_by.starts_with("system:")).count() as u64;
     let header = ["ID", "NAME", "ROLE", "STATE", "EXPIRES", "BOUND TO", "CREATED BY"];
     let rows = tokens.into_iter().map(|token| row(context, token));
     context.output.result(&json!({ "items": items }), || table(header, rows, "no such tokens"))?;
