@@ -22,7 +22,6 @@ impl Running {
         command.args(["agent", "--name", name, "--label", "tier=spare", "--ports", &ports, "--config", "/dev/null"]);
         command.arg("--id-claims").arg(dev.data().join("ids"));
         command.args(["--server", &dev.api.to_string(), "--data"]).arg(dev.data().join("agents/spare")).args(more);
-        command.arg("--service-data").arg(dev.data().join("services/spare")).arg("--id-claims").arg(dev.data().join("ids"));
         Self(command.env("SWELL_TOKEN", token).stdin(Stdio::null()).stderr(dev.log_file()).spawn().unwrap())
     }
 
