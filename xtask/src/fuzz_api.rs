@@ -58,7 +58,7 @@ pub fn run_isolated(arguments: &[&str]) -> Result<()> {
     let document = cluster.get("/openapi.json")?;
     let operations = document.to_string().matches("\"responses\":").count();
     let mut command = Command::new(environment()?.join("bin/schemathesis"));
-    command.env_clear().env("SWELL_TOKEN", cluster.token("admin")).current_dir(&folder);
+    command.env_clear().env("SWELL_TOKEN", cluster.admin_token()).current_dir(&folder);
     let spare = cluster.json(&["token", "create", "spare", "--role", "viewer"])?;
     command.env("SPARE_TOKEN_ID", spare["id"].as_str().context("a token without an id")?);
     command.arg("--config-file").arg(steps::root().join("xtask/schemathesis.toml"));
