@@ -389,9 +389,12 @@ const STEPS: [&str; 6] =
 /// The commands that take something from every target (docs/adr/0016-names-stay-keys.md).
 const REMOVALS: [&str; 5] = ["undeploy", "environment rename", "environment removal", "pipeline rename", "pipeline removal"];
 
+/// The commands that read the members of an environment for a restart (docs/adr/0017-health-restarts-and-logs.md).
+const RESTARTS: [&str; 2] = ["restart of one target", "step of a restart"];
+
 /// The fleets above fit into one chunk, and do not show what grows with the number of chunks.
 #[test]
-fn only_steps_of_a_rollout_and_removals_cost_more_with_each_chunk_of_targets() {
+fn only_steps_of_a_rollout_restarts_and_removals_cost_more_with_each_chunk_of_targets() {
     let worlds = [1, 3].map(|chunks| {
         let (mut world, file) = World::with_fleet(chunks * CHUNK_TARGETS, FILE);
         world.ok(RepositoryAction::Create { name: name("site"), default_branch: "main".into() });
@@ -405,6 +408,8 @@ fn only_steps_of_a_rollout_and_removals_cost_more_with_each_chunk_of_targets() {
             10
         } else if REMOVALS.contains(command) {
             5
+        } else if RESTARTS.contains(command) {
+            2
         } else {
             0
         };
