@@ -326,7 +326,7 @@ async fn rollback_finds_environment_and_release_or_names_choices() {
 #[tokio::test(flavor = "multi_thread")]
 async fn log_is_readable_during_and_after_attempt() {
     let server = fleet(1).await;
-    let resources = swell_model::build::Resources::default();
+    let resources = swell_model::build::Resources::asked_by(&Default::default());
     server.apply(FleetAction::RegisterRunner { name: name("r1"), resources }).await;
     let build = server.done("/v1/builds", json!({ "pipeline": "shop", "commit": "1".repeat(40) })).await;
     assert_eq!(build["waits_for"], "its turn on runner r1");
