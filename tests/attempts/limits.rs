@@ -64,8 +64,9 @@ async fn checkout_of_one_blob_under_many_names_ends_at_the_disk() {
     needs_isolation!();
     let place = Place::new(&file("disk = '16MiB'", "true", "true")).await;
     let repository = place.root.join("repository");
-    fs::write(repository.join("zeros"), vec![0; 4 << 20]).unwrap();
-    let blob = git(&repository, &["hash-object", "-w", "zeros"]);
+    // Not zeros, of which git makes holes.
+    fs::write(repository.join("blob"), vec![1; 4 << 20]).unwrap();
+    let blob = git(&repository, &["hash-object", "-w", "blob"]);
     let entries: Vec<_> = (0..50).map(|name| format!("100644,{blob},{name}")).collect();
     let entries = entries.iter().flat_map(|entry| ["--cacheinfo", entry]);
     git(&repository, &["update-index", "--add"].into_iter().chain(entries).collect::<Vec<_>>());
