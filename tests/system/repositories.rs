@@ -121,6 +121,12 @@ fn pusher_is_told_of_shallow_skipped_and_protected_branches() {
     }
     assert_eq!(repo.git(&["ls-remote", "swell"]), before);
 
+    let orphan = repo.git(&["commit-tree", "main^{tree}", "-m", "forged"]).trim().to_owned();
+    repo.git(&["replace", "--graft", &orphan, "main"]);
+    repo.git(&["push", "swell", &format!("refs/replace/{orphan}")]);
+    assert_refused(&repo.path, &["push", "swell", &format!("+{orphan}:main")], "is protected");
+    repo.git(&["push", "swell", &format!(":refs/replace/{orphan}")]);
+
     for branch in ["main", "release/*"] {
         dev.ok(&["repo", "unprotect", "shop", branch]);
     }

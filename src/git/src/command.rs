@@ -156,6 +156,8 @@ impl Git {
             .env("GIT_TERMINAL_PROMPT", "0")
             .env("GIT_ASKPASS", "/bin/false")
             .env("GIT_LITERAL_PATHSPECS", "1")
+            // A pushed `refs/replace/…` would give any commit other parents or files.
+            .env("GIT_NO_REPLACE_OBJECTS", "1")
             .env("GIT_ALLOW_PROTOCOL", "")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
