@@ -104,6 +104,7 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     assert_ne!(run(evil, "id -u"), run(shop, "id -u"));
     assert_eq!(run(evil, "id -un; id -Gn"), "swell-evil\nswell-evil");
     assert_eq!(run(evil, RIGHTS), rights(0));
+    assert_eq!(run(evil, "ls /proc/self/fd | xargs"), "0 1 2 3", "no descriptor leads out");
     let agent = target.data_dir.display();
     let of_agent =
         ["desired", "pipelines/shop", "pipelines/evil/instances", "../agent.toml"].map(|path| format!("{agent}/{path}"));
@@ -196,7 +197,7 @@ async fn service_that_is_granted_more_has_exactly_that() {
         read_only = ['{folder}']
         groups = ['daemon']
         capabilities = ['CAP_NET_BIND_SERVICE']
-        syscalls = ['adjtimex', 'personality']"
+        syscalls = ['chroot', 'personality']"
     );
     let mut target = Target::in_folder(root, "data", &[&server], &policy);
     let asked = json!({ "user": "nobody", "ports": { "http": shop }, "data": [format!("{folder}/srv/db")] });
@@ -215,7 +216,7 @@ async fn service_that_is_granted_more_has_exactly_that() {
     assert_says(shop, &format!("touch {folder}/planted"), "Read-only file system");
     assert_says(plain, &format!("cat {folder}/note"), "No such file");
     for (call, granted) in
-        [(format!("{} 0", nix::libc::SYS_adjtimex), "Bad address"), (format!("{} 262144", nix::libc::SYS_personality), "ok")]
+        [(format!("{} 0", nix::libc::SYS_chroot), "Bad address"), (format!("{} 262144", nix::libc::SYS_personality), "ok")]
     {
         assert_eq!([shop, plain].map(|port| run(port, &format!("./call {call}"))), [granted, "Function not implemented"]);
     }
