@@ -28,7 +28,7 @@ use swell_model::{
 use swell_projections::routes::{GatewayRoutes, Routes, Step};
 use swell_raft::{FeedItem, Node, View};
 
-use super::{disconnect_reason::DisconnectReason, restored_state, supervise::blocking};
+use super::{disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text, supervise::blocking};
 use known::KnownGateways;
 pub(super) use obeyed::GATEWAY_GRACE;
 use obeyed::ObeyedRoutes;
@@ -129,6 +129,11 @@ impl GatewaySessions {
         if hello.version != PROTOCOL_VERSION {
             tracing::warn!(gateway = %hello.name, version = hello.version, "gateway refused, it speaks another version");
             send(link, ServerToGateway::Refused(Refusal::Version { server: PROTOCOL_VERSION })).await.ok();
+            return;
+        }
+        if let Err(refusal) = check_text("id", &hello.gateway.0).and(check_text("zone", &hello.zone)) {
+            tracing::warn!(gateway = %hello.name, ?refusal, "gateway refused");
+            send(link, ServerToGateway::Refused(refusal)).await.ok();
             return;
         }
         let Some(session) = Session::open(Arc::clone(&self.0), &hello) else {

@@ -42,6 +42,7 @@ mod rollout;
 mod runner_liveness;
 mod runner_sessions;
 mod scheduler;
+mod session_bounds;
 mod sessions;
 mod skipped_pushes;
 mod stragglers;

@@ -16,6 +16,12 @@ struct Part {
     hash: [u8; 16],
 }
 
+fn name_hash(pipeline: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    pipeline.hash(&mut hasher);
+    hasher.finish()
+}
+
 /// The parts of what state holds of each target, dense by target number, in the order of their pipelines' hashes.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Observations(Vec<Vec<Part>>);
@@ -52,6 +58,17 @@ impl Observations {
         ReportsHash(parts.fold(0, |sum, part| sum.wrapping_add(u128::from_le_bytes(part.hash))))
     }
 
+    /// The number of pipelines on which state holds a report of `target`.
+    pub fn count(&self, target: u32) -> usize {
+        self.0.get(target as usize).map_or(0, Vec::len)
+    }
+
+    /// Whether state holds a report of `target` on `pipeline`.
+    pub fn has(&self, target: u32, pipeline: &str) -> bool {
+        let parts = self.0.get(target as usize);
+        parts.is_some_and(|parts| parts.binary_search_by_key(&name_hash(pipeline), |part| part.pipeline).is_ok())
+    }
+
     fn put(&mut self, observation: &Observation) {
         let mut part = ReportsHash::default();
         part.add(&observation.report);
@@ -63,9 +80,7 @@ impl Observations {
         if self.0.len() <= index {
             self.0.resize_with(index + 1, Vec::new);
         }
-        let mut hasher = DefaultHasher::new();
-        pipeline.hash(&mut hasher);
-        let (parts, pipeline) = (&mut self.0[index], hasher.finish());
+        let (parts, pipeline) = (&mut self.0[index], name_hash(pipeline));
         let part = part.map(|part| Part { pipeline, hash: part.0.to_le_bytes() });
         match (parts.binary_search_by_key(&pipeline, |known| known.pipeline), part) {
             (Ok(place), Some(part)) => parts[place] = part,

@@ -13,7 +13,11 @@ use super::{
     outbox::{End, Outbox, Pending},
     shared::Shared,
 };
-use crate::{disconnect_reason::DisconnectReason, restored_state};
+use crate::{
+    disconnect_reason::DisconnectReason,
+    restored_state,
+    session_bounds::{bound_reports, check_text},
+};
 use swell_model::{
     command::FleetAction,
     digest::Digest,
@@ -103,6 +107,7 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Server
     if version != PROTOCOL_VERSION {
         return Err(ServerToAgent::Refused(Refusal::Version { server: PROTOCOL_VERSION }));
     }
+    check_text("id", &agent.0).map_err(ServerToAgent::Refused)?;
     // The newest is sent away, so that those who are here are served.
     let busy = ServerToAgent::Busy { retry_after: BUSY_FOR };
     let opening = async {
@@ -201,8 +206,12 @@ async fn receive(
     incoming: &mut BoxStream<'static, AgentToServer>,
 ) -> DisconnectReason {
     let credits = Arc::new(Semaphore::new(CREDITS));
-    while let Some(message) = incoming.next().await {
+    while let Some(mut message) = incoming.next().await {
         outbox.frame_received(shared.sessions.now());
+        if let AgentToServer::Report { reports, .. } = &mut message {
+            let projections = shared.view.read();
+            bound_reports(reports, target, &projections.observations, || projections.assignments.pipelines(target));
+        }
         if let (Some(returning), AgentToServer::Report { sequence, reports }) = (&mut returning, &message) {
             returning.report(*sequence, reports);
         }

@@ -1,5 +1,6 @@
 //! Sessions over a real node, with channels for connections.
 
+mod bounds;
 mod releases;
 
 use std::{collections::BTreeSet, time::Duration};

@@ -1,0 +1,35 @@
+//! Agents and gateways that were taken over, and try to fill a server.
+
+use super::*;
+use crate::session_bounds::REPORTED_PIPELINES_MAX;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn machine_fills_no_server_with_a_long_id_or_made_up_pipelines() {
+    let (server, long) = (Server::start().await, "a".repeat(100_000));
+    let answer = server.connect(hello(&long, 1)).receive().await;
+    assert!(matches!(answer, Some(ServerToAgent::Refused(Refusal::Rejected { .. }))), "{answer:?}");
+
+    let mut agent = server.connect(hello("a", 1));
+    agent.welcome().await;
+    agent.desired().await;
+    for (sequence, progress) in [(1, Progress::Starting), (2, Progress::Healthy)] {
+        let made_up = |number| Report { pipeline: name(&format!("p{sequence}-{number}")), ..report(progress) };
+        let reports = [report(progress)].into_iter().chain((0..1000).map(made_up)).collect();
+        agent.sending.send(AgentToServer::Report { sequence, reports }).await.unwrap();
+        assert_eq!(agent.receive().await, Some(ServerToAgent::Acknowledged { sequence }));
+        assert_eq!(agent.receive().await, Some(ServerToAgent::Routed { sequence }));
+        let kept: Vec<Observation> = server.node.view().scan(&Scan::all(), 5000).unwrap();
+        assert_eq!(kept.len(), REPORTED_PIPELINES_MAX);
+        assert!(kept.iter().any(|kept| kept.report == report(progress)), "a known pipeline is still heard of");
+        let is_shown = async {
+            while server.sessions.agents.view.read().observations.count(0) < kept.len() {
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(PATIENCE, is_shown).await.unwrap();
+    }
+
+    let mut gateway = server.connect_gateway(GatewayHello { gateway: GatewayId(long), ..server.outdated_gateway().await });
+    let answer = timeout(PATIENCE, gateway.receiving.next()).await.unwrap();
+    assert!(matches!(answer, Some(ServerToGateway::Refused(Refusal::Rejected { .. }))), "{answer:?}");
+}
