@@ -2,6 +2,7 @@
 //! fields. Knows nothing of what is printed.
 
 use std::{
+    borrow::Cow,
     fmt,
     io::{self, IsTerminal as _, Write},
     str::FromStr,
@@ -149,7 +150,7 @@ impl Output {
     /// Prints text to standard output.
     pub fn print(&self, text: &str) -> Result<()> {
         let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
-        out.write_all(text.as_bytes())?;
+        out.write_all(harmless(text, self.color).as_bytes())?;
         Ok(out.flush()?)
     }
 
@@ -163,7 +164,7 @@ impl Output {
     /// Prints a line to standard error, also with `--quiet`. A closed standard error is ignored: there is nowhere left to report it.
     pub fn error_line(&self, line: impl AsRef<str>) {
         let mut err = self.err.lock().unwrap_or_else(PoisonError::into_inner);
-        err.write_all(format!("{}\n", line.as_ref()).as_bytes()).and_then(|()| err.flush()).ok();
+        err.write_all(format!("{}\n", harmless(line.as_ref(), self.color)).as_bytes()).and_then(|()| err.flush()).ok();
     }
 
     /// `text` in the color of its tone.
@@ -181,6 +182,22 @@ impl Output {
     pub fn state(&self, state: &str) -> String {
         self.paint(tone_of(state), state)
     }
+}
+
+/// The sequences that [`Output::paint`] writes.
+const COLORS: [&str; 5] = ["\u{1b}[0m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m", "\u{1b}[33m"];
+
+/// Spells out control characters, so that no text of a developer or a target commands the reader's terminal. The spelling is that of JSON,
+/// which so keeps its meaning. Line breaks and tabs stay, and with `color` our own colors.
+pub(crate) fn harmless(text: &str, color: bool) -> Cow<'_, str> {
+    let (mut spelled, mut done) = (String::new(), 0);
+    for (at, c) in text.char_indices().filter(|(_, c)| c.is_control() && !matches!(c, '\n' | '\t')) {
+        if !(color && COLORS.iter().any(|code| text[at..].starts_with(code))) {
+            spelled += &format!("{}\\u{:04x}", &text[done..at], u32::from(c));
+            done = at + c.len_utf8();
+        }
+    }
+    if done == 0 { Cow::Borrowed(text) } else { Cow::Owned(spelled + &text[done..]) }
 }
 
 /// The color of a state, by its name in the API.
@@ -258,6 +275,19 @@ mod tests {
         assert!(!Surroundings { out_is_terminal: false, ..terminal }.color(ColorChoice::Auto));
         assert!(Surroundings { no_color: true, ..terminal }.color(ColorChoice::Always));
         assert!(!terminal.color(ColorChoice::Never));
+    }
+
+    #[test]
+    fn text_of_others_does_not_command_the_terminal() -> io::Result<()> {
+        let (printed, pipe) = io::pipe()?;
+        let (out, err) = (Box::new(pipe.try_clone()?), Box::new(pipe));
+        let output = Output::new(false, false, Surroundings::default(), ColorChoice::Always, out, err);
+        let colors = [Tone::Good, Tone::Bad, Tone::Notice, Tone::Faint].map(|tone| output.paint(tone, "é")).concat();
+        assert!(output.print(&format!("{colors}\u{1b}]52;c;aWQK\u{7}\t")).is_ok());
+        output.error_line("\r\u{9b}2J\u{1b}[8m");
+        drop(output);
+        assert_eq!(io::read_to_string(printed)?, colors + "\\u001b]52;c;aWQK\\u0007\t\\u000d\\u009b2J\\u001b[8m\n");
+        Ok(())
     }
 
     #[test]

@@ -7,7 +7,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use super::{lines, resource::FollowedResource};
 use crate::{
     human,
-    output::{Output, Tone, tone_of},
+    output::{Output, Tone, harmless, tone_of},
     views::{Build, Rollout},
 };
 use swell_model::rollout::WaveStatus;
@@ -61,14 +61,14 @@ impl Tree {
                 self.waves(output, rollout);
             }
         }
-        let foot = resource.waiting().map(|waiting| output.paint(Tone::Faint, &waiting));
+        let foot = resource.waiting().map(|waiting| output.paint(Tone::Faint, &harmless(&waiting, false)));
         self.foot.set_message(foot.unwrap_or_default());
     }
 
     /// Prints a line above the tree.
     pub fn note(&self, line: &str) {
         // Progress that cannot be drawn is no reason to stop following.
-        self.multi.println(line).ok();
+        self.multi.println(harmless(line, true)).ok();
     }
 
     /// Stops redrawing and leaves the last state on the screen.
