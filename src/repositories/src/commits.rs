@@ -131,10 +131,22 @@ impl Commits {
     }
 }
 
-/// The full names that a short one may mean, in git's order.
+/// The full names that a short one may mean. Unlike in git the branch comes first: any developer can push a tag with the name of a
+/// protected branch.
 fn candidates(name: &str) -> Vec<String> {
     if name.starts_with("refs/") {
         return vec![name.to_owned()];
     }
-    vec![format!("refs/tags/{name}"), format!("refs/heads/{name}")]
+    vec![format!("refs/heads/{name}"), format!("refs/tags/{name}")]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tag_does_not_stand_in_for_the_branch_of_its_name() {
+        assert_eq!(candidates("main"), ["refs/heads/main", "refs/tags/main"]);
+        assert_eq!(candidates("refs/tags/main"), ["refs/tags/main"]);
+    }
 }
