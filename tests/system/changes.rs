@@ -20,7 +20,7 @@ impl Running {
         let ports = format!("{}-{}", dev.first_port + 1200, dev.first_port + 1299);
         let mut command = Command::new(SWELL);
         command.args(["agent", "--name", name, "--label", "tier=spare", "--ports", &ports, "--config", "/dev/null"]);
-        command.arg("--id-claims").arg(dev.data().join("ids"));
+        command.arg("--service-data").arg(dev.data().join("services/spare")).arg("--id-claims").arg(dev.data().join("ids"));
         command.args(["--server", &dev.api.to_string(), "--data"]).arg(dev.data().join("agents/spare")).args(more);
         Self(command.env("SWELL_TOKEN", token).stdin(Stdio::null()).stderr(dev.log_file()).spawn().unwrap())
     }
@@ -123,7 +123,8 @@ fn targets_come_go_and_are_renamed_without_a_failed_request() {
     let said = dev.fails(&["env", "rename", "production", "live"], 2);
     assert!(said.contains("the sections for production in the pipeline file of hello"), "{said}");
     dev.ok(&["env", "rename", "production", "live", "--yes"]);
-    assert!(dev.ok(&["history", "hello"]).contains("r1") && dev.ok(&["why", "r1"]).contains("production"));
+    let (history, why) = (dev.ok(&["history", "hello"]), dev.ok(&["why", "r1"]));
+    assert!(history.contains("r1") && history.contains("production") && why.contains("deployed"), "{history}{why}");
     dev.ok(&["deploy", "hello", "-e", "live"]);
     dev.wait_until("it answers under the new name", |dev| matches!(ask(dev.gateway, "web.hello.live", "/"), Ok((200, _))));
     dev.stop();

@@ -186,9 +186,13 @@ async fn events_of(server: &Server, path: &str) -> Vec<String> {
 async fn new_pipeline_does_not_list_the_archived_builds_of_a_former_one_of_its_name() {
     let server = Server::start().await;
     let former = canceled(&server, "shop", 2).await;
-    archive(&server, &former).await;
+    archive(&server, &former[..1]).await;
     server.apply(PipelineAction::Remove { name: "shop".parse().unwrap() }).await;
-    let own = canceled(&server, "shop", 1).await;
-    archive(&server, &own).await;
-    assert_eq!(listed(&server, "/v1/builds?pipeline=shop").await, [own[0].to_string()]);
+    // One step deletes the other build, and the next frees the name.
+    for _ in 0..2 {
+        server.apply(ClusterAction::CleanUp { subject: Subject::Pipeline("shop".parse().unwrap()) }).await;
+    }
+    let own = canceled(&server, "shop", 2).await;
+    archive(&server, &own[..1]).await;
+    assert_eq!(listed(&server, "/v1/builds?pipeline=shop").await, [own[1], own[0]].map(|id| id.to_string()));
 }
