@@ -123,9 +123,8 @@ fn pusher_is_told_of_shallow_skipped_and_protected_branches() {
 
     let orphan = repo.git(&["commit-tree", "main^{tree}", "-m", "forged"]).trim().to_owned();
     repo.git(&["replace", "--graft", &orphan, "main"]);
-    repo.git(&["push", "swell", &format!("refs/replace/{orphan}")]);
+    assert_refused(&repo.path, &["push", "swell", &format!("refs/replace/{orphan}")], "is not kept here");
     assert_refused(&repo.path, &["push", "swell", &format!("+{orphan}:main")], "is protected");
-    repo.git(&["push", "swell", &format!(":refs/replace/{orphan}")]);
 
     for branch in ["main", "release/*"] {
         dev.ok(&["repo", "unprotect", "shop", branch]);

@@ -231,7 +231,8 @@ fn text(context: &Context, pipeline: &Pipeline) -> String {
     ]) + &skipped_pushes(context, &pipeline.skipped_pushes)
 }
 
-fn skipped_pushes(context: &Context, pushes: &[views::SkippedPush]) -> String {
+/// A table of the pushes that led to no build, after an empty line; nothing where there are none.
+pub fn skipped_pushes(context: &Context, pushes: &[views::SkippedPush]) -> String {
     if pushes.is_empty() {
         return String::new();
     }

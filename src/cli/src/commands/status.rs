@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::overview;
+use super::{overview, pipeline::skipped_pushes};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -41,8 +41,9 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         }
         let pipeline = client.get(&["v1", "pipelines", &id], &[]).await?;
         let mut value = overview::overview(&client, Some(&id)).await?;
+        let skipped = views::read::<views::Pipeline>(&pipeline)?.skipped_pushes;
         value["pipeline"] = pipeline;
-        context.output.result(&value, || overview::text(context, &value))?;
+        context.output.result(&value, || overview::text(context, &value) + &skipped_pushes(context, &skipped))?;
         return Ok(Exit::Done);
     };
     let first = client.get(&["v1", kind.collection(), &id], &[]).await?;
