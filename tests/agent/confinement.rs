@@ -90,6 +90,7 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let (ports, evil) = (free_ports(), free_port());
+    let _inherited = nix::unistd::dup(fs::File::open("/").unwrap()).unwrap();
     let data = json!({ "data": ["state"] });
     server.want(&target.name, &[shell(&server, "shop", 1, &ports, data.clone()), shell(&server, "evil", 1, &[evil], data)]);
     target.start();

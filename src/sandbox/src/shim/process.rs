@@ -8,7 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use nix::sched::{CloneFlags, setns, unshare};
+use nix::{
+    errno::Errno,
+    sched::{CloneFlags, setns, unshare},
+};
 
 use super::{
     child::{self, Child},
@@ -74,6 +77,10 @@ pub(super) fn join(dir: &Path, spec: &ShimSpec, process: &ProcessSpec) -> Result
 
 /// Gives up everything that was not granted. The user comes last: from then on its other processes can reach this one.
 fn confine(spec: &ShimSpec, process: &ProcessSpec, credentials: &Credentials, binding: Binding<'_>) -> Result<(), String> {
+    // A descriptor that the agent inherited may lead out of the instance's root.
+    // SAFETY: plain numbers, as close_range(2) documents; nothing is closed before the command is executed.
+    let marked = unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
+    Errno::result(marked).map_err(|errno| format!("closing descriptors: {errno}"))?;
     child::limit_open_files(spec.limits.nofile)?;
     filters::install(&process.syscalls, binding)?;
     credentials.assume()
