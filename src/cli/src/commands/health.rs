@@ -6,7 +6,14 @@ use crate::{context::Context, follow::failed_targets, human, views::Deployment};
 /// The columns RELEASE, HEALTH and RESTARTS. Where targets are not all on the stable release, each release has its number of them.
 pub fn columns(context: &Context, deployment: &Deployment) -> [String; 3] {
     let health = &deployment.health;
-    let releases = if health.versions.iter().all(|version| Some(&version.release) == deployment.stable.as_ref()) {
+    // A target is also healthy while its former instances serve, which says nothing for the release that it tries.
+    let releases = if health.healthy > health.versions.iter().map(|version| version.healthy).sum::<u64>()
+        && !health.versions.is_empty()
+    {
+        let each =
+            health.versions.iter().map(|version| format!("{} ({}/{} ready)", version.release, version.healthy, version.targets));
+        each.collect::<Vec<_>>().join(", ")
+    } else if health.versions.iter().all(|version| Some(&version.release) == deployment.stable.as_ref()) {
         or_dash(deployment.stable.clone())
     } else {
         health.versions.iter().map(|version| format!("{} ({})", version.release, version.targets)).collect::<Vec<_>>().join(", ")

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::choose;
 use crate::{
+    config::Origin,
     context::Context,
     credentials,
     failure::{Exit, Failure, Result, file_error},
@@ -38,6 +39,12 @@ pub async fn run(context: &Context, _: LoginArgs) -> Result<Exit> {
     context.output.result(&result, || {
         format!("logged in to {} as {}:{}; token stored in {}\n", client.addr(), who.role, who.name, path.display())
     })?;
+    if context.settings.get("addr").is_some_and(|addr| matches!(addr.origin, Origin::Flag(_))) {
+        let addr = client.addr();
+        context.output.progress(format!(
+            "to leave out --addr, run `export SWELL_ADDR={addr}`, or set `addr` in ~/.config/swell/config.toml"
+        ));
+    }
     Ok(Exit::Done)
 }
 

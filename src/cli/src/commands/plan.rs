@@ -60,7 +60,10 @@ fn text(plan: &Plan) -> String {
     let mut put = |line: std::fmt::Arguments<'_>| out.write_fmt(format_args!("{line}\n")).unwrap_or_default();
     let stable = plan.stable.as_deref().unwrap_or("nothing");
     if plan.stable.as_ref() == Some(&plan.release) {
-        put(format_args!("{} already runs {}: a {} would restart it", plan.environment, plan.release, plan.purpose));
+        put(format_args!(
+            "{} already runs {}: a {} restarts nothing; `swell restart` does",
+            plan.environment, plan.release, plan.purpose
+        ));
     } else {
         put(format_args!("{}: {stable} -> {} ({}, {})", plan.environment, plan.release, plan.purpose, plan.settings.strategy));
     }

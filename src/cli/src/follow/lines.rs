@@ -79,7 +79,8 @@ fn attempt_changes(id: &str, old: Option<&Attempt>, new: &Attempt) -> Vec<String
 fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
     let mut lines = Vec::new();
     let id = &new.id;
-    if old.is_none() {
+    // A rollout has no targets or waves before it starts.
+    if !new.waves.is_empty() && old.is_none_or(|old| old.waves.is_empty()) {
         let waves = human::count(new.waves.len() as u64, "wave");
         let least = new
             .timing

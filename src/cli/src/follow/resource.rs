@@ -200,6 +200,7 @@ fn rollout_sentence(rollout: &Rollout) -> String {
             format!("{by} replaced the rollout of {release} in {environment}")
         }
         Some(RolloutState::Canceled) => format!("{release} was not deployed to {environment}"),
+        _ if rollout.total == 0 => return format!("{id}: {release} to {environment}: {}", rollout.state),
         _ => return format!("{id}: {release} to {environment}, {targets}: {}", rollout.state),
     };
     format!("{id}: {}: {end}{}", rollout.state, took(rollout.created_at, rollout.ended_at))
@@ -218,7 +219,8 @@ fn deployed_sentence(rollout: &Rollout) -> String {
     let targets = human::count(reached, "target");
     let missed = if reached < total { format!("; {} not reached", total - reached) } else { String::new() };
     if healthy < total {
-        return format!("{environment} is on {release}: {healthy} of {targets} are healthy{missed}");
+        let verb = if reached == 1 { "is" } else { "are" };
+        return format!("{environment} is on {release}: {healthy} of {targets} {verb} healthy{missed}");
     }
     format!("{environment} runs {release} on {targets}{}", if rollout.health.is_some() { ", all healthy" } else { "" })
 }

@@ -24,7 +24,10 @@ async fn overview_shows_releases_open_rollouts_and_builds() {
                     "quarantined": [{ "release": "shop@10" }],
                     "health": {
                         "state": "healthy", "healthy": 6, "total": 6,
-                        "versions": [{ "release": "shop@12", "targets": 1 }, { "release": "shop@11", "targets": 5 }],
+                        "versions": [
+                            { "release": "shop@12", "targets": 1, "healthy": 1 },
+                            { "release": "shop@11", "targets": 5, "healthy": 5 },
+                        ],
                     },
                 },
                 {
