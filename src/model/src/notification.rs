@@ -30,6 +30,8 @@ pub enum Topic {
     Rollback,
     /// An instance ended and was started again.
     Restart,
+    /// A service on a target crashed, fails its probes or does not start.
+    FailedInstance,
     LostTarget,
     /// A rollout waits until a person promotes or aborts it.
     Approval,
@@ -37,7 +39,8 @@ pub enum Topic {
 
 impl Topic {
     /// All topics, in the order of their definition.
-    pub const ALL: [Self; 5] = [Self::FailedBuild, Self::Rollback, Self::Restart, Self::LostTarget, Self::Approval];
+    pub const ALL: [Self; 6] =
+        [Self::FailedBuild, Self::Rollback, Self::Restart, Self::FailedInstance, Self::LostTarget, Self::Approval];
 
     fn of(event: &Event) -> Option<Self> {
         let says = |key, wanted: &str| event.data.get(&key).is_some_and(|value| value == wanted);
@@ -48,6 +51,7 @@ impl Topic {
             EventKind::RolloutCreated if says(DataKey::Purpose, Purpose::Rollback.name()) => Some(Self::Rollback),
             EventKind::InstanceRestarted => Some(Self::Restart),
             EventKind::FleetInstancesChanged if counts(DataKey::Restarts) => Some(Self::Restart),
+            EventKind::InstanceFailed => Some(Self::FailedInstance),
             EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => Some(Self::LostTarget),
             EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => Some(Self::Approval),
             _ => None,
@@ -116,6 +120,7 @@ mod tests {
     use crate::{
         apply::testing::{FILE, World, request},
         command::FleetAction,
+        fleet::observation::Progress,
         rollout::Verdict,
     };
 
@@ -137,6 +142,14 @@ mod tests {
             world.judge(id, Verdict::Fail).unwrap();
             assert_eq!(topics(&world), [topic]);
         }
+    }
+
+    #[test]
+    fn service_that_stops_answering_notifies_without_a_restart() {
+        let (mut world, file) = World::with_fleet(1, FILE);
+        let release = world.deployed(1, &file);
+        world.report(0, Some(&release), Progress::Unhealthy, false);
+        assert_eq!(topics(&world), [Topic::FailedInstance]);
     }
 
     #[test]

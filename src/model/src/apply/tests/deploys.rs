@@ -4,7 +4,7 @@ use crate::{
     apply::testing::*,
     build::Cause,
     command::*,
-    event::Subject,
+    event::{EventKind, Subject},
     fleet::observation::Progress,
     ids::{BuildId, ReleaseId},
     pipeline::Pipeline,
@@ -57,6 +57,14 @@ fn promotion_skips_a_bake_and_needs_force_with_a_reason_for_unhealthy_targets() 
     assert_eq!(world.refused(promote(true, None)), "needs_force");
     world.ok(promote(true, Some("the probe is wrong")));
     assert_eq!((world.rollout(id).wave, world.rollout(id).gate), (1, Gate::Bake));
+}
+
+#[test]
+fn reason_for_a_rollout_stands_in_the_event_of_its_requester() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let (environment, release, why) = (name("production"), world.release(1, &file), Some("ticket 7".to_owned()));
+    let applied = world.ok(RolloutAction::Create { environment, release, purpose: Purpose::Deploy, why, if_plan: None });
+    assert_eq!((applied.events[0].kind, applied.events[0].why.as_deref()), (EventKind::RolloutCreated, Some("ticket 7")));
 }
 
 fn with_variable(file: &PipelineFile, variable: &str, value: Option<&str>) -> Result<PipelineFile, &'static str> {

@@ -93,7 +93,8 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
         .data(DataKey::Environment, &rollout.environment)
         .data(DataKey::Release, &rollout.release)
         .data(DataKey::Purpose, rollout.purpose.name())
-        .data(DataKey::By, &rollout.by);
+        .data(DataKey::By, &rollout.by)
+        .why_given(rollout.start_reason.why());
     take_place(context, &rollout, &mut deployment)?;
     match rollout.purpose {
         Purpose::Deploy => deployment.next = Some(id),
