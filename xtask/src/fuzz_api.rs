@@ -57,14 +57,17 @@ pub fn run_isolated(arguments: &[&str]) -> Result<()> {
     deploy(&cluster)?;
     let document = cluster.get("/openapi.json")?;
     let operations = document.to_string().matches("\"responses\":").count();
-    let mut command = Command::new(environment()?.join("bin/schemathesis"));
-    command.env_clear().env("SWELL_TOKEN", cluster.admin_token()).current_dir(&folder);
+    let examples = format!("--max-examples={}", cases(arguments)?.div_ceil(operations.max(1)));
     let spare = cluster.json(&["token", "create", "spare", "--role", "viewer"])?;
-    command.env("SPARE_TOKEN_ID", spare["id"].as_str().context("a token without an id")?);
-    command.arg("--config-file").arg(steps::root().join("xtask/schemathesis.toml"));
-    command.args(["run", &format!("http://{}/openapi.json", cluster.api), "--checks", "all"]);
-    command.args(["--max-examples", &cases(arguments)?.div_ceil(operations.max(1)).to_string()]);
-    steps::run(&mut command).with_context(|| format!("the server's log and data are in {}", folder.display()))?;
+    // Links get a time of their own: one pass follows few of them.
+    for phases in [["--phases=coverage,fuzzing", &examples], ["--phases=stateful", "--max-time=90"]] {
+        let mut command = Command::new(environment()?.join("bin/schemathesis"));
+        command.env_clear().env("SWELL_TOKEN", cluster.admin_token()).current_dir(&folder);
+        command.env("SPARE_TOKEN_ID", spare["id"].as_str().context("a token without an id")?);
+        command.arg("--config-file").arg(steps::root().join("xtask/schemathesis.toml"));
+        command.args(["run", &format!("http://{}/openapi.json", cluster.api), "--checks", "all"]).args(phases);
+        steps::run(&mut command).with_context(|| format!("the server's log and data are in {}", folder.display()))?;
+    }
     cluster.ok(&["whoami"]).context("the token stopped working, so later cases tried nothing")?;
     cluster.stop()?;
     fs::remove_dir_all(&folder).with_context(|| format!("failed to remove {}", folder.display()))
