@@ -226,6 +226,8 @@ mod tests {
         let server = tokio::spawn(run(options, CancellationToken::new()));
         let client = reqwest::Client::builder().timeout(PATIENCE).build().unwrap();
         let ended = tokio::time::timeout(PATIENCE, async {
+            let incompressible: String =
+                (0..6250_u32).map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex()).collect();
             let mut filled = false;
             while !server.is_finished() {
                 let (Some(url), Ok(Some(token))) = (running_server::url(&data), tokens::read(&data.join("tokens/admin"))) else {
@@ -233,7 +235,7 @@ mod tests {
                     continue;
                 };
                 // Refused for its name, but kept in the log as all that is proposed.
-                let body = serde_json::json!({ "name": "shop", "default_branch": "x".repeat(400_000) });
+                let body = serde_json::json!({ "name": "shop", "default_branch": incompressible });
                 let sent = client.post(format!("{url}/v1/repositories")).bearer_auth(token).json(&body).send().await;
                 if !filled && sent.is_ok_and(|answer| answer.status() == reqwest::StatusCode::UNPROCESSABLE_ENTITY) {
                     fill(disk.0.path());

@@ -97,9 +97,9 @@ fn fill(path: &Path, mebibytes_left: u64) {
     file.set_len((size - mebibytes_left) << 20).unwrap();
 }
 
-/// A command that is rejected, but takes up space in the log.
+/// A command that is rejected, but takes up 400 kB in the log, also once that is compressed.
 fn large() -> Proposal {
-    let default_branch = "x".repeat(400_000);
+    let default_branch = (0..6250_u32).map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex()).collect();
     let action = RepositoryAction::Create { name: "kept-0".parse().unwrap(), default_branch };
     Proposal::new(action, Principal::new(Role::Developer, "ada"))
 }
