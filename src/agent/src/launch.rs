@@ -121,6 +121,8 @@ fn variable_of(
         Variable::Release => instance.release.number.to_string(),
         Variable::Environment => instance.environment.to_string(),
         Variable::Target => info.name.to_string(),
+        Variable::Address if info.address.is_ipv6() => format!("[{}]", info.address),
+        Variable::Address => info.address.to_string(),
         Variable::Region => info.region.clone(),
         Variable::Zone => info.zone.clone(),
         Variable::Instance => id.to_owned(),

@@ -20,6 +20,8 @@ pub enum Variable {
     Environment,
     /// `${target}`: the target's name.
     Target,
+    /// `${address}`: the address at which probes and gateways reach the target; in brackets if it is IPv6.
+    Address,
     /// `${region}`: the target's region.
     Region,
     /// `${zone}`: the target's zone.
@@ -30,12 +32,13 @@ pub enum Variable {
     Data,
 }
 
-const WORDS: [(&str, Variable); 9] = [
+const WORDS: [(&str, Variable); 10] = [
     ("pipeline", Variable::Pipeline),
     ("service", Variable::Service),
     ("release", Variable::Release),
     ("environment", Variable::Environment),
     ("target", Variable::Target),
+    ("address", Variable::Address),
     ("region", Variable::Region),
     ("zone", Variable::Zone),
     ("instance", Variable::Instance),
