@@ -59,6 +59,6 @@ pub async fn run(context: &Context, args: ReconfigureArgs) -> Result<Exit> {
     let Rollout { release, .. } = views::read(&value)?;
     context
         .output
-        .progress(format!("{release} has the new settings; commit them to swell.toml, or the next deploy is without them"));
+        .progress(format!("{release} has the new settings; commit them to swell.toml, or the next build is without them"));
     finish::started(context, &client, ResourceKind::Rollout, value, &args.follow).await
 }

@@ -92,6 +92,7 @@ fn reconfiguration_rolls_out_the_same_artifact_and_never_brings_older_code_back(
     let [before, after] = [&first, &world.assigned(0).unwrap()].map(|id| world.get::<Release>(release_key(id)));
     assert_eq!((after.id.number, after.artifact, after.file), (2, before.artifact, verbose));
     assert_eq!(before.file, file);
+    assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(2));
     assert_eq!(world.release(2, &file).number, 3);
 }
 

@@ -38,6 +38,10 @@ pub(crate) fn reconfigure<T: Tables>(
     let mut pipeline = context.pipeline(&stable.pipeline)?;
     let (id, by) = (pipeline.release(pipeline.next_release), context.principal.clone());
     pipeline.next_release += 1;
+    // Else the next plain deploy would take the settings back.
+    if pipeline.default_release == Some(stable.number) {
+        pipeline.default_release = Some(id.number);
+    }
     context.tables.put(&pipeline)?;
     let release = Release { id: id.clone(), file: file.clone(), by: by.clone(), created_at: context.at, ..base };
     context.tables.put(&release)?;
