@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 
 use super::{archiver::Propose, leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError};
-use swell_artifacts::store::ContentStore;
+use swell_artifacts::store::{ContentStore, StoreError};
 use swell_model::{
     cluster::Cluster,
     command::{Action, ArtifactAction},
@@ -52,8 +52,10 @@ async fn delete_expired(node: &Node, content: &Arc<dyn ContentStore>, propose: P
     }
     propose(ArtifactAction::Delete { digests: digests.clone() }.into()).await?;
     for digest in &digests {
-        if let Err(error) = content.delete(*digest).await {
-            tracing::warn!(%digest, %error, "failed to delete an artifact, leaving it to the sweep");
+        match content.delete(*digest).await {
+            // The artifacts of a removed pipeline may be too young. The sweep takes them.
+            Ok(_) | Err(StoreError::Leased { .. }) => {}
+            Err(error) => tracing::warn!(%digest, %error, "failed to delete an artifact, leaving it to the sweep"),
         }
     }
     Ok(digests.len() == DELETED_AT_ONCE)

@@ -74,7 +74,8 @@ pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
 }
 
 fn row(context: &Context, event: Event) -> [String; 9] {
-    let mut detail: Vec<String> = ["holder", "request", "ref"].iter().filter_map(|key| event.data.get(*key).cloned()).collect();
+    let mut detail: Vec<String> =
+        ["holder", "request", "ref", "release", "environment"].iter().filter_map(|key| event.data.get(*key).cloned()).collect();
     detail.extend(event.data.get("count").filter(|count| *count != "1").map(|count| format!("(last of {count})")));
     detail.extend(match (event.from, event.to) {
         (Some(from), Some(to)) => Some(format!("{from} -> {to}")),
