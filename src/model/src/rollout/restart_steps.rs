@@ -5,7 +5,7 @@ use roaring::RoaringBitmap;
 
 use crate::{
     command::EnvironmentAction,
-    fleet::{ObservedSets, connected_of, lost_of, members},
+    fleet::{ObservedSets, connected_of, cordoned_of, lost_of, members},
     rollout::{
         Deployment, RestartState,
         plan::{BatchInput, next_batch},
@@ -53,7 +53,11 @@ pub(crate) fn due_step<T: ReadTables>(
         return if pending.is_disjoint(&(answers.failing | overdue)) { Ok(None) } else { end(RestartState::Failed) };
     }
     // A target that is only disconnected is waited for: it returns or is lost soon.
-    let waiting = (&restart.waiting & &members) - lost_of(tables, &restart.waiting)?;
+    let mut waiting = (&restart.waiting & &members) - lost_of(tables, &restart.waiting)?;
+    // A single target may have been named although it is cordoned.
+    if restart.total > 1 {
+        waiting -= cordoned_of(tables, &waiting)?;
+    }
     if waiting.is_empty() {
         return end(if restart.restarted + answers.healthy.len() > 0 { RestartState::Restarted } else { RestartState::Failed });
     }

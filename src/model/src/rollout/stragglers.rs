@@ -54,7 +54,9 @@ impl Pace {
         let lost = lost_of(tables, &at_risk)?;
         at_risk -= &lost;
         let deploy = release.file.deploy_to(&environment.name);
-        let total = u32::try_from(environment.target_count).unwrap_or(u32::MAX);
+        // A restart leaves out cordoned targets, and so does traffic: its share is of the others.
+        let total = deployment.open_restart().map_or(u64::MAX, |restart| restart.total).min(environment.target_count);
+        let total = u32::try_from(total).unwrap_or(u32::MAX);
         Ok(Some(Self {
             at_risk,
             lost,

@@ -19,7 +19,7 @@ fn restart(target: Option<&str>) -> EnvironmentAction {
 }
 
 /// Four targets in two zones that run in place. Their stable release allows `max_unavailable` of one zone to stop.
-fn running(max_unavailable: u32) -> World {
+fn running(max_unavailable: impl std::fmt::Display) -> World {
     let (mut world, file) = World::with_fleet(4, FILE);
     world.deployed(1, &file);
     let file = in_place(&format!("strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = {max_unavailable}\n"));
@@ -111,4 +111,17 @@ fn deploy_waits_for_the_batch_of_a_restart_and_rollback_takes_it_over() {
 
     let rollback = other.start(&former, Purpose::Rollback).unwrap();
     assert_eq!((other.rollout(rollback).sets.disturbed, outcome(&other)), (set([0]), (RestartState::Superseded, 0)));
+}
+
+#[test]
+fn restart_takes_its_share_of_targets_in_service_and_obeys_a_later_cordon() {
+    let mut world = running("\"50%\"");
+    let cordon = |target| FleetAction::Cordon { name: name(target), why: "disk".into() };
+    world.ok(cordon("web-1"));
+    world.ok(cordon("web-3"));
+    world.ok(restart(None));
+    assert_eq!(step(&mut world, 0), set([0]));
+    world.ok(cordon("web-2"));
+    answer(&mut world, [0], Progress::Healthy);
+    assert_eq!((step(&mut world, 0), outcome(&world)), (set([]), (RestartState::Restarted, 1)));
 }
