@@ -276,7 +276,8 @@ fn create_release<T: Tables>(
     // A manual build of an older commit does not replace what the branch has now.
     let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
     let is_manual = build.cause == Cause::Manual;
-    let head = considered.map(|considered| considered.commit).filter(|commit| is_manual && *commit != build.commit);
+    let moved_to = considered.map(|considered| considered.commit).filter(|commit| *commit != build.commit);
+    let head = moved_to.as_ref().filter(|_| is_manual);
     let refs = here.iter().map(|here| here.git_ref.as_str()).chain(head.is_none().then_some(build.git_ref.as_str()));
     let branches: BTreeSet<String> = refs.filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect();
     if let Some(head) = &head {
@@ -287,7 +288,7 @@ fn create_release<T: Tables>(
     // Whoever imports artifacts without naming branches has only one line of releases.
     let is_plain_import = build.cause == Cause::Import && build.git_ref == "HEAD";
     if is_plain_import || default::has_default_branch(context.tables, &pipeline, &branches)? {
-        default::offer(context.tables, pipeline, &release)?;
+        default::offer(context.tables, pipeline, &release, moved_to.as_ref().filter(|_| build.cause == Cause::Push))?;
     }
     let subject = save(context, build.clone())?;
     rollout_apply::create_automatic_rollouts(context, &release, &branches, &release.by)?;

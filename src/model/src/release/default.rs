@@ -3,7 +3,7 @@
 use crate::{
     pipeline::{Pipeline, Source},
     release::{Release, release_key},
-    repository::Repository,
+    repository::{CommitId, Repository},
     tables::{ReadTables, Tables, TablesError, key},
 };
 
@@ -34,9 +34,15 @@ pub fn default_release<T: ReadTables>(tables: &T, pipeline: &Pipeline) -> Result
     tables.get(&release_key(&pipeline.release(number)))
 }
 
-/// Makes `release` the default, unless that is of a later build: builds may end in any order.
-pub(crate) fn offer<T: Tables>(tables: &mut T, mut pipeline: Pipeline, release: &Release) -> Result<(), TablesError> {
-    if default_release(tables, &pipeline)?.is_some_and(|default| default.build > release.build) {
+/// Makes `release` the default, unless that is of a later build, or of `head`, the commit at which the branch is now: builds end in any
+/// order, also after a reset.
+pub(crate) fn offer<T: Tables>(
+    tables: &mut T,
+    mut pipeline: Pipeline,
+    release: &Release,
+    head: Option<&CommitId>,
+) -> Result<(), TablesError> {
+    if default_release(tables, &pipeline)?.is_some_and(|default| default.build > release.build || head == Some(&default.commit)) {
         return Ok(());
     }
     pipeline.default_release = Some(release.id.number);

@@ -7,9 +7,9 @@ use crate::{
     event::{EventKind, Subject},
     fleet::observation::Progress,
     ids::{BuildId, ReleaseId},
-    pipeline::Pipeline,
+    pipeline::{Pipeline, Retention},
     pipeline_file::PipelineFile,
-    release::{Release, release_key},
+    release::{Release, ReleaseUse, release_key},
     rollout::{Gate, Purpose, Verdict},
     tables::key,
 };
@@ -35,6 +35,12 @@ fn default_release_is_of_another_branch_only_once_that_is_merged() {
     assert_eq!(default(&world), Some(3), "merged without another build");
     push(&mut world, "main", 2);
     assert_eq!(default(&world), Some(2), "the branch was reset");
+    let withdrawn = push(&mut world, "main", 4);
+    push(&mut world, "main", 2);
+    world.built(withdrawn, 4, &file);
+    assert_eq!(default(&world), Some(2), "its commit was taken back before it was built");
+    world.retain(Retention { releases: 1, ..Retention::default() });
+    assert_eq!(world.get::<ReleaseUse>(key("shop").then(2_u64)).needed, 1, "newer releases do not push its artifact out");
 }
 
 #[test]
