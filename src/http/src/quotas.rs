@@ -53,8 +53,9 @@ impl Exceeded {
             Self::Concurrency { class, under_way } => (format!("{under_way} {} at once", class.name()), "token_concurrency"),
         };
         let detail = format!("this server allows {sender} {limit}");
-        let hint =
-            format!("retry in a moment, and give each program its own token; `{setting}` in the server's file sets the limit");
+        let hint = format!(
+            "retry in a moment, and give each program a token with its own name; `{setting}` in the server's file sets the limit"
+        );
         let mut response = Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", detail, hint).retryable().into_response();
         // The lowest rate is one request a second.
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));

@@ -52,6 +52,7 @@ impl Topic {
             EventKind::InstanceRestarted => Some(Self::Restart),
             EventKind::FleetInstancesChanged if counts(DataKey::Restarts) => Some(Self::Restart),
             EventKind::InstanceFailed => Some(Self::FailedInstance),
+            EventKind::FleetInstancesChanged if counts(DataKey::Failed) => Some(Self::FailedInstance),
             EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => Some(Self::LostTarget),
             EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => Some(Self::Approval),
             _ => None,
