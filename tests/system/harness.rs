@@ -36,6 +36,8 @@ pub struct Conditions {
     pub user: Option<u32>,
     /// Disks of agents: an agent's name, and the size of the file system that holds all that it keeps.
     pub disks: Vec<(&'static str, &'static str)>,
+    /// Text of the agents' configuration file.
+    pub agent_config: String,
 }
 
 /// `swell dev` with some agents, in a folder of its own.
@@ -137,10 +139,13 @@ impl Dev {
         if let Some(user) = self.conditions.user {
             command.uid(user).gid(user).env("HOME", self.folder.path());
         }
+        let agent_config = self.folder.path().join("agents.toml");
+        std::fs::write(&agent_config, &self.conditions.agent_config).unwrap();
         let child = command
             .envs(self.conditions.env.iter().map(|(name, value)| (name, value)))
             .args(["dev", "--agents", &self.agents.to_string(), "--first-port", &self.first_port.to_string()])
             .args(["--listen", &self.api.to_string(), "--gateway", &self.gateway.to_string()])
+            .args(["--agent-config".as_ref(), agent_config.as_os_str()])
             .args(["--gateway-admin", &self.gateway_admin.to_string()])
             .args(["--data".as_ref(), self.data().as_os_str()])
             .stdin(Stdio::null())

@@ -1,7 +1,7 @@
 //! Bad input: each gets a clear error that says what to do, the right exit code, and loses nothing.
 
 use crate::{
-    harness::{Dev, Repo, example, isolation_is_here, text},
+    harness::{Conditions, Dev, Repo, example, isolation_is_here, text},
     push::cluster,
 };
 
@@ -79,12 +79,13 @@ fn a_port_that_another_program_has_fails_the_target_and_names_the_port() {
     if !isolation_is_here() {
         return;
     }
-    let dev = Dev::start(1);
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port();
+    let agent_config = format!("[policy.grant.hello]\nports = [{port}]\n");
+    let dev = Dev::start_under(1, Conditions { agent_config, ..Conditions::default() });
     dev.ok(&["env", "create", "production"]);
     dev.ok(&["repo", "create", "hello"]);
     dev.ok(&["pipeline", "create", "hello", "--repo", "hello"]);
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = taken.local_addr().unwrap().port();
     let repo = Repo::of(dev.folder.path(), "hello-work", &example("hello"));
     let file = std::fs::read_to_string(repo.path.join("swell.toml")).unwrap();
     let file = file.replace("http = \"auto\"", &format!("http = {port}")).replace("start = \"beside\"", "start = \"in-place\"");

@@ -31,11 +31,11 @@ pub(super) fn bound_reports(
     assigned: impl FnOnce() -> BTreeSet<PipelineName>,
 ) {
     reports.retain(|report| report.instances.iter().all(|instance| instance.ports.len() <= PORTS_MAX));
-    let mut room = 0..REPORTED_PIPELINES_MAX.saturating_sub(known.count(target));
-    if reports.len() > room.len() {
+    let mut capacity = 0..REPORTED_PIPELINES_MAX.saturating_sub(known.count(target));
+    if reports.len() > capacity.len() {
         let assigned = assigned();
         reports.retain(|Report { pipeline, .. }| {
-            assigned.contains(pipeline) || known.has(target, pipeline.as_str()) || room.next().is_some()
+            assigned.contains(pipeline) || known.has(target, pipeline.as_str()) || capacity.next().is_some()
         });
     }
 }
