@@ -5,7 +5,7 @@ mod roles;
 use std::{ffi::OsStr, path::Path, process::ExitCode};
 
 use swell_artifacts::pack::{PackOptions, pack};
-use swell_cli::{Check, Cli, Command, Hooks};
+use swell_cli::{Check, Cli, ClusterCommand, Command, Hooks};
 use swell_sandbox::{isolation, shim, volume};
 
 /// Also for the C++ of RocksDB, which its `override` feature serves.
@@ -29,15 +29,20 @@ fn main() -> ExitCode {
         Command::Server(args) => roles::options::server(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::server::run(options, stop))),
+        Command::Cluster(ClusterCommand::Init(args)) => roles::options::member(args)
+            .map_err(roles::misconfigured)
+            .and_then(|member| roles::run(globals.json, |_| roles::founding::run(member, globals.json))),
         Command::Runner(args) => roles::options::runner(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::runner::run(options, stop))),
-        Command::Agent(args) => roles::options::agent(args.clone(), &globals)
-            .map_err(roles::misconfigured)
-            .and_then(|options| roles::run(globals.json, |stop| roles::agent::run(options, args.drain, stop))),
+        Command::Agent(args) => {
+            roles::options::agent(args.clone(), &globals).map_err(roles::misconfigured).and_then(|(options, machine)| {
+                roles::run(globals.json, |stop| roles::agent::run(options, machine, args.drain, stop))
+            })
+        }
         Command::Gateway(args) => roles::options::gateway(args, &globals)
             .map_err(roles::misconfigured)
-            .and_then(|config| roles::run(globals.json, |stop| roles::gateway::run(config, stop))),
+            .and_then(|(config, machine)| roles::run(globals.json, |stop| roles::gateway::run(config, machine, stop))),
         command => return client(&globals, command),
     };
     match ended {
@@ -61,7 +66,7 @@ fn shim_command() -> Option<ExitCode> {
 }
 
 fn client(globals: &swell_cli::Globals, command: Command) -> ExitCode {
-    let hooks = Hooks { pack: pack_folder, isolation: isolation_checks };
+    let hooks = Hooks { pack: pack_folder, isolation: isolation_checks, recovery: &roles::recovery::LocalRecovery };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {

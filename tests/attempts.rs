@@ -146,17 +146,30 @@ impl Cluster for Server {
         .boxed()
     }
 
+    fn upload_offset(&self, _: AttemptKey, _: UploadKind, digest: Digest) -> BoxFuture<'_, Option<u64>> {
+        self.1.upload_offset(digest.hex().parse().unwrap()).map(Result::ok).boxed()
+    }
+
+    /// Each artifact breaks off after its first byte, and must be resumed.
     fn upload(
         &self,
         _: AttemptKey,
-        _: UploadKind,
+        kind: UploadKind,
         digest: Digest,
-        content: ByteStream,
+        offset: u64,
+        mut content: ByteStream,
     ) -> BoxFuture<'_, Result<(), ClusterError>> {
-        self.1
-            .put(content, Some(digest))
-            .map(|put| put.map(drop).map_err(|error| ClusterError::Refused(error.to_string())))
-            .boxed()
+        Box::pin(async move {
+            if matches!(kind, UploadKind::Artifact) && offset == 0 {
+                let first = content.try_next().await.unwrap().unwrap().slice(..1);
+                content = Box::pin(futures::stream::iter([Ok(first), Err(std::io::Error::other("cut"))]));
+            }
+            match self.1.put_resumable(digest.hex().parse().unwrap(), offset, content, digest).await {
+                Ok(_) => Ok(()),
+                Err(error) if error.retryable() => Err(ClusterError::Unavailable(error.to_string())),
+                Err(error) => Err(ClusterError::Refused(error.to_string())),
+            }
+        })
     }
 }
 

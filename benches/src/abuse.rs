@@ -27,8 +27,8 @@ use crate::{
 
 const FILE: &str = "[build]\nrun = \"true\"\n[package]\nrun = \"cp swell.toml $OUT\"\n";
 
-/// A change that appends one event, and concerns nobody where there are no agents.
-const CHANGE: &str = "/v1/cluster/generation";
+/// A change that appends one event, and concerns no actor.
+const CHANGE: &str = "/v1/cluster/seal-key";
 
 /// The requests of the bystander.
 const PROBES: [(&str, Method, &str); 3] = [
@@ -148,7 +148,9 @@ impl Scene {
         let usual = self.probe().await?;
         let connections = SLOW_CONNECTIONS / self.divisor;
         let path = if mode == "-B" { "v1/pipelines" } else { "openapi.json" };
-        let mut command = Command::new(program);
+        // It polls without a pause, and would take one of the server's processors, as an attacker on another machine cannot.
+        let mut command = Command::new("chrt");
+        command.args(["--idle", "0"]).arg(program);
         command.args([mode, "-c", &connections.to_string(), "-r", &(connections / 3).to_string(), "-i", "1", "-l", "60"]);
         // It has no option for a token, and writes this value as it is.
         command.args(["-j", &format!("a=b\r\nAuthorization: Bearer {}", self.token)]);
@@ -172,19 +174,21 @@ impl Scene {
             git(&["add", "--all"]).await?;
             git(&["commit", "--message", "count"]).await?;
         }
+        // Not the repository that the bystander lists, whose answer would be 500 lines longer than usual.
+        self.server.create_pipeline("branchy").await?;
         let usual = self.probe().await?;
-        let url = format!("http://mallory:{}@{}/git/shop", self.token, self.server.listen);
+        let url = format!("http://mallory:{}@{}/git/branchy", self.token, self.server.listen);
         git(&["push", &url, "refs/heads/a/*:refs/heads/a/*"]).await?;
         git(&["push", &url, "main"]).await?;
         let (loaded, built) = tokio::try_join!(self.probe(), self.until_main_is_built())?;
-        self.compare("500 branches", loaded, usual, "their builds run on the same machine, and git lists them")?;
+        self.compare("500 branches", loaded, usual, "their builds run on the same machine")?;
         self.report.alone("500 branches: main pushed to built", &[built.as_secs_f64()], "s", Some(Goal::Max(5.0)), "")
     }
 
     async fn until_main_is_built(&self) -> Result<Duration> {
         let (api, began) = (self.server.api()?, Instant::now());
         loop {
-            let page = api.get("/v1/builds?pipeline=shop&state=ended&limit=500").await?;
+            let page = api.get("/v1/builds?pipeline=branchy&state=ended&limit=500").await?;
             if let Some(build) =
                 page["items"].as_array().into_iter().flatten().find(|build| build["git_ref"] == "refs/heads/main")
             {

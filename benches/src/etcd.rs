@@ -3,7 +3,11 @@
 //! Source of the formats: etcd's `rpc.proto` (`PutRequest`: key is field 1, value field 2), Protocol Buffers' encoding, and "gRPC over
 //! HTTP2" (a message is a byte for compression, four for its length, and its bytes; the status comes in the trailers).
 
-use std::{net::SocketAddr, path::Path, time::Duration};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -16,38 +20,90 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
-use tokio::{net::TcpStream, process::Command, task::JoinHandle, time::timeout};
+use swell_loadgen::api::Api;
+use tokio::{
+    net::TcpStream,
+    process::Command,
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
 
 use crate::process::{Process, free_address};
 
 /// Time for a whole call.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
-/// One etcd server.
+/// The members of one etcd cluster.
 #[derive(Debug)]
 pub struct Etcd {
-    pub address: SocketAddr,
-    process: Process,
+    program: PathBuf,
+    folder: PathBuf,
+    /// The address for clients and that for peers of each.
+    addresses: Vec<(SocketAddr, SocketAddr)>,
+    pub processes: Vec<Process>,
 }
 
 impl Etcd {
-    /// Starts etcd with its data in `folder`, as it comes: it syncs every write.
-    pub async fn start(program: &Path, folder: &Path) -> Result<Self> {
-        let (address, peer) = (free_address()?, format!("http://{}", free_address()?));
-        let client = format!("http://{address}");
-        let mut command = Command::new(program);
-        command.env_clear().arg("--data-dir").arg(folder.join("etcd"));
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &format!("default={peer}"), "--log-level", "error", "--logger", "zap"]);
-        let mut process = Process::start("etcd", command, &folder.join("etcd.log"))?;
-        process.listens(address).await?;
-        Ok(Self { address, process })
+    /// Starts `count` members with their data in `folder`, with our time-outs and otherwise as they come: they sync every write.
+    pub async fn start(program: &Path, folder: &Path, count: usize) -> Result<Self> {
+        let addresses = (0..count).map(|_| Ok((free_address()?, free_address()?))).collect::<Result<_>>()?;
+        let mut etcd = Self { program: program.to_owned(), folder: folder.to_owned(), addresses, processes: Vec::new() };
+        etcd.processes = (0..count).map(|place| etcd.spawn(place)).collect::<Result<_>>()?;
+        for (process, (address, _)) in etcd.processes.iter_mut().zip(&etcd.addresses) {
+            process.listens(*address).await?;
+        }
+        Ok(etcd)
     }
 
-    /// Ends it.
+    fn spawn(&self, place: usize) -> Result<Process> {
+        let [client, peer] = <[SocketAddr; 2]>::from(self.addresses[place]).map(|address| format!("http://{address}"));
+        let all: Vec<_> =
+            self.addresses.iter().enumerate().map(|(place, (_, peer))| format!("etcd-{place}=http://{peer}")).collect();
+        let (name, ours) = (format!("etcd-{place}"), swell_raft::Options::new("", 1));
+        let mut command = Command::new(&self.program);
+        command.env_clear().args(["--name", &name, "--data-dir"]).arg(self.folder.join(&name));
+        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+        command.args(["--initial-cluster", &all.join(","), "--log-level", "error", "--logger", "zap", "--pre-vote"]);
+        command.arg(format!("--heartbeat-interval={}", ours.heartbeat.as_millis()));
+        command.arg(format!("--election-timeout={}", ours.election_timeout_min.as_millis()));
+        Process::start("etcd", command, &self.folder.join(format!("{name}.log")))
+    }
+
+    /// The JSON API of a member.
+    pub fn api(&self, place: usize) -> Api {
+        Api { server: self.addresses[place].0, token: String::new() }
+    }
+
+    /// Waits for a leader, and returns its place.
+    pub async fn leader(&self) -> Result<usize> {
+        let found = async {
+            let mut place = 0;
+            loop {
+                let status = self.api(place).post("/v3/maintenance/status", &json!({})).await;
+                if status.is_ok_and(|status| status["leader"] == status["header"]["member_id"]) {
+                    return place;
+                }
+                place = (place + 1) % self.addresses.len();
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(ANSWER_WITHIN, found).await.context("etcd has no leader")
+    }
+
+    /// Kills a member and starts it again.
+    pub async fn restart(&mut self, place: usize) -> Result<()> {
+        self.processes.remove(place).kill().await?;
+        self.processes.insert(place, self.spawn(place)?);
+        self.processes[place].listens(self.addresses[place].0).await
+    }
+
+    /// Ends all members.
     pub async fn stop(self) -> Result<()> {
-        self.process.stop().await
+        for process in self.processes {
+            process.kill().await?;
+        }
+        Ok(())
     }
 }
 

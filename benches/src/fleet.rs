@@ -2,8 +2,10 @@
 //! rollouts, going back, and a server that is killed. Then the same beside 33,000 more targets, 20 pipelines and 500 open rollouts, which
 //! must not make a step much slower.
 
+pub mod generator;
 mod measure;
 pub mod scale;
+pub mod three_servers;
 
 use std::time::Duration;
 

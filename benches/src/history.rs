@@ -70,6 +70,7 @@ struct Figure {
 async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
     let kept = folder()?;
     make::make(&kept.path().join("data"), size).await.context("writing the history")?;
+    crate::server::found(&setup.swell, &kept.path().join("data")).await?;
     let began = Instant::now();
     let mut server = Server::start_on(setup, kept).await?;
     let mut figures =

@@ -7,8 +7,12 @@
 
 mod abuse;
 mod apply;
+mod builds;
+mod catch_up;
+mod cluster;
 mod container;
 mod etcd;
+mod failover;
 mod fleet;
 mod gateway;
 mod goal;
@@ -16,6 +20,7 @@ mod history;
 mod logs;
 mod process;
 mod report;
+mod restore;
 mod sample;
 mod server;
 mod soak;
@@ -37,17 +42,23 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// What each benchmark is called and measures.
-const BENCHES: [(&str, &str); 10] = [
+const BENCHES: [(&str, &str); 16] = [
     ("abuse", "requests of a bystander under each hostile load, beside their usual time"),
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
+    ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
+    ("catch-up", "a server that was away catches up under load: time, memory"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
+    ("failover", "from the end of a leader to the next write, beside etcd; a planned transfer"),
     ("fleet", "a server with 17,000 agents: memory, processor time, rollouts, rollback, restart"),
+    ("fleet3", "three servers with 50,000 agents, 5,000 over TLS: the same, and a leader that is killed"),
     ("gateway", "requests a second through the gateway, beside HAProxy and nginx"),
     ("history", "a server after 30 days beside its first day: start, requests, memory, snapshot"),
     ("logs", "a build's log of 256 MiB: its last lines and all of it, as text and JSON"),
+    ("restore", "1 GiB of state into a backup, and from there to a server that is ready"),
     ("soak", "an hour of rollouts to 17,000 agents: its end beside its beginning"),
     ("start", "from a push to the first command of its build, beside git and runc"),
     ("writes", "durable commands a second, beside etcd"),
+    ("writes-3", "durable commands a second on three servers, beside three etcd"),
 ];
 
 /// How a benchmark is run.
@@ -85,6 +96,9 @@ fn run() -> Result<()> {
         let (folder, size) = history::make::Size::parse(rest)?;
         return runtime()?.block_on(history::make::make(&folder, size));
     }
+    if arguments == [fleet::generator::GENERATE] {
+        return runtime()?.block_on(fleet::generator::generate());
+    }
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
@@ -103,7 +117,7 @@ fn run() -> Result<()> {
     let beside = || Ok::<_, std::io::Error>(std::env::current_exe()?.with_file_name("swell"));
     let swell = swell.map_or_else(beside, Ok).context("failed to find the program `swell`")?;
     let setup = Setup { swell: swell.canonicalize().with_context(|| format!("failed to find {}", swell.display()))?, quick };
-    let runtime = if name == "writes" { one_thread()? } else { runtime()? };
+    let runtime = if name.starts_with("writes") { one_thread()? } else { runtime()? };
     runtime.block_on(async {
         tokio::select! {
             ended = bench(&name, &setup) => ended,
@@ -125,14 +139,20 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
     match name {
         "abuse" => abuse::run(setup, Report::new("abuse")).await,
         "apply" => apply::run(setup, Report::new("apply")).await,
+        "builds" => builds::run(setup, Report::new("builds")).await,
+        "catch-up" => catch_up::run(setup, Report::new("catch-up")).await,
         "container" => container::run(setup, Report::new("container")).await,
+        "failover" => failover::run(setup, Report::new("failover")).await,
         "fleet" => fleet::run(setup, Report::new("fleet")).await,
+        "fleet3" => fleet::three_servers::run(setup, Report::new("fleet3")).await,
         "gateway" => gateway::run(setup, Report::new("gateway")).await,
         "history" => history::run(setup, Report::new("history")).await,
         "logs" => logs::run(setup, Report::new("logs")).await,
+        "restore" => restore::run(setup, Report::new("restore")).await,
         "soak" => soak::run(setup, Report::new("soak")).await,
         "start" => start::run(setup, Report::new("start")).await,
-        "writes" => writes::run(setup, Report::new("writes")).await,
+        "writes" => writes::run(setup, Report::new("writes"), 1).await,
+        "writes-3" => writes::run(setup, Report::new("writes-3"), cluster::SERVERS).await,
         _ => bail!("there is no benchmark `{name}`; `swell-bench` lists them"),
     }
 }

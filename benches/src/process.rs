@@ -139,6 +139,16 @@ impl Process {
         self.child.kill().await.with_context(|| format!("failed to kill {}", self.name))
     }
 
+    /// Kills the process without waiting for it, or with `silently` stops it, so that its sockets stay open.
+    pub fn halt(&self, silently: bool) -> Result<()> {
+        self.signal(if silently { Signal::SIGSTOP } else { Signal::SIGKILL })
+    }
+
+    /// Whether `text` is in its log.
+    pub fn has_printed(&self, text: &str) -> bool {
+        fs::read_to_string(&self.log).is_ok_and(|log| log.contains(text))
+    }
+
     fn signal(&self, signal: Signal) -> Result<()> {
         let pid = Pid::from_raw(i32::try_from(self.id()?)?);
         nix::sys::signal::kill(pid, signal).with_context(|| format!("failed to signal {}", self.name))
@@ -158,6 +168,8 @@ pub struct Usage {
     pub resident: f64,
     /// The part of it that belongs to no file: heap and stacks.
     pub anonymous: f64,
+    /// The most resident memory since the start.
+    pub resident_peak: f64,
     /// Processor time since the start, user and system, in seconds.
     pub cpu_seconds: f64,
     /// Open descriptors.
@@ -185,6 +197,7 @@ impl Usage {
             fs::read_dir(format!("/proc/{id}/fd")).with_context(|| format!("failed to list /proc/{id}/fd"))?.count();
         Ok(Self {
             resident: bytes("VmRSS:")?,
+            resident_peak: bytes("VmHWM:")?,
             anonymous: bytes("RssAnon:")?,
             cpu_seconds: ticks as f64 / TICKS_PER_SECOND,
             descriptors: descriptors as f64,

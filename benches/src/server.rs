@@ -32,6 +32,7 @@ pub struct Server {
     /// Further arguments of the next start.
     pub arguments: Vec<String>,
     pub listen: SocketAddr,
+    peer_listen: SocketAddr,
     process: Option<Process>,
     folder: tempfile::TempDir,
     pushes: AtomicU64,
@@ -45,19 +46,36 @@ impl Server {
 
     /// The same with more arguments.
     pub async fn start_with(setup: &Setup, arguments: &[&str]) -> Result<Self> {
-        let arguments = arguments.iter().map(|argument| (*argument).to_owned()).collect();
-        let (program, listen) = (setup.swell.clone(), free_address()?);
-        let mut server = Self { program, arguments, listen, process: None, folder: folder()?, pushes: AtomicU64::new(0) };
-        server.resume().await?;
-        Ok(server)
+        let server = Self::new(setup, folder()?, arguments)?;
+        found(&server.program, &server.data()).await?;
+        server.started().await
     }
 
-    /// Starts a server on `folder`, whose `data` somebody wrote, and waits until it is ready.
+    /// Starts a server on `folder`, whose `data` somebody wrote and gave to [`found`], and waits until it is ready.
     pub async fn start_on(setup: &Setup, folder: tempfile::TempDir) -> Result<Self> {
-        let (program, listen) = (setup.swell.clone(), free_address()?);
-        let mut server = Self { program, arguments: Vec::new(), listen, process: None, folder, pushes: AtomicU64::new(0) };
-        server.resume().await?;
-        Ok(server)
+        Self::new(setup, folder, &[])?.started().await
+    }
+
+    /// Starts a server that joins a cluster with `token`, and waits until it votes.
+    pub async fn join(setup: &Setup, token: &str, arguments: &[&str]) -> Result<Self> {
+        let name = format!("--name=joiner-{}", fastrand::u32(..));
+        Self::new(setup, folder()?, &[arguments, &["--join", token, &name]].concat())?.started().await
+    }
+
+    fn new(setup: &Setup, folder: tempfile::TempDir, arguments: &[&str]) -> Result<Self> {
+        let arguments = arguments.iter().map(|argument| (*argument).to_owned()).collect();
+        let (program, listen, peer_listen) = (setup.swell.clone(), free_address()?, free_address()?);
+        Ok(Self { program, arguments, listen, peer_listen, process: None, folder, pushes: AtomicU64::new(0) })
+    }
+
+    async fn started(mut self) -> Result<Self> {
+        self.resume().await?;
+        Ok(self)
+    }
+
+    /// Its process, while it runs.
+    pub fn process(&self) -> Result<&Process> {
+        self.process.as_ref().context("the server does not run")
     }
 
     /// Returns the server's data folder.
@@ -67,13 +85,13 @@ impl Server {
 
     /// Starts the server again over what it kept.
     pub async fn resume(&mut self) -> Result<()> {
-        let data = self.folder.path().join("data");
         // One token stands for thousands of clients. Arguments take precedence.
         let settings = self.folder.path().join("server.toml");
         fs::write(&settings, "token_rate = 0\ntoken_concurrency = 0\n")?;
         let mut command = swell(&self.program);
-        command.arg("server").arg("--data").arg(&data).args(["--listen", &self.listen.to_string(), "--config"]).arg(settings);
-        command.args(&self.arguments);
+        command.args(["server", "--data"]).arg(self.data());
+        command.arg(format!("--listen={}", self.listen)).arg(format!("--peer-listen={}", self.peer_listen));
+        command.arg("--config").arg(settings).args(&self.arguments);
         let mut process = Process::start("swell server", command, &self.folder.path().join("server.log"))?;
         process.listens(self.listen).await?;
         let process = self.process.insert(process);
@@ -121,7 +139,7 @@ impl Server {
 
     /// Memory and processor time of the server.
     pub fn usage(&self) -> Result<Usage> {
-        Usage::of(self.process.as_ref().context("the server does not run")?.id()?)
+        Usage::of(self.process()?.id()?)
     }
 
     /// Kills the server.
@@ -187,6 +205,13 @@ impl Server {
     }
 }
 
+/// Founds a cluster in `data`, which is empty or holds a history on which no server has run.
+pub async fn found(program: &Path, data: &Path) -> Result<()> {
+    let output = swell(program).args(["cluster", "init", "--config=/dev/null", "--data"]).arg(data).output().await?;
+    ensure!(output.status.success(), "swell cluster init failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(())
+}
+
 async fn is_ready(api: &Api) -> bool {
     let Ok(mut connection) = api.connect().await else { return false };
     let answer = connection.send(hyper::Method::GET, "/readyz", Default::default()).await;
@@ -194,7 +219,7 @@ async fn is_ready(api: &Api) -> bool {
 }
 
 /// The program, away from this user's settings.
-fn swell(program: &Path) -> Command {
+pub fn swell(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("LC_ALL", "C.UTF-8");
     command

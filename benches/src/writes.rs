@@ -1,4 +1,5 @@
-//! Durable commands a second: one server beside one etcd, with the same client, sizes and file system, and fsync in both.
+//! Durable commands a second: one or three servers beside as many etcd, with the same client at the leader, the same sizes and file
+//! system, and fsync in both. Our servers speak TLS with each other, and those of etcd do not.
 //!
 //! Ours is a command over the HTTP API that rewrites a small record whatever it was (an environment's freeze, with a reason of 256
 //! bytes): it passes authentication, the rules, the log and the state machine, and leaves an event. etcd's is a `Put` of 256 bytes, by the
@@ -12,10 +13,11 @@ use bytes::Bytes;
 use hyper::Method;
 use serde_json::json;
 use swell_loadgen::api::{Api, Connection};
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
 
 use crate::{
     Setup,
+    cluster::Cluster,
     etcd::{Etcd, EtcdClient, put, put_json},
     goal::Goal,
     process::{folder, installed, require_disk, version},
@@ -33,28 +35,26 @@ const CLIENTS: [usize; 4] = [1, 16, 64, 256];
 /// How often both sides are measured.
 const ROUNDS: usize = 5;
 
-pub async fn run(setup: &Setup, report: Report) -> Result<()> {
+pub async fn run(setup: &Setup, report: Report, servers: usize) -> Result<()> {
     let program = installed("etcd", "etcd-server")?;
     report.versions(&[("etcd", version(&program, &["--version"]).await?)]);
     let peer_folder = folder()?;
     require_disk(peer_folder.path())?;
-    let server = Server::start(setup).await?;
-    let etcd = Etcd::start(&program, peer_folder.path()).await?;
-    let clients_max = CLIENTS.into_iter().max().unwrap_or_default();
-    let api = server.api()?;
-    for client in 0..clients_max {
-        api.post("/v1/environments", &json!({ "name": environment(client) })).await?;
-    }
+    let cluster =
+        if servers == 1 { Cluster { servers: vec![Server::start(setup).await?] } } else { Cluster::start(setup, &[]).await? };
+    let etcd = Etcd::start(&program, peer_folder.path(), servers).await?;
+    create_environments(&cluster.servers[0].api()?, CLIENTS.into_iter().max().unwrap_or_default()).await?;
     for count in CLIENTS {
         let mut samples = Vec::new();
         for round in 0..setup.rounds(ROUNDS) {
+            let api = cluster.servers[cluster.leader().await?].api()?;
             let ours = measure(ours(&api, count).await?, setup.quick).await.context("measuring swell")?;
             let json = measure(etcd_json(&etcd, count).await?, setup.quick).await.context("measuring etcd over JSON")?;
             let grpc = measure(etcd_grpc(&etcd, count).await?, setup.quick).await.context("measuring etcd over gRPC")?;
             eprintln!("{count} clients, round {}: swell {ours}, etcd over JSON {json}, over gRPC {grpc}", round + 1);
             samples.push((ours, json, grpc));
         }
-        let goal = if count == 1 { 1.0 } else { 1.5 };
+        let goal = if count == 1 && servers == 1 { 1.0 } else { 1.5 };
         let clients = if count == 1 { "1 client".to_owned() } else { format!("{count} clients") };
         for (way, peer) in
             [("JSON", (|(_, json, _)| json) as fn(&(Sample, Sample, Sample)) -> &Sample), ("gRPC", |(.., grpc)| grpc)]
@@ -69,11 +69,63 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         }
     }
     etcd.stop().await?;
-    server.stop().await
+    cluster.stop().await
 }
 
 fn environment(client: usize) -> String {
     format!("bench-{client}")
+}
+
+/// Creates the records of so many clients.
+pub async fn create_environments(api: &Api, clients: usize) -> Result<()> {
+    for client in 0..clients {
+        api.post("/v1/environments", &json!({ "name": environment(client) })).await?;
+    }
+    Ok(())
+}
+
+/// The path to which a client writes.
+pub fn freeze_path(client: usize) -> String {
+    format!("/v1/environments/{}/freeze", environment(client))
+}
+
+/// Clients that write as fast as they can beside something else that is measured.
+pub struct Load {
+    stop: watch::Sender<bool>,
+    clients: JoinSet<Result<Duration>>,
+}
+
+impl Load {
+    /// Starts `count` clients at each of `apis`.
+    pub async fn start(apis: &[Api], count: usize) -> Result<Self> {
+        let (stop, mut clients) = (watch::Sender::new(false), JoinSet::new());
+        for api in apis {
+            for mut client in ours(api, count).await? {
+                let stop = stop.subscribe();
+                clients.spawn(async move {
+                    let mut slowest = Duration::ZERO;
+                    while !*stop.borrow() {
+                        let began = Instant::now();
+                        client.write().await?;
+                        slowest = slowest.max(began.elapsed());
+                    }
+                    anyhow::Ok(slowest)
+                });
+            }
+        }
+        Ok(Self { stop, clients })
+    }
+
+    /// Whether no write has failed.
+    pub fn runs(&self) -> bool {
+        self.stop.receiver_count() == self.clients.len()
+    }
+
+    /// Ends the clients. Returns the time of the slowest write, or why one failed.
+    pub async fn stop(self) -> Result<Duration> {
+        self.stop.send_replace(true);
+        self.clients.join_all().await.into_iter().try_fold(Duration::ZERO, |slowest, client| Ok(slowest.max(client?)))
+    }
 }
 
 /// Something that writes durably, one write after the other.
@@ -99,14 +151,14 @@ async fn ours(api: &Api, count: usize) -> Result<Vec<JsonClient>> {
     let body = Bytes::from(json!({ "why": "x".repeat(VALUE_BYTES) }).to_string());
     let mut clients = Vec::new();
     for client in 0..count {
-        let path = format!("/v1/environments/{}/freeze", environment(client));
+        let path = freeze_path(client);
         clients.push(JsonClient { connection: api.connect().await?, path, body: body.clone() });
     }
     Ok(clients)
 }
 
 async fn etcd_json(etcd: &Etcd, count: usize) -> Result<Vec<JsonClient>> {
-    let api = Api { server: etcd.address, token: String::new() };
+    let api = etcd.api(etcd.leader().await?);
     let mut clients = Vec::new();
     for client in 0..count {
         let body = Bytes::from(put_json(environment(client).as_bytes(), &[b'x'; VALUE_BYTES]));
@@ -127,10 +179,11 @@ impl Client for GrpcClient {
 }
 
 async fn etcd_grpc(etcd: &Etcd, count: usize) -> Result<Vec<GrpcClient>> {
+    let leader = etcd.api(etcd.leader().await?).server;
     let mut clients = Vec::new();
     for client in 0..count {
         let message = put(environment(client).as_bytes(), &[b'x'; VALUE_BYTES]);
-        clients.push(GrpcClient { client: EtcdClient::connect(etcd.address).await?, message });
+        clients.push(GrpcClient { client: EtcdClient::connect(leader).await?, message });
     }
     Ok(clients)
 }

@@ -7,7 +7,7 @@ use std::{
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::{Serialize, de::DeserializeOwned};
-use swell_session::{Client, Session};
+use swell_session::{Client, Credential, Session};
 use tokio::{
     net::{TcpSocket, TcpStream},
     time::timeout,
@@ -74,16 +74,16 @@ pub async fn open_tcp(server: SocketAddr, number: u32) -> Result<TcpStream, Erro
 /// Opens a session as `client`, over the generator's `number`-th connection.
 ///
 /// # Errors
-/// When the server does not accept it in time, or not with this token.
+/// When the server does not accept it in time, or not with this credential.
 pub async fn open_session<In: DeserializeOwned, Out: Serialize>(
     client: &Client,
     server: SocketAddr,
     number: u32,
-    token: &str,
+    credential: &Credential,
 ) -> Result<Session<In, Out>, Error> {
     let stream = open_tcp(server, number).await?;
     let client = Client { step_timeout: CONNECT_WITHIN, buffer_bytes: Some(BUFFER_BYTES), ..*client };
-    Ok(Session::over(&client, &server.to_string(), stream, token).await?)
+    Ok(Session::over(&client, &server.to_string(), stream, credential).await?)
 }
 
 #[cfg(test)]

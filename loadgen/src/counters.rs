@@ -158,6 +158,11 @@ impl Counters {
         *self.timeline.lock().unwrap_or_else(PoisonError::into_inner) = Timeline::default();
     }
 
+    /// Takes what happened to each release since the last call, for a process that sums up several generators.
+    pub fn take_releases(&self) -> BTreeMap<ReleaseId, ReleaseSpans> {
+        std::mem::take(&mut self.timeline.lock().unwrap_or_else(PoisonError::into_inner).releases)
+    }
+
     /// A copy of the timeline.
     pub fn timeline(&self) -> Timeline {
         self.timeline.lock().unwrap_or_else(PoisonError::into_inner).clone()

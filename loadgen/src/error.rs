@@ -16,6 +16,9 @@ pub enum Error {
     /// A session could not be opened or ended.
     #[error(transparent)]
     Session(#[from] swell_session::SessionError),
+    /// An agent could not join.
+    #[error(transparent)]
+    Join(#[from] swell_session::JoinError),
     /// The server closed the connection.
     #[error("{server} closed the connection")]
     Closed {

@@ -1,4 +1,4 @@
-//! Many simulated agents against one server: their names and places, how they come, and how they come back. Must not know what is said.
+//! Many simulated agents against one cluster: their names and places, how they come, and how they come back. Must not know what is said.
 
 use std::{
     collections::BTreeMap,
@@ -7,13 +7,16 @@ use std::{
     time::Duration,
 };
 
-use futures::future::try_join_all;
+use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use serde_json::json;
 use swell_model::{
     fleet::{PortRange, TargetInfo},
+    identity::Applicant,
     ids::{IdError, TargetName},
     wire::AgentId,
 };
+use swell_security::{JoinToken, MachineKey};
+use swell_session::{Credential, JoinError};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
@@ -35,13 +38,15 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 
 /// Connections over which tokens are created at once, so that many share a sync of the log.
 const ENROLLING_AT_ONCE: usize = 32;
+const JOINING_AT_ONCE: usize = 8;
 
 /// Which agents are simulated.
 #[derive(Clone)]
 pub struct FleetOptions {
-    pub server: SocketAddr,
-    /// The token of each agent: see [`FleetOptions::enrolled`].
-    pub tokens: Arc<BTreeMap<TargetName, String>>,
+    /// Each agent tries them in an order of its own.
+    pub servers: Vec<SocketAddr>,
+    /// The proof of each agent: see [`FleetOptions::enrolled`] and [`FleetOptions::joined`].
+    pub credentials: Arc<BTreeMap<TargetName, Credential>>,
     /// Number of agents.
     pub agents: u32,
     /// Number of the first one: several generators share a fleet by beginning at different numbers.
@@ -64,8 +69,8 @@ impl FleetOptions {
     /// `agents` of them, spread over three zones, at addresses that nothing is reached at, opened within a second for each 1,000.
     pub fn new(server: SocketAddr, agents: u32) -> Self {
         Self {
-            server,
-            tokens: Arc::default(),
+            servers: vec![server],
+            credentials: Arc::default(),
             agents,
             first: 0,
             name_prefix: "sim-".to_owned(),
@@ -83,10 +88,30 @@ impl FleetOptions {
     /// When the server cannot be reached or refuses.
     pub async fn enrolled(self, admin: &Api) -> Result<Self, Error> {
         let created = try_join_all((0..ENROLLING_AT_ONCE).map(|share| self.enroll(admin, share))).await?;
-        Ok(Self { tokens: Arc::new(created.into_iter().flatten().collect()), ..self })
+        Ok(Self { credentials: Arc::new(created.into_iter().flatten().collect()), ..self })
     }
 
-    async fn enroll(&self, admin: &Api, share: usize) -> Result<Vec<(TargetName, String)>, Error> {
+    /// Lets each agent join with `token` and a key of its own, for sessions over TLS. Their addresses are then on loopback, as their
+    /// connections must be: a machine that joined has no other address than its own.
+    ///
+    /// # Errors
+    /// When no server can be reached, or the token has too few uses.
+    pub async fn joined(mut self, token: &JoinToken) -> Result<Self, Error> {
+        self.first_address = Ipv4Addr::new(127, 1, 0, 1);
+        let joins = stream::iter(self.first..self.first.saturating_add(self.agents)).map(|number| self.join(token, number));
+        let credentials = joins.buffer_unordered(JOINING_AT_ONCE).try_collect().await?;
+        Ok(Self { credentials: Arc::new(credentials), ..self })
+    }
+
+    async fn join(&self, token: &JoinToken, number: u32) -> Result<(TargetName, Credential), Error> {
+        let target = self.target(number).map_err(|error| Error::Request(error.to_string()))?;
+        let TargetInfo { name, region, zone, labels, address, .. } = target.hello().info;
+        let applicant = Applicant::Agent { name: name.to_string(), region: Some(region), zone: Some(zone), labels, address: Some(address) };
+        let key = MachineKey::in_memory().map_err(JoinError::from)?;
+        Ok((name, Credential::Key(swell_session::join(key, token, applicant).await?)))
+    }
+
+    async fn enroll(&self, admin: &Api, share: usize) -> Result<Vec<(TargetName, Credential)>, Error> {
         let (mut connection, mut tokens) = (admin.connect().await?, Vec::new());
         for number in (self.first..self.first.saturating_add(self.agents)).skip(share).step_by(ENROLLING_AT_ONCE) {
             let info = self.target(number).map_err(|error| Error::Request(error.to_string()))?.hello().info;
@@ -94,7 +119,7 @@ impl FleetOptions {
                 "name": info.name, "role": "agent", "region": info.region, "zone": info.zone, "labels": info.labels,
                 "addresses": [info.address],
             });
-            tokens.push((info.name, connection.create_token(&request).await?));
+            tokens.push((info.name, Credential::Token(connection.create_token(&request).await?)));
         }
         Ok(tokens)
     }
@@ -181,8 +206,8 @@ impl StoppedFleet {
         let Self { targets, options, started } = self;
         connect::allow(options.agents)?;
         let shared = Arc::new(Shared {
-            server: options.server,
-            tokens: Arc::clone(&options.tokens),
+            servers: options.servers.clone(),
+            credentials: Arc::clone(&options.credentials),
             counters: Counters::default(),
             started,
         });
@@ -206,8 +231,9 @@ async fn keep(
     mut wait: Duration,
     stop: CancellationToken,
 ) -> SimulatedTarget {
-    let mut failures: u32 = 0;
+    let (mut failures, mut servers) = (0_u32, shared.servers.clone());
     loop {
+        random.shuffle(&mut servers);
         tokio::select! {
             () = stop.cancelled() => return target,
             () = sleep(wait) => {}
@@ -216,7 +242,7 @@ async fn keep(
         let ended = tokio::select! {
             () = stop.cancelled() => return target,
             // On the heap only while it lasts: an agent that waits is small.
-            ended = Box::pin(session::run(&shared, number, &mut target)) => ended,
+            ended = Box::pin(session::run(&shared, &servers, number, &mut target)) => ended,
         };
         // Full jitter (Brooker, "Exponential Backoff and Jitter", 2015), so that a fleet does not come back all at once.
         failures = if began.elapsed() > RETRY_MAX { 1 } else { failures.saturating_add(1) };

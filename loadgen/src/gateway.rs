@@ -10,7 +10,7 @@ use swell_model::{
     },
     wire::{HEARTBEAT_EVERY, PROTOCOL_VERSION},
 };
-use swell_session::{Client, Session};
+use swell_session::{Client, Credential, Session};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -34,7 +34,7 @@ pub struct Received {
 /// # Errors
 /// Always: why the session ended.
 pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::Sender<Received>) -> Result<(), Error> {
-    let mut session: Session<ServerToGateway, GatewayToServer> = open_session(&Client::GATEWAY, server, 0, token).await?;
+    let mut session: Session<ServerToGateway, GatewayToServer> = open_session(&Client::GATEWAY, server, 0, &Credential::Token(token.to_owned())).await?;
     let mut state_version = StateVersion::default();
     let hello = GatewayHello {
         version: PROTOCOL_VERSION,

@@ -12,6 +12,7 @@ pub mod counters;
 mod error;
 pub mod fleet;
 pub mod gateway;
+pub mod runner;
 pub mod session;
 pub mod target;
 pub mod watcher;

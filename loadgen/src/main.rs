@@ -1,4 +1,4 @@
-//! `swell-loadgen`: simulated agents against a server, by hand. Prints its totals every few seconds until Ctrl-C.
+//! `swell-loadgen`: simulated agents against a cluster, by hand. Prints its totals every few seconds until Ctrl-C.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -16,12 +16,15 @@ use tokio::time::interval;
 /// Simulates a fleet of agents over real sessions
 #[derive(Debug, Parser)]
 struct Args {
-    /// Server to connect to
-    #[arg(long, default_value = "127.0.0.1:7400", value_name = "ADDR")]
-    server: SocketAddr,
+    /// Server on this machine to connect to; once for each
+    #[arg(long = "server", default_value = "127.0.0.1:7400", value_name = "ADDR")]
+    servers: Vec<SocketAddr>,
+    /// Join token with a use for each agent, whose sessions are then over TLS
+    #[arg(long, env = "SWELL_JOIN", value_name = "TOKEN", hide_env_values = true)]
+    join: Option<String>,
     /// Token of an administrator, with which one is created for each agent
-    #[arg(long, env = "SWELL_TOKEN", value_name = "TOKEN", hide_env_values = true)]
-    token: String,
+    #[arg(long, env = "SWELL_TOKEN", value_name = "TOKEN", hide_env_values = true, required_unless_present = "join")]
+    token: Option<String>,
     /// Number of agents
     #[arg(long, default_value_t = 1000, value_name = "N")]
     agents: u32,
@@ -57,7 +60,8 @@ async fn main() -> Result<()> {
         .with_writer(std::io::stderr)
         .init();
     let args = Args::parse();
-    let mut options = FleetOptions::new(args.server, args.agents);
+    let mut options = FleetOptions::new(args.servers[0], args.agents);
+    options.servers = args.servers;
     options.first = args.first;
     options.labels = args.labels.into_iter().collect();
     options.first_address = args.address;
@@ -65,8 +69,11 @@ async fn main() -> Result<()> {
     if let Some(seconds) = args.ramp {
         options.ramp = Duration::from_secs(seconds);
     }
-    let admin = Api { server: args.server, token: args.token };
-    let fleet = Fleet::start(options.enrolled(&admin).await?)?;
+    let admin = Api { server: options.servers[0], token: args.token.unwrap_or_default() };
+    let fleet = Fleet::start(match args.join {
+        Some(token) => options.joined(&token.parse()?).await?,
+        None => options.enrolled(&admin).await?,
+    })?;
     let mut every = interval(Duration::from_secs(args.every));
     let stop = tokio::signal::ctrl_c();
     tokio::pin!(stop);

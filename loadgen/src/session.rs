@@ -8,7 +8,7 @@ use swell_model::{
     units::Millis,
     wire::{AgentToServer, Refusal, ServerToAgent},
 };
-use swell_session::{Client, Session, SessionError};
+use swell_session::{Client, Credential, Session, SessionError};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
@@ -29,8 +29,8 @@ pub enum End {
 
 /// What all sessions of one generator have in common.
 pub struct Shared {
-    pub server: SocketAddr,
-    pub tokens: Arc<BTreeMap<TargetName, String>>,
+    pub servers: Vec<SocketAddr>,
+    pub credentials: Arc<BTreeMap<TargetName, Credential>>,
     pub counters: Counters,
     /// When the generator's clock was zero.
     pub started: Instant,
@@ -47,13 +47,13 @@ impl Shared {
     }
 }
 
-/// Runs the generator's `number`-th session until the server ends it.
+/// Runs the generator's `number`-th session until the server ends it. It is with the first of `servers` that opens one.
 ///
 /// # Errors
 /// When it cannot be opened, breaks, or the server is silent for too long.
-pub async fn run(shared: &Shared, number: u32, target: &mut SimulatedTarget) -> Result<End, Error> {
-    let token = shared.tokens.get(&target.hello().info.name).map_or("", String::as_str);
-    let mut session = AgentSession::open(shared, number, token).await?;
+pub async fn run(shared: &Shared, servers: &[SocketAddr], number: u32, target: &mut SimulatedTarget) -> Result<End, Error> {
+    let credential = shared.credentials.get(&target.hello().info.name).cloned().unwrap_or(Credential::Token(String::new()));
+    let mut session = AgentSession::open(shared, servers, number, &credential).await?;
     session.send(&AgentToServer::Hello(target.hello())).await?;
     match session.receive().await? {
         ServerToAgent::Welcome { reports_known } => {
@@ -116,8 +116,15 @@ struct AgentSession<'s> {
 }
 
 impl<'s> AgentSession<'s> {
-    async fn open(shared: &'s Shared, number: u32, token: &str) -> Result<Self, Error> {
-        Ok(Self { shared, session: open_session(&Client::AGENT, shared.server, number, token).await? })
+    async fn open(shared: &'s Shared, servers: &[SocketAddr], number: u32, credential: &Credential) -> Result<Self, Error> {
+        let mut failed = Error::from(SessionError::NoServers);
+        for server in servers {
+            match open_session(&Client::AGENT, *server, number, credential).await {
+                Ok(session) => return Ok(Self { shared, session }),
+                Err(error) => failed = error,
+            }
+        }
+        Err(failed)
     }
 
     async fn report(&mut self, message: Message) -> Result<(), Error> {
@@ -141,6 +148,6 @@ impl<'s> AgentSession<'s> {
     }
 
     fn unexpected(&self, message: &ServerToAgent) -> Error {
-        SessionError::message(&self.shared.server.to_string(), format!("unexpected {message:?}")).into()
+        SessionError::message(self.session.server(), format!("unexpected {message:?}")).into()
     }
 }

@@ -4,11 +4,12 @@ use anyhow::Result;
 use swell_agent::{Agent, AgentError, AgentOptions};
 use tokio_util::sync::CancellationToken;
 
-use super::misconfigured;
+use super::{machine::Machine, misconfigured};
 
 /// Runs an agent until `stop`. Instances that it started keep running, unless it `drains` its target.
-pub async fn run(options: AgentOptions, drains: bool, stop: CancellationToken) -> Result<()> {
-    let agent = tokio::task::spawn_blocking(move || Agent::open(options)).await?.map_err(|error| match error {
+pub async fn run(options: AgentOptions, machine: Machine, drains: bool, stop: CancellationToken) -> Result<()> {
+    let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else { return Ok(()) };
+    let agent = tokio::task::spawn_blocking(move || Agent::open(options, servers)).await?.map_err(|error| match error {
         AgentError::Policy(_) => misconfigured(error.into()),
         error => anyhow::Error::from(error),
     })?;

@@ -31,6 +31,7 @@ impl ChildProcess {
             .args(&self.arguments)
             .env_remove("SWELL_CONFIG")
             .env_remove("SWELL_DATA")
+            .env_remove("SWELL_JOIN")
             .env_remove("SWELL_TOKEN_FILE")
             .envs(self.environment.clone())
             .stdin(Stdio::null());

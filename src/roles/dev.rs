@@ -1,4 +1,4 @@
-//! `swell dev`: everything on one machine, for trying it out. A server with a runner, a gateway and a few agents, each a process of its
+//! `swell dev`: everything on one machine, for trying it out. Servers with their runners, a gateway and a few agents, each a process of its
 //! own, so that one can be killed and is seen to recover.
 
 use std::{
@@ -16,7 +16,9 @@ use tokio_util::sync::CancellationToken;
 use super::{
     bind,
     child::{ChildProcess, STOP_WITHIN, keep},
-    dev_tokens, lock_folder, misconfigured, private_folder,
+    dev_servers, dev_tokens, lock_folder,
+    member::MemberOptions,
+    misconfigured, private_folder,
 };
 
 /// How long the server may take until it answers.
@@ -33,7 +35,9 @@ const REGION: &str = "local";
 pub struct Options {
     /// Folder for all data; one `swell dev` at a time may use it.
     pub data: PathBuf,
-    /// Address of the API.
+    /// Least number of servers.
+    pub servers: u16,
+    /// Address of the first server's API.
     pub listen: SocketAddr,
     /// Address that the gateway serves requests on.
     pub gateway: SocketAddr,
@@ -61,30 +65,47 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     if let Some(file) = options.agent_config.as_ref().filter(|file| !file.is_file()) {
         return Err(misconfigured(anyhow!("{} is not a file; correct --agent-config", file.display())));
     }
-    drop(bind(options.listen, "--listen")?);
+    let servers = dev_servers::members(&options.data, options.listen, options.servers).map_err(misconfigured)?;
+    for address in servers.iter().flat_map(|server| [server.listen, server.peer_listen]) {
+        drop(bind(address, "--listen")?);
+    }
     drop(bind(options.gateway, "--gateway")?);
     drop(bind(options.gateway_admin, "--gateway-admin")?);
 
     let program = std::env::current_exe().context("failed to find the path of this program")?;
-    let server = ChildProcess::server(&program, &options);
     let tokens = options.data.join("server/tokens");
-    let mut children = vec![tokio::spawn(keep(server, stop.clone()))];
-    ready(&options, &stop).await?;
-    let start_others = async {
+    let addresses = servers.iter().map(|server| server.listen.to_string()).collect::<Vec<_>>().join(",");
+    let mut children = Vec::new();
+    let start = async {
+        let first = &servers[0];
+        if !dev_servers::is_member(first)? {
+            dev_servers::found(&program, first).await?;
+        }
+        for server in &servers {
+            let mut environment = Vec::new();
+            if !dev_servers::is_member(server)? {
+                ready(first).await?;
+                environment.push(("SWELL_JOIN", dev_servers::join_token(&program, first).await?));
+            }
+            children.push(tokio::spawn(keep(ChildProcess::server(&program, server, environment), stop.clone())));
+        }
+        for server in &servers {
+            ready(server).await?;
+        }
         let token = |request| dev_tokens::obtain(&options.data, options.listen, request);
         let request = json!({ "name": "gateway", "role": Role::Gateway, "all_environments": true });
-        let gateway = ChildProcess::gateway(&program, &options, &token(request).await?);
+        let gateway = ChildProcess::gateway(&program, &options, &addresses, &token(request).await?);
         children.push(tokio::spawn(keep(gateway, stop.clone())));
         for number in 1..=options.agents {
             let (name, zone) = name_and_zone(number);
             let request = json!({ "name": name, "role": Role::Agent, "region": REGION, "zone": zone });
-            let agent = ChildProcess::agent(&program, &options, number, &token(request).await?);
+            let agent = ChildProcess::agent(&program, &options, &addresses, number, &token(request).await?);
             children.push(tokio::spawn(keep(agent, stop.clone())));
         }
-        welcome(&options, &tokens);
+        welcome(&options, servers.len(), &tokens);
         anyhow::Ok(())
     };
-    stop.run_until_cancelled(start_others).await.transpose()?;
+    stop.run_until_cancelled(start).await.transpose()?;
     stop.cancelled().await;
     for child in children {
         if child.await.is_err() {
@@ -96,8 +117,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
 }
 
 impl ChildProcess {
-    fn server(program: &Path, options: &Options) -> Self {
-        let data = options.data.join("server");
+    fn server(program: &Path, options: &MemberOptions, environment: Vec<(&'static str, String)>) -> Self {
         let arguments = [
             "server",
             "--runner",
@@ -106,13 +126,17 @@ impl ChildProcess {
             "--allow-unisolated",
             "--listen",
             &options.listen.to_string(),
+            "--peer-listen",
+            &options.peer_listen.to_string(),
+            "--name",
+            options.name.as_str(),
             "--data",
-            &data.to_string_lossy(),
+            &options.data.to_string_lossy(),
         ];
-        Self::new("server", program, &arguments, None, Vec::new())
+        Self::new(options.name.as_str(), program, &arguments, None, environment)
     }
 
-    fn gateway(program: &Path, options: &Options, token: &str) -> Self {
+    fn gateway(program: &Path, options: &Options, servers: &str, token: &str) -> Self {
         let data = options.data.join("gateway");
         let arguments = [
             "gateway",
@@ -124,14 +148,14 @@ impl ChildProcess {
             "--admin",
             &options.gateway_admin.to_string(),
             "--server",
-            &options.listen.to_string(),
+            servers,
             "--data",
             &data.to_string_lossy(),
         ];
         Self::new("gateway", program, &arguments, None, vec![("SWELL_TOKEN", token.to_owned())])
     }
 
-    fn agent(program: &Path, options: &Options, number: u16, token: &str) -> Self {
+    fn agent(program: &Path, options: &Options, servers: &str, number: u16, token: &str) -> Self {
         let (name, zone) = name_and_zone(number);
         let data = options.data.join("agents").join(&name);
         let (service_data, id_claims) = (options.data.join("services").join(&name), options.data.join("ids"));
@@ -154,7 +178,7 @@ impl ChildProcess {
             "--address",
             &IpAddr::V4(Ipv4Addr::LOCALHOST).to_string(),
             "--server",
-            &options.listen.to_string(),
+            servers,
             "--data",
             &data.to_string_lossy(),
         ];
@@ -176,21 +200,18 @@ impl ChildProcess {
 }
 
 /// Waits until the server answers.
-async fn ready(options: &Options, stop: &CancellationToken) -> Result<()> {
+async fn ready(options: &MemberOptions) -> Result<()> {
     let deadline = tokio::time::Instant::now() + READY_WITHIN;
     let url = format!("http://{}/readyz", options.listen);
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(READY_WITHIN).build()?;
     loop {
-        if let Ok(answer) = reqwest::get(&url).await
+        if let Ok(answer) = client.get(&url).send().await
             && answer.status().is_success()
         {
             return Ok(());
         }
-        if stop.is_cancelled() {
-            return Ok(());
-        }
         if tokio::time::Instant::now() > deadline {
-            stop.cancel();
-            bail!("the server was not ready within {READY_WITHIN:?}; its log above says why");
+            bail!("{} was not ready within {READY_WITHIN:?}; its log above says why", options.name);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -200,9 +221,11 @@ fn name_and_zone(agent: u16) -> (String, &'static str) {
     (format!("web-{agent}"), if agent % 2 == 1 { "a" } else { "b" })
 }
 
-fn welcome(options: &Options, tokens: &Path) {
+fn welcome(options: &Options, servers: usize, tokens: &Path) {
+    let servers =
+        if servers == 1 { "a server with a runner".to_owned() } else { format!("{servers} servers with a runner each") };
     let token = tokens.join(Role::Admin.name());
-    println!("Groundswell is running: a server with a runner, a gateway, and {} targets in two zones.", options.agents);
+    println!("Groundswell is running: {servers}, a gateway, and {} targets in two zones.", options.agents);
     println!();
     println!("  export SWELL_ADDR=http://{}", options.listen);
     println!("  export SWELL_TOKEN=$(cat {})", token.display());

@@ -29,7 +29,7 @@ pub async fn obtain(data: &Path, server: SocketAddr, request: Value) -> Result<S
 }
 
 async fn kept_or_created(file: &Path, admin_file: &Path, server: SocketAddr, request: &Value) -> Result<String> {
-    let client = reqwest::Client::builder().no_proxy().timeout(ANSWER_WITHIN).build()?;
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER_WITHIN).build()?;
     if let Some(kept) = tokens::read(file)? {
         let answer = client.get(format!("http://{server}/v1/whoami")).bearer_auth(&kept).send().await?;
         if answer.status() != StatusCode::UNAUTHORIZED {

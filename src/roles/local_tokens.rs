@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use swell_model::{
-    interfaces::{Proposal, Proposer as _},
+    interfaces::{Proposal, ProposeError, Proposer as _},
     principal::{Principal, Role},
     token::{EXPIRY_WARNING, Grant, Token, TokenAction, default_lifetime, next_machine_expiry},
     units::Timestamp,
@@ -22,11 +22,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::private_folder;
+use super::{member::Member, private_folder};
 
-/// How long a server that starts may take to lead and to apply its log.
-const LEADS_WITHIN: Duration = Duration::from_secs(600);
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
+/// How long the start of a server that has joined waits for a file.
+const FIRST_WITHIN: Duration = Duration::from_secs(5);
 
 /// How often a file is compared with state, and how long that rests after a failure.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -35,24 +34,25 @@ const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// How often the log warns of tokens that expire soon.
 const WARN_EVERY: Duration = Duration::from_secs(3600);
 
-/// Keeps a valid token of `role` and `name` in `DATA/tokens/ROLE`, from when this returns that path until `stop`.
-pub async fn keep(node: &Node, data: &Path, role: Role, name: &str, stop: &CancellationToken) -> Result<PathBuf> {
+/// Keeps a valid token of `role` and `name` in `DATA/tokens/ROLE` until `stop`, and returns that path. A sole voter has one there at once;
+/// the others start without a leader too, and have one soon after there is a leader.
+pub async fn keep(member: &Member, data: &Path, role: Role, name: &str, stop: &CancellationToken) -> Result<PathBuf> {
     let folder = data.join("tokens");
     private_folder(&folder)?;
     let (path, grant) = (folder.join(role.name()), Grant::new(role, name));
-    // After a crash, state may lack the newest tokens and revocations until the log is applied.
-    let caught_up = async {
-        while node.linearizable_view().await.is_err_and(|error| error.retryable()) {
-            sleep(ASK_AGAIN_AFTER).await;
-        }
-    };
-    timeout(LEADS_WITHIN, caught_up).await.context("this server did not begin to lead; its log above says why")?;
-    refresh(node, &path, &grant).await.with_context(|| format!("failed to keep a token in {}", path.display()))?;
-    let (node, file) = (node.clone(), path.clone());
+    let (node, file) = (member.node.clone(), path.clone());
+    if member.is_sole_voter() {
+        refresh(&node, &path, &grant).await.with_context(|| format!("failed to keep a token in {}", path.display()))?;
+    } else if !path.exists() && !matches!(timeout(FIRST_WITHIN, refresh(&node, &path, &grant)).await, Ok(Ok(()))) {
+        let (file, peer_address) = (path.display(), &member.info.peer_address);
+        tracing::warn!(%file, peer_address, "no token yet, waiting for a leader to reach this server");
+    }
     tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
         loop {
             sleep(CHECK_EVERY).await;
-            if let Err(error) = refresh(&node, &file, &grant).await {
+            if let Err(error) = refresh(&node, &file, &grant).await
+                && !error.downcast_ref().is_some_and(ProposeError::retryable)
+            {
                 tracing::error!(file = %file.display(), %error, "failed to keep a token valid");
                 sleep(RETRY_AFTER).await;
             }
@@ -68,7 +68,10 @@ async fn refresh(node: &Node, path: &Path, grant: &Grant) -> Result<()> {
     let (lifetime, why) = (default_lifetime(grant.role), Some(format!("for tokens/{} in the server's data folder", grant.role)));
     let file = path.to_owned();
     let secret = spawn_blocking(move || tokens::read(&file)).await??;
-    let token = secret.map(|secret| Token::find(&node.view(), &tokens::hash(&secret))).transpose()?.flatten();
+    // State that lags behind lacks the newest tokens and revocations.
+    let view = node.linearizable_view().await?;
+    let token = secret.map(|secret| Token::find(&view, &tokens::hash(&secret))).transpose()?.flatten();
+    drop(view);
     match token.filter(|token| token.grant == *grant && !token.is_revoked) {
         Some(token) if token.expires_at.since(Timestamp(unix_ms())).0 > lifetime.0 / 2 => {}
         Some(token) if !grant.role.is_person() => {

@@ -2,13 +2,23 @@
 
 pub mod agent;
 mod child;
+mod content;
 pub mod dev;
+mod dev_servers;
 mod dev_tokens;
+pub mod founding;
+mod full_disk;
 pub mod gateway;
 mod local_tokens;
+mod machine;
+pub mod member;
 pub mod options;
+pub mod recovery;
 pub mod runner;
 pub mod server;
+mod server_identity;
+mod unfinished;
+mod upkeep;
 
 use std::{fs::File, io::IsTerminal as _, path::Path, time::Duration};
 
@@ -40,10 +50,7 @@ pub fn misconfigured(error: anyhow::Error) -> anyhow::Error {
 /// The exit code of a role that ended with `error`.
 pub fn exit_of(error: &anyhow::Error) -> Exit {
     let is_misconfigured = |cause: &(dyn std::error::Error + 'static)| {
-        let agents = matches!(
-            cause.downcast_ref(),
-            Some(AgentError::NoServers | AgentError::Server(_) | AgentError::Scheme { .. } | AgentError::NotIsolated(_))
-        );
+        let agents = matches!(cause.downcast_ref(), Some(AgentError::NotIsolated(_)));
         cause.is::<Misconfigured>() || cause.is::<GatewayError>() || agents
     };
     if error.chain().any(is_misconfigured) { Exit::Usage } else { Exit::Failed }
@@ -67,7 +74,8 @@ where
     F: Future<Output = Result<()>>,
 {
     // h2 warns of each frame that a client should not have sent: a stranger could fill the log.
-    let filter = EnvFilter::try_from_env("SWELL_LOG").unwrap_or_else(|_| EnvFilter::new("info,openraft=warn,h2=error"));
+    let filter = EnvFilter::try_from_env("SWELL_LOG")
+        .unwrap_or_else(|_| EnvFilter::new("info,openraft=off,h2=error,ractor_cluster=error"));
     let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(ansi);
     if json {
@@ -187,7 +195,7 @@ mod tests {
         let error = bind(taken.local_addr().unwrap(), "--listen").unwrap_err();
         assert!(error.to_string().contains("is taken by another program"), "{error}");
         assert_eq!(exit_of(&error), Exit::Usage);
-        assert_eq!(exit_of(&AgentError::NoServers.into()), Exit::Usage);
+        assert_eq!(exit_of(&AgentError::NotIsolated(String::new()).into()), Exit::Usage);
         assert_eq!(exit_of(&private_folder(Path::new("/dev/null/data")).unwrap_err()), Exit::Usage);
         assert_eq!(exit_of(&anyhow::anyhow!("this server has stopped: the disk is full")), Exit::Failed);
     }

@@ -2,43 +2,64 @@
 
 use std::{num::NonZeroU32, path::Path};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use swell_agent::{AgentOptions, Policy};
+use swell_backup::Schedule;
+use swell_artifacts::store::ContentSettings;
 use swell_cli::{
     Globals,
-    roles::{AgentArgs, DevArgs, GatewayArgs, RunnerArgs, ServerArgs, Tuning, Upstream, default_data_dir},
+    roles::{AgentArgs, DevArgs, GatewayArgs, MemberArgs, RunnerArgs, ServerArgs, Tuning, Upstream, default_data_dir},
 };
-use swell_gateway::{GatewayConfig, Listener, SessionConfig};
+use swell_gateway::{GatewayConfig, Listener};
 use swell_git::GitSettings;
-use swell_model::{build::Resources, fleet::TargetInfo, ids::TargetName, principal::Role};
-use swell_runner::service::Membership;
+use swell_model::{build::Resources, fleet::TargetInfo, identity::Applicant, ids::TargetName};
 
-use super::{dev, runner, server};
+use super::{
+    dev,
+    machine::Machine,
+    member::{MemberOptions, PEER_PORT},
+    runner, server,
+};
+
+/// The folder, name and addresses of a server.
+pub fn member(args: MemberArgs) -> Result<MemberOptions> {
+    let host = host_name()?;
+    let name =
+        args.name.map_or_else(|| host.parse(), Ok).context("the host name is no name for a server; give one with --name")?;
+    Ok(MemberOptions {
+        data: args.data.unwrap_or_else(|| default_data_dir("server")),
+        name,
+        host,
+        listen: args.listen,
+        advertise: args.advertise,
+        peer_listen: args.peer_listen.unwrap_or((args.listen.ip(), PEER_PORT).into()),
+        peer_advertise: args.peer_advertise,
+    })
+}
 
 /// The options of `swell server`.
 pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
     args.check().map_err(anyhow::Error::msg)?;
-    let runner = if args.runner {
-        let name = host_name()?.parse().context("this machine's host name is not a valid name for a runner")?;
-        Some(server::RunnerOptions {
-            name,
-            config: args.runner_config,
-            json: globals.json,
-            allow_unisolated: args.allow_unisolated,
-        })
-    } else {
-        None
-    };
+    let runner =
+        server::RunnerOptions { config: args.runner_config, json: globals.json, allow_unisolated: args.allow_unisolated };
+    let runner = args.runner.then_some(runner);
+    let content = args.tuning.keys.get("content").cloned().map(toml::Value::try_into::<ContentSettings>).transpose();
+    let content = content.with_context(|| format!("{}: `[content]` is wrong", args.tuning.file.display()))?.unwrap_or_default();
     let webhooks = args.tuning.keys.get("webhook").cloned().map_or(Ok(Vec::new()), toml::Value::try_into);
     let webhooks = webhooks.with_context(|| format!("{}: a `[[webhook]]` is wrong", args.tuning.file.display()))?;
+    let backup = args.tuning.keys.get("backup").map(|table| anyhow::Ok(Schedule::new(table.clone().try_into()?)?));
+    let backup = backup.transpose().with_context(|| format!("{}: `[backup]` is wrong", args.tuning.file.display()))?;
     let quota =
         swell_http::Quota { rate: NonZeroU32::new(args.token_rate), concurrency: NonZeroU32::new(args.token_concurrency) };
+    let certificate = args.tls_cert.zip(args.tls_key).map(|(chain, key)| swell_http::CertificateFiles { chain, key });
     Ok(server::Options {
-        data: args.data.unwrap_or_else(|| default_data_dir("server")),
-        listen: args.listen,
-        id: 1,
+        member: member(args.member)?,
+        join: args.join,
+        certificate,
         quota,
         webhooks,
+        backup,
+        content,
         git: git(&args.tuning)?,
         runner,
     })
@@ -49,9 +70,11 @@ pub fn runner(args: RunnerArgs, globals: &Globals) -> Result<runner::Options> {
     let all = runner::default_capacity();
     let cpu_millis = args.cpu.map_or(all.cpu_millis, |cpu| (cpu * 1000.0) as u32);
     let resources = Resources { cpu_millis, memory: args.memory.unwrap_or(all.memory) };
+    let data = args.upstream.data.clone().unwrap_or_else(|| default_data_dir("runner"));
     Ok(runner::Options {
-        data: args.data.unwrap_or_else(|| default_data_dir("runner")),
-        membership: Membership { servers: args.servers, token: token(globals, Role::Runner)?, resources },
+        machine: machine(&args.upstream, globals, &data, Applicant::Runner { name: name(&args.upstream)? }),
+        data,
+        resources,
         caps: args.caps.within(resources),
         git: git(&args.tuning)?,
         allow_unisolated: args.allow_unisolated,
@@ -71,6 +94,7 @@ pub fn dev(args: DevArgs) -> dev::Options {
         listen: args.listen,
         gateway: args.gateway,
         gateway_admin: args.gateway_admin,
+        servers: args.servers,
         agents: args.agents,
         first_port: args.first_port,
         agent_config: args.agent_config,
@@ -78,7 +102,7 @@ pub fn dev(args: DevArgs) -> dev::Options {
 }
 
 /// The options of `swell agent`.
-pub fn agent(args: AgentArgs, globals: &Globals) -> Result<AgentOptions> {
+pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machine)> {
     let name: TargetName = name(&args.upstream)?.parse()?;
     let info = TargetInfo {
         name,
@@ -89,9 +113,12 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<AgentOptions> {
         ports: args.ports,
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    let data = args.upstream.data.unwrap_or_else(|| default_data_dir("agent"));
-    let servers = args.upstream.servers.clone();
-    let mut options = AgentOptions::new(info, data, servers, token(globals, Role::Agent)?);
+    let data = args.upstream.data.clone().unwrap_or_else(|| default_data_dir("agent"));
+    let TargetInfo { name, region, zone, labels, address, .. } = info.clone();
+    let applicant =
+        Applicant::Agent { name: name.to_string(), region: Some(region), zone: Some(zone), labels, address: Some(address) };
+    let machine = machine(&args.upstream, globals, &data, applicant);
+    let mut options = AgentOptions::new(info, data);
     options.reserve = args.reserve;
     options.service_data = args.service_data.unwrap_or(options.service_data);
     options.id_claims = args.id_claims.unwrap_or(options.id_claims);
@@ -99,7 +126,7 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<AgentOptions> {
         globals.token_file.iter().filter(|file| file.is_file()).cloned().chain(["/etc/swell".into()]).collect();
     options.policy = policy(args.tuning)?;
     options.allow_unisolated = args.allow_unisolated;
-    Ok(options)
+    Ok((options, machine))
 }
 
 /// The `[policy]` of an agent's file.
@@ -111,7 +138,7 @@ fn policy(mut tuning: Tuning) -> Result<Policy> {
 }
 
 /// The configuration of a gateway: its file, overridden by its flags.
-pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<GatewayConfig> {
+pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, Machine)> {
     let mut config = tuned(args.tuning)?;
     let data = args.upstream.data.clone().unwrap_or_else(|| default_data_dir("gateway"));
     super::private_folder(&data)?;
@@ -128,8 +155,8 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<GatewayConfig> {
     config.hosts.all_environments = args.all_envs;
     config.admin = args.admin.or(config.admin);
     config.zone = args.zone.unwrap_or(config.zone);
-    config.session = Some(SessionConfig { servers: args.upstream.servers, token: token(globals, Role::Gateway)? });
-    Ok(config)
+    let machine = machine(&args.upstream, globals, &data, Applicant::Gateway { name: config.name.clone() });
+    Ok((config, machine))
 }
 
 /// A gateway's configuration from the settings that have no flag.
@@ -147,23 +174,9 @@ fn host_name() -> Result<String> {
     Ok(name.to_string_lossy().to_lowercase())
 }
 
-/// The token of `role`: from `--token-file`, else SWELL_TOKEN.
-fn token(globals: &Globals, role: Role) -> Result<String> {
-    if let Some(file) = &globals.token_file {
-        return read_token(file);
-    }
-    if let Some(token) = std::env::var_os("SWELL_TOKEN") {
-        return token.into_string().ok().context("SWELL_TOKEN is not UTF-8");
-    }
-    bail!(
-        "no token; name the file of the {role}'s token with --token-file (`token_file` in the configuration file), or set \
-         SWELL_TOKEN; an administrator makes one with `swell token create NAME --role {role}`"
-    )
-}
-
-fn read_token(file: &Path) -> Result<String> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("failed to read the token in {}", file.display()))?;
-    Ok(text.trim().to_owned())
+fn machine(upstream: &Upstream, globals: &Globals, data: &Path, applicant: Applicant) -> Machine {
+    let Upstream { join, servers, .. } = upstream.clone();
+    Machine { data: data.to_owned(), applicant, join, token_file: globals.token_file.clone(), servers }
 }
 
 #[cfg(test)]
@@ -180,7 +193,7 @@ mod tests {
     #[test]
     fn every_gateway_setting_is_accepted_in_its_file() {
         let known = serde_json::to_value(GatewayConfig::default()).unwrap();
-        let by_flag = ["name", "zone", "admin", "session"];
+        let by_flag = ["name", "zone", "admin"];
         let missing = known.as_object().unwrap().keys().find(|key| {
             let key = key.as_str();
             !by_flag.contains(&key) && !GATEWAY_TABLES.contains(&key)

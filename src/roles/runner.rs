@@ -19,7 +19,7 @@ use swell_sandbox::{isolation, runtime::ShimRuntime};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{lock_folder, memory, misconfigured, open_files_max, private_folder, remove_unused_mirrors};
+use super::{lock_folder, machine::Machine, memory, misconfigured, open_files_max, private_folder, remove_unused_mirrors};
 
 /// How long the runner of a server that was killed may take to leave the data folder, and how often that is looked at.
 const LOCK_WITHIN: Duration = Duration::from_secs(3);
@@ -31,7 +31,9 @@ pub struct Options {
     pub data: PathBuf,
     /// Sources that this runner fetches from.
     pub git: GitSettings,
-    pub membership: Membership,
+    pub machine: Machine,
+    /// Capacity offered to the scheduler.
+    pub resources: Resources,
     /// The most that builds get, whatever they ask.
     pub caps: BuildCaps,
     /// Run builds as plain processes where this machine forbids namespaces; only for `swell dev`.
@@ -40,7 +42,7 @@ pub struct Options {
 
 /// Runs a runner until `stop`. Phases that it started keep running.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
-    let Options { data, git, membership, caps, allow_unisolated } = options;
+    let Options { data, git, machine, resources, caps, allow_unisolated } = options;
     open_files_max();
     private_folder(&data)?;
     lock_until_exit(&data).await?;
@@ -48,7 +50,8 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     let mirrors = Mirrors::open(data.join("mirrors")).await?.with_settings(&git).map_err(|error| misconfigured(error.into()))?;
     tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
     let attempts = AttemptsOptions { data_dir: data, shim: ShimRuntime::default(), isolation, allow_unisolated, caps };
-    service::run(membership, attempts, mirrors, stop).await.map_err(|error| match error {
+    let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else { return Ok(()) };
+    service::run(Membership { servers, resources }, attempts, mirrors, stop).await.map_err(|error| match error {
         RunnerError::Token(_) => misconfigured(error.into()),
         error => error.into(),
     })

@@ -4,37 +4,35 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
-use anyhow::{Context as _, Result, anyhow, bail};
-use swell_artifacts::store::{ContentStore, Embedded, EmbeddedOptions, scrubbing::scrub_next};
+use anyhow::{Context as _, Result, bail};
+use swell_artifacts::store::ContentSettings;
+use swell_backup::{Backups, Schedule};
 use swell_git::{GitSettings, Mirrors};
 use swell_http::{
-    Api,
+    Api, ApiTls, CertificateFiles, GivenCertificate,
     webhooks::{self, WebhookSettings},
 };
 use swell_model::{
     archive::decide::ArchiveSettings,
-    ids::RunnerName,
     interfaces::{Proposer, SessionSink},
     principal::Role,
 };
-use swell_raft::Node;
-use swell_repositories::{Commits, HostedRepositories, RaftPushSink};
+use swell_repositories::{Commits, HostedRepositories, RaftPushSink, remove_stale_caches};
 use swell_security::running_server;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    bind,
+    Misconfigured, bind,
     child::{ChildProcess, keep},
-    local_tokens, memory, misconfigured, open_files_max, private_folder,
+    full_disk::{self, DiskFull},
+    local_tokens,
+    member::{Member, MemberOptions},
+    memory, misconfigured, open_files_max,
+    unfinished::Unfinished,
+    upkeep,
 };
-
-/// How often the content store is swept of leftovers of deletions.
-const SWEEP_EVERY: Duration = Duration::from_secs(600);
-/// Bytes that are checked against their digests with each sweep: a terabyte a month.
-const SCRUBBED_PER_SWEEP: u64 = 256 << 20;
 
 /// Open files besides the API's connections: databases, git, connections to others.
 const OTHER_FILES: u64 = 1536;
@@ -42,15 +40,16 @@ const OTHER_FILES: u64 = 1536;
 /// Options of a server.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Folder for all data.
-    pub data: PathBuf,
-    /// Address of the API.
-    pub listen: SocketAddr,
-    /// Raft node id.
-    pub id: u64,
+    pub member: MemberOptions,
+    /// Token with which an empty folder joins a cluster.
+    pub join: Option<String>,
+    /// The operator's own certificate for the API.
+    pub certificate: Option<CertificateFiles>,
     /// The limits of each token.
     pub quota: swell_http::Quota,
     pub webhooks: Vec<WebhookSettings>,
+    pub backup: Option<Schedule>,
+    pub content: ContentSettings,
     /// Sources that pipelines may have.
     pub git: GitSettings,
     /// Options of the runner beside this server, if it runs builds.
@@ -60,7 +59,6 @@ pub struct Options {
 /// Options of the runner that a server starts beside itself.
 #[derive(Debug, Clone)]
 pub struct RunnerOptions {
-    pub name: RunnerName,
     /// Its configuration file, unless it is the usual one.
     pub config: Option<PathBuf>,
     /// Whether it logs JSON, as the server does.
@@ -71,37 +69,56 @@ pub struct RunnerOptions {
 
 /// Runs a server until `stop`.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
+    if stop.run_until_cancelled(full_disk::wait_for_space(&options.member.data)).await.is_none() {
+        return Ok(());
+    }
+    match serve(options, stop.clone()).await {
+        Err(error) if error.is::<DiskFull>() && !stop.is_cancelled() => Err(full_disk::restart()),
+        ended => ended,
+    }
+}
+
+async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     let descriptors = usize::try_from(open_files_max().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
     let limits = swell_http::Limits::default().within(swell_http::Machine { descriptors, memory: memory() });
     let agents_max = limits.agents;
     let receivers = webhooks::receivers(&options.webhooks).map_err(|error| misconfigured(error.into()))?;
-    private_folder(&options.data)?;
-    let listener = bind(options.listen, "--listen")?;
-    let _announced = running_server::announce(&options.data, listener.local_addr()?)
-        .with_context(|| format!("failed to write the server's address to {}", options.data.display()))?;
-    let folder = |name: &str| options.data.join(name);
-    let node = Node::start(swell_raft::Options::new(&options.data, options.id)).await?;
-    local_tokens::keep(&node, &options.data, Role::Admin, "admin", &stop).await?;
+    let data = options.member.data.clone();
+    let folder = |name: &str| data.join(name);
+    Unfinished::check_none(&data).map_err(misconfigured)?;
+    let listener = bind(options.member.listen, "--listen")?;
+    let loopback = loopback_beside(listener.local_addr()?)?;
+    let local = loopback.as_ref().unwrap_or(&listener).local_addr()?;
+    let given =
+        options.certificate.clone().map(GivenCertificate::open).transpose().map_err(|error| misconfigured(error.into()))?;
+    let starting = Member::start(&options.member, options.join.as_deref(), listener.local_addr()?);
+    let member = match stop.run_until_cancelled(starting).await {
+        None => return Ok(()),
+        Some(Err(error)) if full_disk::is_nearly_full(&data) && !error.is::<Misconfigured>() => return Err(DiskFull.into()),
+        Some(started) => started?,
+    };
+    let node = member.node.clone();
+    let _announced = running_server::announce(&data, local)
+        .with_context(|| format!("failed to write the server's address to {}", data.display()))?;
+    local_tokens::keep(&member, &data, Role::Admin, "admin", &stop).await?;
     tokio::spawn(local_tokens::warn_of_expiry(node.clone(), stop.clone()));
-    let store = Embedded::open(folder("content"), EmbeddedOptions::default()).await?;
-    tokio::spawn(maintain_content_store(store.clone(), stop.clone()));
-    let content: Arc<dyn ContentStore> = Arc::new(store);
+    let content = super::content::open(&folder("content"), &options.content, &node, stop.clone()).await?;
     let proposer: Arc<dyn Proposer> = Arc::new(node.clone());
     let push_sink = RaftPushSink { node: node.clone(), proposer: Arc::clone(&proposer), content: Arc::clone(&content) };
     let repositories = HostedRepositories::open(folder("repositories"), Arc::new(push_sink)).await?;
+    tokio::spawn(stop.clone().run_until_cancelled_owned(remove_stale_caches(repositories.clone(), node.clone())));
     let mirrors =
         Mirrors::open(folder("mirrors")).await?.with_settings(&options.git).map_err(|error| misconfigured(error.into()))?;
     let runner = match &options.runner {
         Some(runner) => {
-            let token_file = local_tokens::keep(&node, &options.data, Role::Runner, runner.name.as_str(), &stop).await?;
-            Some(runner_process(runner, &folder("runner"), listener.local_addr()?, &token_file)?)
+            let token_file = local_tokens::keep(&member, &data, Role::Runner, member.info.name.as_str(), &stop).await?;
+            Some(runner_process(runner, &folder("runner"), local, &token_file)?)
         }
         None => None,
     };
     let mut tree = swell_actors::start(swell_actors::Options {
         node: node.clone(),
-        server: options.id,
-        gateways_file: folder("gateways"),
+        server: member.id,
         content: Arc::clone(&content),
         repositories: repositories.clone(),
         receivers,
@@ -109,6 +126,10 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     })
     .await?;
     let sessions: Arc<dyn SessionSink> = Arc::new(tree.sessions());
+    let backups = Backups::new(node.clone(), Arc::clone(&content), member.identity.seal_key.to_hex());
+    if let Some(schedule) = options.backup.clone() {
+        tokio::spawn(stop.clone().run_until_cancelled_owned(schedule.run(backups.clone())));
+    }
     let api = Api {
         node: node.clone(),
         proposer,
@@ -116,22 +137,31 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         sessions,
         logs: tree.sessions().build_logs(),
         git: Some(repositories),
+        backups: Some(backups),
         commits: Commits::new(node.clone(), Some(mirrors)),
         options: swell_http::Options {
             limits,
             quota: options.quota,
+            identity: Some(member.identity.clone()),
+            tls: Some(Arc::new(ApiTls::new(member.identity.identity.clone(), given))),
             agent_threads: tree.agent_threads(),
             ..swell_http::Options::default()
         },
     };
-    tracing::info!(address = %listener.local_addr()?, data = %options.data.display(), agents_max, "server is ready");
+    tracing::info!(address = %listener.local_addr()?, data = %data.display(), agents_max, "server is ready");
     let stop_runner = stop.child_token();
     let runner = runner.map(|runner| tokio::spawn(keep(runner, stop_runner.clone())));
-    let ended = tokio::select! {
-        () = swell_http::serve(listener, api, stop.cancelled_owned()) => Ok(()),
-        () = tree.failed() => bail!("the root actor failed, so no build or rollout would make progress; restart the server"),
-        why = node.stopped() => Err(anyhow!("this server has stopped: {why}")),
+    let mut ended = Ok(());
+    let ending = async {
+        if let Some(why) = stop.run_until_cancelled(upkeep::run(&member, &data)).await {
+            ended = Err(why);
+        }
+        upkeep::hand_over(&member).await;
     };
+    tokio::select! {
+        () = swell_http::serve(loopback.into_iter().chain([listener]).collect(), api, ending) => {}
+        () = tree.failed() => bail!("the root actor failed, so no build or rollout would make progress; restart the server"),
+    }
     stop_runner.cancel();
     if let Some(runner) = runner
         && runner.await.is_err()
@@ -139,24 +169,20 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         tracing::warn!("supervision of the runner panicked");
     }
     tree.stop().await;
-    let closed = node.shutdown().await;
+    let closed = member.shutdown().await;
     // The reason of the stop comes before errors that follow from it.
     ended?;
-    Ok(closed?)
+    closed
 }
 
-/// Sweeps what deletions left in the content store, and looks for damage, until `stop`.
-async fn maintain_content_store(store: Embedded, stop: CancellationToken) {
-    let mut scrubbed = None;
-    while stop.run_until_cancelled(tokio::time::sleep(SWEEP_EVERY)).await.is_some() {
-        if let Err(error) = store.sweep().await {
-            tracing::warn!(%error, "failed to sweep the content store");
-        }
-        scrubbed = scrub_next(&store, scrubbed, SCRUBBED_PER_SWEEP).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to list the content store, checking it from its beginning");
-            None
-        });
+/// A listener on loopback, unless `api` is reached there: the tokens in the data folder are sent nowhere else. It has the same port if that
+/// is free.
+fn loopback_beside(api: SocketAddr) -> Result<Option<tokio::net::TcpListener>> {
+    if api.ip().is_loopback() || api.ip().is_unspecified() {
+        return Ok(None);
     }
+    let at = |port: u16| bind((Ipv4Addr::LOCALHOST, port).into(), "--listen");
+    at(api.port()).or_else(|_| at(0)).map(Some)
 }
 
 /// The command of the runner beside a server that listens on `server`. Its server, folder and token override those of its file.
@@ -176,7 +202,7 @@ fn runner_process(options: &RunnerOptions, data: &Path, mut server: SocketAddr, 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::{fs, io::Write as _, path::Path};
+    use std::{fs, io::Write as _, path::Path, time::Duration};
 
     use nix::mount::{MntFlags, MsFlags, mount, umount2};
     use swell_security::{running_server, tokens};
@@ -212,14 +238,18 @@ mod tests {
             return;
         }
         let disk = Disk(dir);
-        let data = disk.0.path().join("data");
         let listen = "127.0.0.1:0".parse().unwrap();
+        let member = crate::roles::dev_servers::members(disk.0.path(), listen, 1).unwrap().remove(0);
+        let data = member.data.clone();
+        crate::roles::founding::found(&member).await.unwrap();
         let options = Options {
-            data: data.clone(),
-            listen,
-            id: 1,
+            member,
+            join: None,
+            certificate: None,
             quota: Default::default(),
             webhooks: Vec::new(),
+            backup: None,
+            content: ContentSettings::default(),
             git: GitSettings::default(),
             runner: None,
         };

@@ -85,10 +85,12 @@ while (1) {
 fn agent_process() {
     let Some(file) = std::env::var_os(AGENT_CONFIG) else { return };
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
-    let options: AgentOptions = toml::from_str(&fs::read_to_string(file).unwrap()).unwrap();
+    let mut settings: toml::Table = toml::from_str(&fs::read_to_string(file).unwrap()).unwrap();
+    let servers = swell_session::Servers::local(settings.remove("servers").unwrap().try_into().unwrap(), "secret").unwrap();
+    let options: AgentOptions = settings.try_into().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let ended = runtime.block_on(async {
-        let agent = Agent::open(options).map_err(|error| error.to_string())?;
+        let agent = Agent::open(options, servers).map_err(|error| error.to_string())?;
         let stop = tokio_util::sync::CancellationToken::new();
         let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).unwrap();
         let on_signal = stop.clone();
@@ -568,14 +570,13 @@ impl Target {
         let name = format!("t-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let (data_dir, config) = (root.path().join(data), root.path().join("agent.toml"));
         let (service_data, id_claims) = (root.path().join("services"), root.path().join("ids"));
-        let servers: Vec<String> = servers.iter().map(|server| format!("http://{}", server.address)).collect();
+        let servers: Vec<String> = servers.iter().map(|server| server.address.to_string()).collect();
         let text = format!(
             r#"
             data_dir = {data_dir:?}
             service_data = {service_data:?}
             id_claims = {id_claims:?}
             servers = {servers:?}
-            token = "secret"
             {more}
             [info]
             name = {name:?}

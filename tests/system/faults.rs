@@ -4,7 +4,11 @@ use std::{collections::BTreeMap, io::Write as _, path::Path};
 
 use serde_json::json;
 
-use crate::{harness::Dev, spare_gateway::SpareGateway, traffic::Met};
+use crate::{
+    harness::{Client, Dev},
+    spare_gateway::SpareGateway,
+    traffic::Met,
+};
 
 /// A small generator (xorshift64*, Vigna 2016): a seed must lead to the same choices on every machine.
 pub struct Dice(u64);
@@ -80,7 +84,7 @@ impl Victim {
 }
 
 /// The processes of `hello`'s instances whose releases are below `folder`.
-pub fn instances_below(dev: &Dev, folder: &Path) -> Vec<i32> {
+pub fn instances_below(dev: &Client, folder: &Path) -> Vec<i32> {
     let is_there = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(folder));
     dev.processes(&["bin/hello"]).into_iter().filter(is_there).collect()
 }

@@ -9,13 +9,8 @@ use std::{
 };
 
 use nix::{sys::signal::Signal, unistd::Pid};
-use serde_json::Value;
 
-/// The program under test.
-pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
-
-/// How long a build, a rollout or a change of state may take before a test gives up.
-pub const PATIENCE: Duration = Duration::from_secs(360);
+pub use crate::client::{Client, PATIENCE, SWELL, text};
 
 /// Whether this machine lets tests run builds in containers. In CI it must.
 pub fn isolation_is_here() -> bool {
@@ -42,18 +37,20 @@ pub struct Conditions {
 
 /// `swell dev` with some agents, in a folder of its own.
 pub struct Dev {
-    pub folder: tempfile::TempDir,
-    pub api: SocketAddr,
-    pub gateway: SocketAddr,
+    client: Client,
     gateway_admin: SocketAddr,
-    pub first_port: u16,
-    _ports: nix::fcntl::Flock<std::fs::File>,
     agents: u16,
     conditions: Conditions,
     program: PathBuf,
-    tokens: std::sync::Mutex<std::collections::BTreeMap<String, String>>,
     child: Option<Child>,
-    runtime: tokio::runtime::Runtime,
+}
+
+impl std::ops::Deref for Dev {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
 }
 
 /// Signals a process that was not waited for yet: its number is still its own.
@@ -66,23 +63,6 @@ pub fn free_port() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
-/// Service ports of one test: a range that no other test holds, whichever process it runs in.
-fn service_ports() -> (u16, nix::fcntl::Flock<std::fs::File>) {
-    let folder = std::env::temp_dir().join("swell-test-ports");
-    std::fs::create_dir_all(&folder).unwrap();
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        for slot in 0..14 {
-            let file = std::fs::File::create(folder.join(slot.to_string())).unwrap();
-            if let Ok(held) = nix::fcntl::Flock::lock(file, nix::fcntl::FlockArg::LockExclusiveNonblock) {
-                return (10_000 + slot * 1_400, held);
-            }
-        }
-        assert!(Instant::now() < deadline, "every range of test ports is held by another test");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-
 impl Dev {
     /// Starts a cluster with `agents` targets and waits until all of them are connected.
     pub fn start(agents: u16) -> Self {
@@ -91,8 +71,8 @@ impl Dev {
 
     /// The same under other conditions.
     pub fn start_under(agents: u16, conditions: Conditions) -> Self {
-        let folder = tempfile::Builder::new().prefix("swell-").tempdir().unwrap();
-        open_to_others(folder.path());
+        let client = Client::new(free_port(), free_port());
+        let folder = &client.folder;
         let mut program = PathBuf::from(SWELL);
         if let Some(user) = conditions.user {
             // The target folder may lie where an ordinary user cannot go.
@@ -105,30 +85,9 @@ impl Dev {
             std::fs::create_dir_all(&disk).unwrap();
             mount(&["-t", "tmpfs", "-o", &format!("size={size},mode=755"), "tmpfs", &disk.to_string_lossy()]);
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let (api, gateway, gateway_admin) = (free_port(), free_port(), free_port());
-        let (first_port, ports) = service_ports();
-        let mut dev = Self {
-            folder,
-            api,
-            gateway,
-            gateway_admin,
-            first_port,
-            _ports: ports,
-            agents,
-            conditions,
-            program,
-            tokens: Default::default(),
-            child: None,
-            runtime,
-        };
+        let mut dev = Self { client, gateway_admin: free_port(), agents, conditions, program, child: None };
         dev.resume();
-        dev.wait_until("every agent is connected", |dev| {
-            let connected = dev.get("/v1/targets?limit=500")["items"]
-                .as_array()
-                .map_or(0, |targets| targets.iter().filter(|target| target["state"] == "connected").count());
-            connected == usize::from(agents)
-        });
+        dev.wait_for_agents(agents);
         dev
     }
 
@@ -157,9 +116,15 @@ impl Dev {
         self.wait_until("the server is ready", |dev| dev.try_get("/readyz").is_some());
     }
 
-    /// Where the cluster's processes log.
+    /// The log of all its processes.
     pub fn log_file(&self) -> std::fs::File {
-        std::fs::OpenOptions::new().create(true).append(true).open(self.folder.path().join("dev.log")).unwrap()
+        self.open_log("dev")
+    }
+
+    /// Waits for a condition, with a deadline.
+    #[track_caller]
+    pub fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
+        self.client.wait_until(what, |_| condition(self));
     }
 
     /// Kills the server, and keeps it from being started again until `meanwhile` is over.
@@ -170,165 +135,6 @@ impl Dev {
         let result = meanwhile();
         signal(supervisor, Signal::SIGCONT);
         result
-    }
-
-    pub fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
-    }
-
-    /// The first administrator's token, or that of `ada` in another role of people.
-    pub fn token(&self, role: &str) -> String {
-        if role != "admin" {
-            return self.create_token(&["ada", "--role", role]);
-        }
-        std::fs::read_to_string(self.data().join("server/tokens/admin")).unwrap().trim().to_owned()
-    }
-
-    /// The secret that `swell token create` prints for `arguments`; for the same ones always the same, also while no server runs.
-    pub fn create_token(&self, arguments: &[&str]) -> String {
-        let create = || {
-            let mut secret = String::new();
-            self.wait_until("a token is created", |dev| {
-                let output = dev.swell(&[&["token", "create"], arguments].concat());
-                // Tests kill the server at any time: then it does not answer, or its first answer is lost.
-                assert!(matches!(output.status.code(), Some(0 | 7 | 9)), "{}", text(&output.stderr));
-                secret = text(&output.stdout).trim().to_owned();
-                output.status.success()
-            });
-            secret
-        };
-        self.tokens.lock().unwrap().entry(arguments.join(" ")).or_insert_with(create).clone()
-    }
-
-    /// The output of `swell`, as an admin.
-    pub fn swell(&self, arguments: &[&str]) -> Output {
-        self.command().args(arguments).output().unwrap()
-    }
-
-    /// `swell`, as an admin, in an empty home.
-    pub fn command(&self) -> Command {
-        let mut command = Command::new(SWELL);
-        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", self.folder.path());
-        command.env("SWELL_ADDR", format!("http://{}", self.api)).env("SWELL_TOKEN", self.token("admin"));
-        command.stdin(Stdio::null()).current_dir(self.folder.path());
-        command
-    }
-
-    /// `swell` must succeed; its standard output.
-    #[track_caller]
-    pub fn ok(&self, arguments: &[&str]) -> String {
-        let output = self.swell(arguments);
-        assert!(
-            output.status.success(),
-            "swell {} failed: {}{}",
-            arguments.join(" "),
-            text(&output.stdout),
-            text(&output.stderr)
-        );
-        text(&output.stdout)
-    }
-
-    /// `swell` must end with `code`; everything it printed.
-    #[track_caller]
-    pub fn fails(&self, arguments: &[&str], code: i32) -> String {
-        let output = self.swell(arguments);
-        let said = text(&output.stdout) + &text(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "swell {}: {said}", arguments.join(" "));
-        said
-    }
-
-    /// What the API answers, if it does.
-    pub fn try_get(&self, path: &str) -> Option<Value> {
-        let url = format!("http://{}{path}", self.api);
-        let token = std::fs::read_to_string(self.data().join("server/tokens/admin")).unwrap_or_default();
-        self.runtime.block_on(async {
-            let client = reqwest::Client::builder().timeout(Duration::from_secs(10)).build().ok()?;
-            let answer = client.get(url).bearer_auth(token.trim()).send().await.ok()?;
-            if !answer.status().is_success() {
-                return None;
-            }
-            let body = answer.bytes().await.ok()?;
-            Some(serde_json::from_slice(&body).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&body).into_owned())))
-        })
-    }
-
-    #[track_caller]
-    pub fn get(&self, path: &str) -> Value {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            if let Some(value) = self.try_get(path) {
-                return value;
-            }
-            assert!(Instant::now() < deadline, "GET {path} does not succeed\n{}", self.log_tail());
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    }
-
-    /// Waits for a condition, with a deadline.
-    #[track_caller]
-    pub fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
-        while !condition(self) {
-            assert!(Instant::now() < deadline, "waited {PATIENCE:?} until {what}\n{}", self.log_tail());
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    }
-
-    /// Waits until the newest rollout of `pipeline` has ended, and returns it. `after` is the number of rollouts there were before.
-    #[track_caller]
-    pub fn ended_rollout(&self, pipeline: &str, after: usize) -> Value {
-        let path = format!("/v1/rollouts?pipeline={pipeline}&limit=100");
-        let mut last = Value::Null;
-        self.wait_until(&format!("a rollout of {pipeline} has ended, beyond the {after} before; last seen: {last}"), |dev| {
-            let rollouts = dev.get(&path);
-            let items = rollouts["items"].as_array().unwrap();
-            if items.len() <= after || items.iter().any(|rollout| rollout["ended"] != true) {
-                return false;
-            }
-            last = items[0].clone();
-            true
-        });
-        self.get(&format!("/v1/rollouts/{}", last["id"].as_str().unwrap()))
-    }
-
-    /// Waits until build `id` has ended, and returns it.
-    #[track_caller]
-    pub fn ended_build(&self, id: &str) -> Value {
-        let mut last = Value::Null;
-        self.wait_until(&format!("build {id} has ended"), |dev| {
-            last = dev.get(&format!("/v1/builds/{id}"));
-            last["ended"] == true
-        });
-        last
-    }
-
-    /// The newest build of `pipeline`, once there are more than `after`.
-    #[track_caller]
-    pub fn newest_build(&self, pipeline: &str, after: usize) -> String {
-        let mut id = String::new();
-        self.wait_until(&format!("{pipeline} has more than {after} builds"), |dev| {
-            let builds = dev.get(&format!("/v1/builds?pipeline={pipeline}&limit=100"));
-            let items = builds["items"].as_array().unwrap();
-            if items.len() > after {
-                id = items[0]["id"].as_str().unwrap().to_owned();
-            }
-            items.len() > after
-        });
-        id
-    }
-
-    /// The numbers of the processes whose command line has every one of `words`.
-    pub fn processes(&self, words: &[&str]) -> Vec<i32> {
-        let mut found = Vec::new();
-        for entry in std::fs::read_dir("/proc").unwrap().flatten() {
-            let Ok(pid) = entry.file_name().to_string_lossy().parse::<i32>() else { continue };
-            let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
-            let line = String::from_utf8_lossy(&line).replace('\0', " ");
-            if words.iter().all(|word| line.contains(word)) && pid != std::process::id() as i32 {
-                found.push(pid);
-            }
-        }
-        found
     }
 
     /// The number of the process that plays `role` in this cluster; `name` tells agents apart.
@@ -351,21 +157,10 @@ impl Dev {
         nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL).ok();
     }
 
-    /// Everything that the cluster's processes logged.
-    pub fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("dev.log")).unwrap_or_default()
-    }
-
     /// Gives an agent's disk another size.
     pub fn resize_disk(&self, agent: &str, size: &str) {
         let disk = self.data().join("agents").join(agent);
         mount(&["-o", &format!("remount,size={size}"), &disk.to_string_lossy()]);
-    }
-
-    pub fn log_tail(&self) -> String {
-        let log = self.log();
-        let lines: Vec<&str> = log.lines().collect();
-        format!("--- the last of the log ---\n{}", lines[lines.len().saturating_sub(60)..].join("\n"))
     }
 
     /// Stops `swell dev` as Ctrl-C does.
@@ -458,14 +253,14 @@ impl Repo {
 
     /// Pushes `main` to the repository `name` that `dev` hosts; what git said.
     #[track_caller]
-    pub fn push(&self, dev: &Dev, name: &str) -> String {
+    pub fn push(&self, dev: &Client, name: &str) -> String {
         let url = format!("http://ada:{}@{}/git/{name}", dev.token("developer"), dev.api);
         self.git(&["push", &url, "main"])
     }
 
     /// Pushes again until the server takes it, as a person would whose push broke off.
     #[track_caller]
-    pub fn push_until_taken(&self, dev: &Dev, name: &str) {
+    pub fn push_until_taken(&self, dev: &Client, name: &str) {
         let url = format!("http://ada:{}@{}/git/{name}", dev.token("developer"), dev.api);
         let mut said = String::new();
         dev.wait_until(&format!("a push is taken; the last one said: {said}"), |_| {
@@ -513,18 +308,8 @@ pub fn copy(from: &Path, to: &Path) {
     }
 }
 
-pub fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
 #[track_caller]
-fn mount(arguments: &[&str]) {
+pub fn mount(arguments: &[&str]) {
     let output = Command::new("mount").args(arguments).output().unwrap();
     assert!(output.status.success(), "mount {}: {}", arguments.join(" "), text(&output.stderr));
-}
-
-/// Services run as users of their own: they must be able to pass through the folders above theirs.
-fn open_to_others(folder: &Path) {
-    use std::os::unix::fs::PermissionsExt as _;
-    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755)).unwrap();
 }

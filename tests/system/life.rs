@@ -5,6 +5,7 @@ use std::{
     io::{Read as _, Write as _},
     net::{Shutdown, TcpStream},
     path::Path,
+    time::Instant,
 };
 
 use nix::{
@@ -12,6 +13,9 @@ use nix::{
     unistd::Pid,
 };
 use serde_json::{Value, json};
+use swell_artifacts::store::{ContentStore as _, Embedded, EmbeddedOptions};
+use swell_model::release::retention::unnamed_content;
+use swell_raft::{Node, Options};
 
 use crate::{
     changes::{Running, shims},
@@ -146,6 +150,7 @@ waves = ["100%"]
             self.wait_for_version(dev, name, version);
         };
         release(name, "first", 0);
+        assert!(dev.ok(&["plan", name, "-e", "production"]).contains(": first\n"), "the plan names the commit's subject");
 
         // Changed, in another file of a renamed repository.
         dev.ok(&["repo", "rename", name, renamed]);
@@ -183,7 +188,9 @@ waves = ["100%"]
             // A probe may have ended meanwhile.
             descendants(shim).into_iter().for_each(|process| _ = kill(Pid::from_raw(process), Signal::SIGSTOP));
         }
+        let broken = Instant::now();
         wait_for_health(dev, pipeline, "down");
+        println!("{pipeline} was seen broken after {:.1?}", broken.elapsed());
         dev.ok(&["restart", pipeline, "-e", "production"]);
         wait_for_health(dev, pipeline, "healthy");
         dev.wait_until(&format!("the log of {pipeline} shows its restart"), |_| starts() == 2 * TARGETS.len());
@@ -221,6 +228,16 @@ fn names_in(folder: &Path) -> Vec<String> {
     fs::read_dir(folder).unwrap().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
+/// Content outlasts its lease only if state names it: the sweep takes the rest.
+async fn assert_no_content_is_named(server: &Path) {
+    let node = Node::start(Options::new(server, 1)).await.unwrap();
+    let content = Embedded::open(server.join("content"), EmbeddedOptions::default()).await.unwrap();
+    let stored: Vec<_> = content.list(None, 10_000).await.unwrap().into_iter().map(|object| object.digest).collect();
+    assert!(node.view().applied() > 0 && !stored.is_empty(), "this is not the server's folder");
+    assert_eq!(unnamed_content(&node.view(), stored.clone()).unwrap(), stored);
+    node.shutdown().await.unwrap();
+}
+
 #[test]
 fn five_services_live_from_their_creation_to_their_removal_and_leave_only_their_data() {
     if !isolation_is_here() {
@@ -245,4 +262,5 @@ fn five_services_live_from_their_creation_to_their_removal_and_leave_only_their_
     }
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());
+    tokio::runtime::Runtime::new().unwrap().block_on(assert_no_content_is_named(&dev.data().join("server")));
 }

@@ -23,6 +23,9 @@ impl LoneServer {
     pub fn start(settings: &str) -> Self {
         let mut server = Self { folder: tempfile::tempdir().unwrap(), api: free_port(), child: None };
         fs::write(server.folder.path().join("server.toml"), settings).unwrap();
+        let init = ["cluster", "init", "--config", "/dev/null", "--data", "data"];
+        let founded = Command::new(SWELL).args(init).current_dir(&server.folder).output().unwrap();
+        assert!(founded.status.success(), "{}", text(&founded.stderr));
         server.resume();
         server
     }
@@ -30,7 +33,15 @@ impl LoneServer {
     /// Starts it over what it kept, and waits until it leads.
     pub fn resume(&mut self) {
         let mut command = Command::new(SWELL);
-        command.args(["server", "--config", "server.toml", "--listen", &self.api.to_string(), "--data"]);
+        command.args([
+            "server",
+            "--config",
+            "server.toml",
+            "--peer-listen=127.0.0.1:0",
+            "--listen",
+            &self.api.to_string(),
+            "--data",
+        ]);
         command.arg(self.folder.path().join("data")).current_dir(&self.folder).env_remove("SWELL_LOG").stdin(Stdio::null());
         self.child = Some(command.stderr(File::create(self.folder.path().join("log")).unwrap()).spawn().unwrap());
         self.wait_for_log("server is ready");

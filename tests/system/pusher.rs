@@ -5,7 +5,7 @@ use std::{net::SocketAddr, path::Path};
 use serde_json::Value;
 
 use crate::{
-    harness::{Dev, Repo, example},
+    harness::{Client, Repo, example},
     traffic::ask,
 };
 
@@ -54,7 +54,7 @@ pub struct Pusher {
 
 impl Pusher {
     /// Creates the repository and the pipeline `name`.
-    pub fn new(dev: &Dev, name: &str) -> Self {
+    pub fn new(dev: &Client, name: &str) -> Self {
         dev.ok(&["repo", "create", name]);
         dev.ok(&["pipeline", "create", name, "--repo", name]);
         let repo = Repo::of(dev.folder.path(), &format!("{name}-work"), &example("hello"));
@@ -72,7 +72,7 @@ impl Pusher {
 
     /// Pushes a version until the server takes it.
     #[track_caller]
-    pub fn push(&mut self, dev: &Dev, seed: u64, version: Version) {
+    pub fn push(&mut self, dev: &Client, seed: u64, version: Version) {
         self.pushed = (seed, version);
         let command = if version == Version::Crashing { "/bin/false" } else { "bin/hello" };
         self.repo.write("swell.toml", &self.pipeline_file.replace("bin/hello", command)).write("VERSION", &format!("{seed}\n"));
@@ -88,7 +88,7 @@ impl Pusher {
     /// Waits for the end of the last push, which must be the right one: one build that succeeds, one rollout that ends as the version
     /// deserves, and then on every target and at each of `gateways` the last good version. Returns how the rollout ended.
     #[track_caller]
-    pub fn assert_right_ending(&mut self, dev: &Dev, gateways: &[SocketAddr]) -> &'static str {
+    pub fn assert_right_ending(&mut self, dev: &Client, gateways: &[SocketAddr]) -> &'static str {
         let (name, (seed, version)) = (&self.name, self.pushed);
         // Until then the server may be killed again and again: that it does not answer is no failure yet.
         dev.wait_until(&format!("seed {seed}: the push to {name} is built"), |dev| {
@@ -100,15 +100,22 @@ impl Pusher {
         let rollout = dev.ended_rollout(name, self.ended);
         assert_eq!(rollout["state"], version.ending(), "seed {seed}, {version:?}: {rollout:#}\n{}", dev.log_tail());
         self.ended += 1;
-        let count = |path: &str| dev.get(path)["items"].as_array().unwrap().len();
-        assert_eq!(count(&format!("/v1/builds?pipeline={name}&limit=500")), self.ended, "seed {seed}: one build a push");
-        assert_eq!(count(&format!("/v1/rollouts?pipeline={name}&limit=500")), self.ended, "seed {seed}: one rollout a build");
+        self.assert_nothing_repeated(dev);
         if version == Version::Good {
             self.serving = (seed, rollout["release"].clone());
         }
         let (serving, release) = &self.serving;
         assert_serves(dev, gateways, name, release, *serving);
         version.ending()
+    }
+
+    /// Counts builds and rollouts, after the last push has ended.
+    #[track_caller]
+    pub fn assert_nothing_repeated(&self, dev: &Client) {
+        let (name, (seed, _)) = (&self.name, self.pushed);
+        let count = |path: &str| dev.get(path)["items"].as_array().unwrap().len();
+        assert_eq!(count(&format!("/v1/builds?pipeline={name}&limit=500")), self.ended, "seed {seed}: one build a push");
+        assert_eq!(count(&format!("/v1/rollouts?pipeline={name}&limit=500")), self.ended, "seed {seed}: one rollout a build");
     }
 }
 
@@ -119,7 +126,7 @@ pub fn host(pipeline: &str) -> String {
 
 /// Waits until each of three targets runs `release` of `pipeline`, and `gateways` show that it is `version`.
 #[track_caller]
-pub fn assert_serves(dev: &Dev, gateways: &[SocketAddr], pipeline: &str, release: &Value, version: u64) {
+pub fn assert_serves(dev: &Client, gateways: &[SocketAddr], pipeline: &str, release: &Value, version: u64) {
     dev.wait_until(&format!("every target runs {release}"), |dev| {
         (1..=3).all(|number| {
             let target = dev.get(&format!("/v1/targets/web-{number}"));

@@ -127,7 +127,7 @@ fn a_truncated_database_file_is_named_and_not_repaired() {
     damaged[middle] ^= 0xff;
     std::fs::write(&log, &damaged[..damaged.len() - damaged.len() / 4]).unwrap();
     let output = std::process::Command::new(crate::harness::SWELL)
-        .args(["server", "--listen", &dev.api.to_string()])
+        .args(["server", "--peer-listen=127.0.0.1:0", "--listen", &dev.api.to_string()])
         .args(["--data".as_ref(), dev.data().join("server").as_os_str()])
         .output()
         .unwrap();

@@ -18,7 +18,7 @@ use swell_model::{
     units::{ByteSize, Timestamp},
     wire::PROTOCOL_VERSION,
 };
-use swell_session::{Client, Session};
+use swell_session::{Client, Credential, Session};
 use tokio::{runtime::Runtime, sync::watch, time::timeout};
 
 use crate::{
@@ -45,7 +45,7 @@ impl Intruder {
     fn hello(&self, version: u16) -> (Session<ServerToRunner, RunnerToServer>, ServerToRunner) {
         self.runtime.block_on(async {
             let client = Client { step_timeout: PATIENCE, ..Client::RUNNER };
-            let mut session = Session::connect(&client, &self.server, &self.token).await.unwrap();
+            let mut session = Session::connect(&client, &self.server, &Credential::Token(self.token.clone())).await.unwrap();
             let resources = Resources { cpu_millis: 1_000_000, memory: ByteSize(1 << 40) };
             session.send(&RunnerToServer::Hello { version, resources }).await.unwrap();
             let frame = session.receive().await.unwrap();
@@ -174,6 +174,9 @@ fn succeed_after_forgeries(owner: &Intruder, build: &Build) -> Digest {
     let artifact = owner.describe(packed.clone(), build);
 
     assert_eq!(owner.post(&format!("uploads/artifact/{}", packed.digest), b"forged".to_vec()), "broken_upload");
+    assert_eq!(owner.ask(Method::GET, &format!("/v1/attempts/b1/1/uploads/artifact/{}", packed.digest), Vec::new()), ACCEPTED);
+    assert_eq!(owner.post(&format!("uploads/artifact/{}?offset=1", packed.digest), Vec::new()), "upload_conflict");
+    assert_eq!(owner.post(&format!("uploads/artifact/{}?offset={}", packed.digest, u64::MAX), Vec::new()), "too_large");
     assert_eq!(owner.upload("manifest", &vec![0; MANIFEST_BYTES_MAX + 1]), "too_large");
     assert_eq!(succeed(artifact.clone(), file), "wrong_artifact", "it is not stored");
     let bundle = b"# v2 git bundle";

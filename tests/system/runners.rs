@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::harness::{Dev, Repo, example, isolation_is_here, text};
+use crate::harness::{Client, Dev, Repo, example, isolation_is_here, text};
 
 /// Asks for more than the runner of `swell dev` has, so that the build goes to a runner of the test.
 pub const TOO_LARGE_FOR_DEV: &str = "cpu = 1000";
@@ -34,7 +34,7 @@ impl Drop for OwnRunner {
 }
 
 /// Creates the repository and the pipeline `name`, and pushes a commit with this `[build]`. Returns the id of its build.
-pub fn push_build(dev: &Dev, name: &str, build: &str) -> String {
+pub fn push_build(dev: &Client, name: &str, build: &str) -> String {
     dev.ok(&["repo", "create", name]);
     dev.ok(&["pipeline", "create", name, "--repo", name]);
     let repo = Repo::of(dev.folder.path(), name, &example("hello"));
@@ -44,22 +44,22 @@ pub fn push_build(dev: &Dev, name: &str, build: &str) -> String {
 }
 
 /// A command of a build that goes on until the test ends it. The cluster's port tells it from those of other tests.
-fn gate(dev: &Dev) -> String {
+pub fn gate(dev: &Client) -> String {
     format!("sleep 900.{}", dev.api.port())
 }
 
-fn gate_processes(dev: &Dev) -> Vec<i32> {
+pub fn gate_processes(dev: &Client) -> Vec<i32> {
     let is_sleep = |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "sleep");
     dev.processes(&[&gate(dev)]).into_iter().filter(is_sleep).collect()
 }
 
-fn wait_for_gate(dev: &Dev) -> i32 {
+pub fn wait_for_gate(dev: &Client) -> i32 {
     dev.wait_until("the build stands at its gate", |dev| !gate_processes(dev).is_empty());
     gate_processes(dev)[0]
 }
 
 #[track_caller]
-fn assert_built_once(dev: &Dev, id: &str) -> Value {
+pub fn assert_built_once(dev: &Client, id: &str) -> Value {
     let build = dev.ended_build(id);
     assert!(build["state"] == "ready-to-deploy" && build["attempts"].as_array().unwrap().len() == 1, "{build:#}");
     build

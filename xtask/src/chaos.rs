@@ -66,18 +66,23 @@ fn seconds(text: &str) -> Option<u64> {
     }
 }
 
-/// Runs the tests, and shows what they injected whether they pass or not.
+/// Runs the tests that `options` ask for.
 pub fn run(options: &Options) -> Result<()> {
+    let chosen = [(options.seeds, "test(/^chaos::/)"), (options.moments, "test(/^switch_outage::/)")];
+    let tests: Vec<&str> = chosen.iter().filter(|(count, _)| *count > 0).map(|(_, test)| *test).collect();
+    let values = [("SEED", options.seed), ("SEEDS", options.seeds), ("MOMENTS", options.moments), ("AWAY_S", options.away_secs)];
+    run_counted(&tests, &values)
+}
+
+/// Runs `tests` with `values` as variables, and shows what they injected whether they pass or not.
+pub fn run_counted(tests: &[&str], values: &[(&str, u64)]) -> Result<()> {
     let ledger = steps::target_dir()?.join("faults.jsonl");
     if let Err(error) = fs::remove_file(&ledger) {
         ensure!(error.kind() == std::io::ErrorKind::NotFound, "cannot remove {}: {error}", ledger.display());
     }
-    let chosen = [(options.seeds, "test(/^chaos::/)"), (options.moments, "test(/^switch_outage::/)")];
-    let tests: Vec<&str> = chosen.iter().filter(|(count, _)| *count > 0).map(|(_, test)| *test).collect();
     let mut command = steps::cargo_without_ccache(&format!("nextest run {SELECTION} --test system --no-capture --no-fail-fast"))?;
     command.args(["-E", &tests.join(" | ")]).env("FAULTS_LEDGER", &ledger);
-    let values = [("SEED", options.seed), ("SEEDS", options.seeds), ("MOMENTS", options.moments), ("AWAY_S", options.away_secs)];
-    let ran = steps::run(command.envs(values.map(|(name, value)| (name, value.to_string()))));
+    let ran = steps::run(command.envs(values.iter().map(|(name, value)| (name, value.to_string()))));
     let summed = sum(&fs::read_to_string(&ledger).unwrap_or_default())?;
     print!("\n{}", shown(&summed).text());
     ran?;

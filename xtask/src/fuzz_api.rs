@@ -53,7 +53,7 @@ pub fn run(arguments: &[&str]) -> Result<()> {
 pub fn run_isolated(arguments: &[&str]) -> Result<()> {
     steps::run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
     let folder = env::temp_dir().join(format!("swell-fuzz-api-{}", std::process::id()));
-    let mut cluster = Cluster::start(&product::program()?, &folder, 7400, 1)?;
+    let mut cluster = Cluster::start(&product::program()?, &folder, 7400, 1, 1)?;
     deploy(&cluster)?;
     let document = cluster.get("/openapi.json")?;
     let operations = document.to_string().matches("\"responses\":").count();

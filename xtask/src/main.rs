@@ -1,9 +1,10 @@
-//! Development commands: `cargo xtask setup | test | demo | bench | simulate | chaos | fuzz-api | mutants`. The first thing that a fresh clone compiles, so it
+//! Development commands: `cargo xtask setup | test | demo | bench | simulate | chaos | torture | fuzz-api | mutants`. The first thing that a fresh clone compiles, so it
 //! stays tiny (the standard library, anyhow and serde_json) and must not depend on the product's crate.
 
 mod bench;
 mod chaos;
 mod demo;
+mod dist;
 mod fuzz_api;
 mod mutants;
 mod product;
@@ -13,6 +14,8 @@ mod steps;
 mod table;
 mod test;
 mod tools;
+mod torture;
+mod vm;
 
 use std::process::ExitCode;
 
@@ -23,12 +26,17 @@ Development commands of Groundswell
   cargo xtask test                     set-up, then everything that CI runs
   cargo xtask demo [--port N] [--keep] build, and show one push from commit to fleet, and a bad one turned back
   cargo xtask bench [NAME]             run a benchmark beside its peer and write docs/BENCHMARKS.md; without a name: list them
+  cargo xtask dist [--key FILE] [--binary FILE] [--out DIR]
+                                       make the signed bundle and the .deb, of a release build or of the given program
+  cargo xtask vm [OPTIONS OF dist]     install, reboot, upgrade and purge that .deb on an emulated Debian 12; takes root
   cargo xtask history DIR [--days 30] [--builds 500000] [--events 20000000] [--releases 50000] [--seed 1]
                                        write the data folder of a server that has been at work for so long
   cargo xtask simulate [--seed N] [--histories M]
                                        try the rules with many seeded histories, and say how fast that went
   cargo xtask chaos [--seed N] [--seeds 50] [--moments 50] [--away 2m]
                                        kill what runs a fleet, and its server at moments of a switch, while users are counted
+  cargo xtask torture [--seed 1] [--minutes 20]
+                                       build and deploy on three servers under kills, partitions, bad disks and clocks, and check it all
   cargo xtask fuzz-api [--cases 10000] send a server requests made from its OpenAPI document, and check the answers (schemathesis)
   cargo xtask mutants [ARGUMENT]...    plant faults in the rules and list those that no test notices (cargo-mutants)
 
@@ -54,11 +62,14 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         }
         ["test"] => test::run(),
         ["demo", options @ ..] => demo::run(&demo::Options::parse(options)?),
+        ["dist", options @ ..] => dist::run(&dist::Options::parse(options)?).map(drop),
+        ["vm", options @ ..] => vm::run(&dist::Options::parse(options)?),
         ["bench"] => bench::list(),
         ["bench", name] => bench::run(name),
         ["history", arguments @ ..] if !arguments.is_empty() => bench::make_history(arguments),
         ["simulate", options @ ..] => simulate::run(&simulate::Options::parse(options)?),
         ["chaos", options @ ..] => chaos::run(&chaos::Options::parse(options)?),
+        ["torture", options @ ..] => torture::run(options),
         ["fuzz-api", arguments @ ..] => fuzz_api::run(arguments),
         [fuzz_api::ISOLATED, arguments @ ..] => fuzz_api::run_isolated(arguments),
         ["mutants", arguments @ ..] => mutants::run(arguments),

@@ -17,7 +17,8 @@ pub const SELECTION: &str = "--locked --workspace --all-features";
 
 /// Builds the program `swell` and returns its path.
 pub fn build() -> Result<PathBuf> {
-    steps::run(&mut steps::cargo(&format!("build {SELECTION} --bin swell"))?)?;
+    // With a test among the targets, dependencies have the features that those of the tests ask for, and are not compiled again for them.
+    steps::run(&mut steps::cargo(&format!("build {SELECTION} --bin swell --test examples"))?)?;
     program()
 }
 

@@ -66,6 +66,8 @@ const NEEDS: &[Need] = &[
 const TEST_NEEDS: &[Need] = &[
     Need { package: "iproute2", why: "network namespaces in tests", sign: Sign::Program("ip") },
     Need { package: "dpkg-dev", why: "unpacks Debian's sources in tests", sign: Sign::Program("dpkg-source") },
+    Need { package: "curl", why: "verifies certificates as other clients do", sign: Sign::Program("curl") },
+    Need { package: "openssl", why: "signs bundles", sign: Sign::Program("openssl") },
     Need { package: "perl", why: "runs lighttpd's own tests, which ours run", sign: Sign::Program("perl") },
     Need { package: "redis-tools", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "redis-check-rdb") },
     Need { package: "lighttpd", why: "a service that tests deploy", sign: Sign::File(&["/usr/sbin"], "lighttpd") },

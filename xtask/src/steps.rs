@@ -91,6 +91,30 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
+/// Runs a program to its end, and returns what it printed without the last line break.
+pub fn output(command: &mut Command) -> Result<String> {
+    let shown = show(command);
+    let output = command.output().with_context(|| format!("cannot start `{shown}`: is it installed and on PATH?"))?;
+    if !output.status.success() {
+        bail!("`{shown}` failed: {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
+}
+
+/// A program that runs in `folder`. `line` is split at spaces.
+pub fn command_in(folder: &Path, line: &str) -> Command {
+    let mut words = line.split_whitespace();
+    let mut command = Command::new(words.next().unwrap_or_default());
+    command.args(words).current_dir(folder);
+    command
+}
+
+/// Creates `folder`, without what an earlier run left in it.
+pub fn empty_folder(folder: &Path) -> Result<()> {
+    let removed = if folder.exists() { std::fs::remove_dir_all(folder) } else { Ok(()) };
+    removed.and_then(|()| std::fs::create_dir_all(folder)).with_context(|| format!("failed to create {}", folder.display()))
+}
+
 fn show(command: &Command) -> String {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let words: Vec<_> = words.map(|word| word.to_string_lossy().into_owned()).collect();

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use swell_loadgen::{counters::Span, fleet::Fleet};
+use swell_loadgen::{counters::{Counters, Span}, fleet::Fleet};
 use swell_model::ids::ReleaseId;
 use tokio::time::sleep;
 
@@ -61,11 +61,11 @@ async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Ve
         figures.push(Figure { case, value, unit, goal });
     };
 
-    let canaries = canaries(setup, server, &fleet).await.context("timing canaries")?;
+    let canaries = canaries(setup, server, fleet.counters()).await.context("timing canaries")?;
     figure("deploy to first canary told, 99th percentile", canaries, "ms", Goal::Max(1_000.0));
     let mut aborts = Vec::new();
     for _ in 0..setup.rounds(ABORTS) {
-        aborts.push(abort(server, &fleet, scale, &stable).await.context("aborting a rollout")?);
+        aborts.push(abort(server, fleet.counters(), scale.agents, &stable).await.context("aborting a rollout")?);
     }
     let totals = clients.totals();
     eprintln!("aborts, until told and restored: {aborts:.0?}; {totals:?}");
@@ -96,22 +96,22 @@ async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Ve
 }
 
 /// Time for what was begun to end: batches, presence, files that are merged.
-async fn settle(setup: &Setup) {
+pub async fn settle(setup: &Setup) {
     sleep(Duration::from_secs(if setup.quick { 1 } else { 15 })).await;
 }
 
 /// Deploys again and again, and takes the time until the first target is told.
-async fn canaries(setup: &Setup, server: &Server, fleet: &Fleet) -> Result<f64> {
+pub async fn canaries(setup: &Setup, server: &Server, counters: &Counters) -> Result<f64> {
     let pipeline = pipeline_name(0);
     let release = server.push(&pipeline, &canary(Duration::from_secs(3600)), "canary").await?;
     let id: ReleaseId = release.parse()?;
     let mut took = Vec::new();
     for _ in 0..if setup.quick { 2 } else { CANARIES } {
-        fleet.counters().clear_timeline();
+        counters.clear_timeline();
         let began = Instant::now();
         let rollout = server.deploy(&pipeline, ENVIRONMENT, &release).await?;
-        fleet.counters().wait("telling a canary", PATIENCE, |_, timeline| timeline.release(&id).assigned.count > 0).await?;
-        took.push(since(began, timeline_span(fleet, &id, |spans| spans.assigned).first)?);
+        counters.wait("telling a canary", PATIENCE, |_, timeline| timeline.release(&id).assigned.count > 0).await?;
+        took.push(since(began, timeline_span(counters, &id, |spans| spans.assigned).first)?);
         server.api()?.post(&format!("/v1/rollouts/{rollout}/abort"), &json!({ "why": "measured" })).await?;
         server.ended(&rollout, PATIENCE).await?;
         // An aborted release is quarantined.
@@ -123,37 +123,37 @@ async fn canaries(setup: &Setup, server: &Server, fleet: &Fleet) -> Result<f64> 
 
 /// Aborts a rollout that has told every target, of which many fail: how long until the last is told to go back, and until all run the
 /// stable release, beyond the time that instances take to start.
-async fn abort(server: &Server, fleet: &Fleet, scale: Scale, stable: &ReleaseId) -> Result<[f64; 2]> {
+pub async fn abort(server: &Server, counters: &Counters, agents: u32, stable: &ReleaseId) -> Result<[f64; 2]> {
     let pipeline = pipeline_name(0);
     let release = server.push(&pipeline, &rolling(FAILING, STALLED), "failing").await?;
     let id: ReleaseId = release.parse()?;
-    let all = u64::from(scale.agents);
+    let all = u64::from(agents);
     // Stalled targets keep the rollout open; around their share, since each is chosen by itself.
     let settled = all - all * 2 * u64::from(STALLED) / 100;
-    fleet.counters().clear_timeline();
+    counters.clear_timeline();
     let rollout = server.deploy(&pipeline, ENVIRONMENT, &release).await?;
     let changed = |spans: swell_loadgen::counters::ReleaseSpans| {
         spans.assigned.count == all && spans.healthy.count + spans.failed.count >= settled
     };
-    fleet.counters().wait("changing all targets", PATIENCE, |_, timeline| changed(timeline.release(&id))).await?;
+    counters.wait("changing all targets", PATIENCE, |_, timeline| changed(timeline.release(&id))).await?;
 
-    fleet.counters().clear_timeline();
+    counters.clear_timeline();
     let (api, path, began) = (server.api()?, format!("/v1/rollouts/{rollout}/abort"), Instant::now());
     // On a thread of its own: a person's request does not wait behind the simulated agents of this process.
     let request = move || anyhow::Ok(one_thread()?.block_on(api.post(&path, &json!({ "why": "measured" })))?);
     tokio::task::spawn_blocking(request).await??;
     eprintln!("abort accepted after {:.0?}", began.elapsed());
     let is_restored = |timeline: &swell_loadgen::counters::Timeline| timeline.release(stable).healthy.count >= all;
-    fleet.counters().wait("restoring all targets", PATIENCE, |_, timeline| is_restored(timeline)).await?;
-    let told = since(began, timeline_span(fleet, stable, |spans| spans.assigned).last)?;
-    let restored = since(began, timeline_span(fleet, stable, |spans| spans.healthy).last)?;
+    counters.wait("restoring all targets", PATIENCE, |_, timeline| is_restored(timeline)).await?;
+    let told = since(began, timeline_span(counters, stable, |spans| spans.assigned).last)?;
+    let restored = since(began, timeline_span(counters, stable, |spans| spans.healthy).last)?;
     let state = server.ended(&rollout, PATIENCE).await?;
     ensure!(state == "rolled-back", "the aborted rollout ended as {state}");
     Ok([ms(told), ms(restored.saturating_sub(Duration::from_millis(START)))])
 }
 
 /// Processor time of a server to which nothing happens but heartbeats, in percent of a core.
-async fn idle_cpu(setup: &Setup, server: &Server) -> Result<f64> {
+pub async fn idle_cpu(setup: &Setup, server: &Server) -> Result<f64> {
     let before = server.usage()?.cpu_seconds;
     let began = Instant::now();
     sleep(Duration::from_secs(if setup.quick { 2 } else { 60 })).await;
@@ -171,20 +171,20 @@ async fn restart(setup: &Setup, server: &mut Server, fleet: &Fleet) -> Result<[f
     fleet.connected(PATIENCE).await?;
     let back = began.elapsed();
     settle(setup).await;
-    let written = target_events(server, last).await?;
+    let written = events_after(server, last, "target.joined").await?;
     let sent = fleet.counters().totals().report_frames - reports;
     Ok([ms(back), (written as u64 + sent) as f64])
 }
 
-/// Events after `cursor` that say that targets joined.
-async fn target_events(server: &Server, mut cursor: String) -> Result<usize> {
+/// Counts the events of a kind after `cursor`.
+pub async fn events_after(server: &Server, mut cursor: String, kind: &str) -> Result<usize> {
     let mut connection = server.api()?.connect().await?;
     let mut found = 0;
     loop {
         let page = connection.json(hyper::Method::GET, &format!("/v1/events?after={cursor}&limit=500"), None).await?;
         let items = page["items"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let is_write = |event: &&Value| event["kind"] == "target.joined";
-        found += items.iter().filter(is_write).count();
+        let is_counted = |event: &&Value| event["kind"] == kind;
+        found += items.iter().filter(is_counted).count();
         match page["next"].as_str() {
             Some(next) => cursor = next.to_owned(),
             None => return Ok(found),
@@ -192,8 +192,8 @@ async fn target_events(server: &Server, mut cursor: String) -> Result<usize> {
     }
 }
 
-fn timeline_span(fleet: &Fleet, release: &ReleaseId, span: fn(swell_loadgen::counters::ReleaseSpans) -> Span) -> Span {
-    span(fleet.counters().timeline().release(release))
+fn timeline_span(counters: &Counters, release: &ReleaseId, span: fn(swell_loadgen::counters::ReleaseSpans) -> Span) -> Span {
+    span(counters.timeline().release(release))
 }
 
 fn since(began: Instant, at: Option<Instant>) -> Result<Duration> {

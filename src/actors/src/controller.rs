@@ -10,6 +10,7 @@ use super::{
     bundles::BundlesTask,
     cleanup::CleanupReconciler,
     leader_context::LeaderContext,
+    membership::{ChainsTask, MembershipReconciler},
     notifier::NotifierTask,
     periodic::Periodic,
     pipeline::PipelineReconciler,
@@ -18,6 +19,7 @@ use super::{
     rollout::RolloutReconciler,
     scheduler::SchedulerReconciler,
     sweep::SweepTask,
+    water_marks::WaterMarksTask,
 };
 use swell_model::{
     event::Subject,
@@ -28,8 +30,11 @@ use swell_model::{
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Controller {
     Scheduler,
+    Membership,
+    Chains,
     Archiver,
     Retention,
+    WaterMarks,
     Cleanup,
     Sweep,
     Bundles,
@@ -44,9 +49,10 @@ impl Controller {
     /// Where a failure of the actor is recorded.
     pub fn subject(&self) -> Subject {
         match self {
-            Controller::Scheduler => Subject::Cluster,
+            Controller::Scheduler | Controller::Membership | Controller::Chains => Subject::Cluster,
             Controller::Archiver
             | Controller::Retention
+            | Controller::WaterMarks
             | Controller::Cleanup
             | Controller::Sweep
             | Controller::Bundles
@@ -61,8 +67,11 @@ impl Controller {
     pub async fn spawn(&self, context: Arc<LeaderContext>, supervisor: ActorCell) -> Result<Waker, SpawnErr> {
         match self {
             Controller::Scheduler => reconciler::spawn(SchedulerReconciler, context, supervisor).await,
+            Controller::Membership => reconciler::spawn(MembershipReconciler, context, supervisor).await,
+            Controller::Chains => reconciler::spawn(Periodic::new(ChainsTask::default()), context, supervisor).await,
             Controller::Archiver => reconciler::spawn(Periodic::new(Archiver::of_leader(&context)), context, supervisor).await,
             Controller::Retention => reconciler::spawn(Periodic::new(RetentionTask), context, supervisor).await,
+            Controller::WaterMarks => reconciler::spawn(Periodic::new(WaterMarksTask::default()), context, supervisor).await,
             Controller::Cleanup => reconciler::spawn(CleanupReconciler, context, supervisor).await,
             Controller::Sweep => reconciler::spawn(Periodic::new(SweepTask), context, supervisor).await,
             Controller::Bundles => reconciler::spawn(Periodic::new(BundlesTask::default()), context, supervisor).await,

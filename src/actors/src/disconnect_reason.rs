@@ -21,6 +21,10 @@ pub(super) enum DisconnectReason {
     ReportsRejected,
     /// Its target was removed or renamed, or another agent took over its address.
     TargetGone,
+    /// Another agent serves its target at another server.
+    NameInUse,
+    /// The other servers could not be told to wait for the gateway.
+    NotRegistered,
     /// The routes could not be compared with what the gateway has.
     ComparisonFailed,
     /// This server knew no state as late as what the gateway follows, for too long.

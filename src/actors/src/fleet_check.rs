@@ -1,14 +1,16 @@
-//! Looks around for the leader every second: declares targets lost that have been gone for too long, and confirms a clock that is ahead
-//! steadily. Runs beside the leader, so that no actor waits for what this proposes.
+//! Looks around for the leader every second: takes back what silent servers had recorded of their agents, declares targets lost and forgets
+//! gateways that have been gone for too long, and confirms a clock that is ahead steadily. Runs beside the leader, so that no actor waits
+//! for what this proposes.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use roaring::RoaringBitmap;
 
-use super::{leader_context::LeaderContext, supervise::blocking};
+use super::{awake_clock, leader_context::LeaderContext, sessions::Sessions, supervise::blocking};
 use swell_model::{
     cluster::Cluster,
     command::{ClusterAction, FleetAction},
@@ -23,11 +25,21 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How often the leader asks whether its clock may be adopted although it is ahead.
 const CONFIRM_EVERY: Duration = Duration::from_secs(60);
 
+/// Time after which the agents of a silent server no longer count as connected to it. Their own grace begins then.
+const SERVER_GRACE: Duration = Duration::from_secs(10);
+
 /// Checks the fleet and the clock, again and again.
-pub(super) async fn run(context: Arc<LeaderContext>) {
+pub(super) async fn run(context: Arc<LeaderContext>, server: u64, sessions: Sessions) {
     // Nobody is known to be connected before.
     context.wait_until_applied(1).await;
-    let mut check = FleetCheck { context, removed: RoaringBitmap::new(), time_asked: None };
+    let mut check = FleetCheck {
+        context,
+        server,
+        sessions,
+        silent: SilentServers::default(),
+        removed: RoaringBitmap::new(),
+        time_asked: None,
+    };
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if let Err(error) = check.check().await {
@@ -38,6 +50,9 @@ pub(super) async fn run(context: Arc<LeaderContext>) {
 
 struct FleetCheck {
     context: Arc<LeaderContext>,
+    server: u64,
+    sessions: Sessions,
+    silent: SilentServers,
     /// Numbers of targets that were removed; they are given to no other.
     removed: RoaringBitmap,
     time_asked: Option<Instant>,
@@ -45,8 +60,37 @@ struct FleetCheck {
 
 impl FleetCheck {
     async fn check(&mut self) -> Result<(), TablesError> {
+        self.clear_silent_servers().await;
         self.declare_lost().await?;
+        self.forget_gateways().await?;
         self.confirm_time().await
+    }
+
+    /// Disconnects the targets of servers that are dead, cut off or removed. One that comes back records its own again.
+    async fn clear_silent_servers(&mut self) {
+        let (mut recorded, answering) =
+            (self.context.projections().presence.by_server().clone(), self.sessions.answering_servers());
+        recorded.retain(|server, _| *server != self.server && !answering.contains(server));
+        let overdue = self.silent.overdue(recorded.keys().copied(), awake_clock::now());
+        recorded.retain(|server, _| overdue.contains(server));
+        for (server, disconnected) in recorded {
+            let action = FleetAction::RecordPresence { server, connected: RoaringBitmap::new(), disconnected };
+            match self.context.propose("leader", action).await {
+                Ok(_) => tracing::warn!(server, "server is silent, its agents no longer count as connected to it"),
+                Err(error) => tracing::warn!(server, %error, "failed to disconnect the agents of a silent server, trying again"),
+            }
+        }
+    }
+
+    async fn forget_gateways(&self) -> Result<(), TablesError> {
+        let sessions = self.sessions.clone();
+        let gateways = blocking(move || sessions.departed_gateways()).await.transpose()?.unwrap_or_default();
+        if !gateways.is_empty()
+            && let Err(error) = self.context.propose("leader", FleetAction::ForgetGateways { gateways }).await
+        {
+            tracing::warn!(%error, "failed to forget gateways that are gone, trying again");
+        }
+        Ok(())
     }
 
     /// Declares those targets lost that have been gone for longer than the grace. What fails is tried again the next time.
@@ -78,6 +122,20 @@ impl FleetCheck {
             Err(error) => tracing::warn!(%error, "this server's clock is ahead of what is plausible; check it"),
         }
         Ok(())
+    }
+}
+
+/// Since when servers have been silent, by [`awake_clock`] of this leader.
+#[derive(Default)]
+struct SilentServers(BTreeMap<u64, Duration>);
+
+impl SilentServers {
+    /// Those of the servers that are `silent` now whose grace is over. It begins anew for them.
+    fn overdue(&mut self, silent: impl IntoIterator<Item = u64>, now: Duration) -> BTreeSet<u64> {
+        let since = silent.into_iter().map(|server| (server, self.0.get(&server).copied().unwrap_or(now)));
+        let (overdue, waiting): (BTreeMap<_, _>, _) = since.partition(|(_, since)| now.saturating_sub(*since) >= SERVER_GRACE);
+        self.0 = waiting;
+        overdue.into_keys().collect()
     }
 }
 
@@ -129,5 +187,14 @@ mod tests {
         let (tables, gone) = (CountedReads::new(&world.tables), (0..50).collect::<RoaringBitmap>());
         assert_eq!(without_removed(&tables, gone.clone(), RoaringBitmap::new()).unwrap(), (gone, RoaringBitmap::new()));
         assert_eq!(tables.reads(), 1);
+    }
+
+    #[test]
+    fn server_is_overdue_after_a_whole_grace_of_silence_and_once_a_grace() {
+        let mut silent = SilentServers::default();
+        assert!(silent.overdue([2, 3], SERVER_GRACE).is_empty());
+        assert!(silent.overdue([2], SERVER_GRACE + CHECK_EVERY).is_empty());
+        assert_eq!(silent.overdue([2, 3], 2 * SERVER_GRACE), BTreeSet::from([2]));
+        assert!(silent.overdue([2, 3], 2 * SERVER_GRACE + CHECK_EVERY).is_empty());
     }
 }

@@ -1,11 +1,11 @@
-//! The gateways connected to this server: publishes routes to them, and says which routes all of them obey. Knows nothing of agents.
+//! The gateways connected to this server: publishes routes to them, and says which routes the gateways of all servers obey. Knows nothing
+//! of agents.
 
 mod known;
 mod obeyed;
 
 use std::{
     convert::Infallible,
-    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
     time::Duration,
 };
@@ -17,21 +17,21 @@ use tokio::{
 };
 
 use swell_model::{
-    cluster::Cluster,
+    change::Change,
     interfaces::Link,
     rollout::assignment::StateVersion,
-    routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
+    routing::messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
     tables::TablesError,
     units::Millis,
     wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal, SILENCE_MAX},
 };
+use swell_peers::Peers;
 use swell_projections::routes::{GatewayRoutes, Routes, Step};
 use swell_raft::{FeedItem, Node, View};
 
 use super::{disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text, supervise::blocking};
-use known::KnownGateways;
-pub(super) use obeyed::GATEWAY_GRACE;
 use obeyed::ObeyedRoutes;
+pub(super) use obeyed::{GATEWAY_GRACE, GatewayStatus};
 
 /// The most gateways of one server: each is compared with every change of routes that it serves.
 const GATEWAYS_MAX: usize = 1024;
@@ -73,22 +73,40 @@ struct Shared {
     /// State version of `routes`; the default before the first view. Who waits for a change of it is woken only when routes change.
     published: watch::Sender<StateVersion>,
     gateways: Mutex<ObeyedRoutes>,
-    known: Mutex<KnownGateways>,
+    peers: Option<Peers>,
     obeyed: watch::Sender<Option<u64>>,
 }
 
 impl GatewaySessions {
-    /// A gateway counts for `grace` without a confirmation; [`GATEWAY_GRACE`] in production. Which gateways there are is kept in the file
-    /// `known`, so that a server that starts again waits for those that are not back yet. Blocking.
-    pub fn new(grace: Duration, known: PathBuf) -> Self {
-        let (published, _) = watch::channel(StateVersion::default());
-        let (obeyed, _) = watch::channel(None);
-        let (mut gateways, known) = (ObeyedRoutes::new(grace), KnownGateways::load(known));
-        gateways.remember(known.gateways(), Instant::now());
-        let (gateways, known) = (Mutex::new(gateways), Mutex::new(known));
-        let this = Self(Arc::new(Shared { routes: RwLock::default(), published, gateways, known, obeyed }));
-        this.0.publish_obeyed();
-        this
+    /// A gateway counts for `grace` without a confirmation; [`GATEWAY_GRACE`] in production.
+    pub fn new(grace: Duration, peers: Option<Peers>) -> Self {
+        let (published, obeyed) = (watch::Sender::default(), watch::Sender::new(Some(0)));
+        let gateways = Mutex::new(ObeyedRoutes::new(grace));
+        Self(Arc::new(Shared { routes: RwLock::default(), published, gateways, peers, obeyed }))
+    }
+
+    /// The sessions of this server, for the others.
+    pub fn status(&self) -> Vec<GatewayStatus> {
+        self.0.gateways().status()
+    }
+
+    /// Takes in the [`status`](Self::status) of another server.
+    pub fn mirror(&self, server: u64, sessions: Vec<GatewayStatus>) {
+        self.0.gateways().mirror(server, sessions, Instant::now());
+        self.0.publish_obeyed();
+    }
+
+    /// Lets the grace of lost gateways begin anew.
+    pub fn renew_grace(&self) {
+        self.0.gateways().renew_grace(Instant::now());
+    }
+
+    /// Registered gateways that have had no session for their grace, as many as one command takes. Blocking.
+    pub fn departed(&self, view: &View) -> Result<Vec<GatewayId>, TablesError> {
+        let followed = self.0.published.borrow().index;
+        let known = self.0.gateways().known(Instant::now());
+        let noted = known::registered(view)?.into_iter().filter(|gateway| gateway.revision <= followed);
+        Ok(noted.map(|gateway| gateway.id).filter(|id| !known.contains(id)).take(GATEWAYS_MAX).collect())
     }
 
     /// The log index up to which every gateway obeys routes, those within their grace among them; `None` without any. An index without
@@ -116,10 +134,7 @@ impl GatewaySessions {
                     followed?;
                     sleep_until(next_at).await;
                 }
-                _ = expiry.tick() => {
-                    shared.publish_obeyed();
-                    let Some(()) = blocking(move || shared.save_known()).await else { return Ok(()) };
-                }
+                _ = expiry.tick() => shared.publish_obeyed(),
             }
         }
     }
@@ -142,7 +157,7 @@ impl GatewaySessions {
             return;
         };
         tracing::info!(gateway = %hello.name, zone = %hello.zone, state_version = %hello.state_version, "gateway connected");
-        let Err(reason) = session.exchange_messages(node, GatewayRoutes::new(&hello), link).await;
+        let Err(reason) = session.exchange_messages(node, &hello, link).await;
         tracing::info!(gateway = %hello.name, ?reason, "gateway disconnected");
     }
 }
@@ -150,6 +165,7 @@ impl GatewaySessions {
 impl Shared {
     /// Updates the routes by an item of the change feed. `view` shows that item, or a later state. Blocking.
     fn follow(&self, item: FeedItem, view: &View) -> Result<(), TablesError> {
+        self.note_registrations(&item)?;
         match item {
             FeedItem::StartOver(view) => {
                 let routes = Routes::from_tables(&view, view.applied())?;
@@ -162,6 +178,26 @@ impl Shared {
                 Ok(Some((routes, are_changed)))
             }),
         }
+    }
+
+    /// Waits for the gateways that were registered since the last item, at whichever server. Blocking.
+    fn note_registrations(&self, item: &FeedItem) -> Result<(), TablesError> {
+        let (followed, now) = (self.published.borrow().index, Instant::now());
+        match item {
+            FeedItem::StartOver(view) => {
+                for gateway in known::registered(view)?.iter().filter(|gateway| gateway.revision > followed) {
+                    self.gateways().remember(&gateway.id, &gateway.name, now);
+                }
+            }
+            FeedItem::Applied(batch) => {
+                for change in &batch.changes {
+                    if let Change::Gateway(gateway) = change {
+                        self.gateways().remember(&gateway.id, &gateway.name, now);
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Replaces the routes by those of a newer state and publishes them; `change` says whether they differ. After a panic or an error in it
@@ -188,19 +224,16 @@ impl Shared {
         self.gateways.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes the list of gateways that count, where it changed. Blocking.
-    fn save_known(&self) {
-        let now = self.gateways().known();
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).save(now);
-    }
-
     fn publish_obeyed(&self) {
         // Held to the end, so that an earlier result cannot replace a later one.
         let mut gateways = self.gateways();
-        let cluster = self.published.borrow().cluster;
+        let published = *self.published.borrow();
         let lowest = gateways.lowest(Instant::now());
         // Of a former generation of the cluster nothing counts.
-        let now = lowest.map(|lowest| if lowest.cluster == cluster { lowest.index } else { 0 });
+        let now = lowest.map(|lowest| if lowest.cluster == published.cluster { lowest.index } else { 0 });
+        // State that was not followed yet may have gateways of other servers, or from before a restart.
+        let may_have_more = published.index == 0 || self.peers.as_ref().is_some_and(|peers| !peers.others().is_empty());
+        let now = now.into_iter().chain(may_have_more.then_some(published.index)).min();
         self.obeyed.send_if_modified(|obeyed| std::mem::replace(obeyed, now) != now);
     }
 }
@@ -234,12 +267,11 @@ impl Session {
     async fn exchange_messages(
         &self,
         node: &Node,
-        mut gateway: GatewayRoutes,
+        hello: &GatewayHello,
         link: &mut Link<GatewayToServer, ServerToGateway>,
     ) -> Result<Infallible, DisconnectReason> {
         let mut pace = UpdatePace::new(self.shared.published.subscribe());
-        // Departures up to here did not wait for this gateway: older routes may lead to instances that are gone.
-        let index_min = Cluster::load(&node.view()).map_or_else(|_| node.view().applied(), |cluster| cluster.revision);
+        let (mut gateway, index_min) = (GatewayRoutes::new(hello), known::admit(node, hello).await?);
         let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
         let mut silent_at = Instant::now() + SILENCE_MAX.as_duration();
         loop {
@@ -249,7 +281,7 @@ impl Session {
                     if self.shared.published.borrow().index < index_min {
                         pace.wait_for_routes(link).await?;
                     } else {
-                        gateway = self.send_changes(node, gateway, &mut pace, link).await?;
+                        gateway = self.send_changes(node, hello, gateway, &mut pace, link).await?;
                     }
                 }
                 message = timeout_at(silent_at, link.incoming.next()) => {
@@ -262,6 +294,10 @@ impl Session {
                         return Err(DisconnectReason::RoutesUnacknowledged);
                     }
                     send(link, ServerToGateway::Heartbeat).await?;
+                    // The leader may have forgotten it just as it came back.
+                    if !known::is_registered(&node.view(), hello)? {
+                        known::admit(node, hello).await?;
+                    }
                 }
             }
         }
@@ -271,6 +307,7 @@ impl Session {
     async fn send_changes(
         &self,
         node: &Node,
+        hello: &GatewayHello,
         gateway: GatewayRoutes,
         pace: &mut UpdatePace,
         link: &mut Link<GatewayToServer, ServerToGateway>,
@@ -283,6 +320,8 @@ impl Session {
             Step::Stale => {
                 if let Some(refusal) = restored_state::refusal(node, gateway.sent()).await {
                     tracing::warn!(?refusal, hint = restored_state::WAY_OUT, "gateway refused");
+                    // The session is too short for other servers to hear of it, and they must go on waiting too.
+                    known::register(node, hello).await?;
                     send(link, ServerToGateway::Refused(refusal)).await.ok();
                     return Err(DisconnectReason::AheadOfCluster);
                 }

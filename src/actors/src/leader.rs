@@ -53,6 +53,8 @@ pub(super) enum LeaderMessage {
     Restart,
 }
 
+impl ractor::Message for LeaderMessage {}
+
 /// Whom changes affect that the leader has not looked at; one message to the leader is on its way while it is not empty.
 #[derive(Default)]
 struct Inbox(Mutex<BTreeMap<Controller, bool>>);
@@ -123,7 +125,7 @@ impl Actor for Leader {
             _tasks: [
                 beside(myself.clone(), follower),
                 beside(myself.clone(), compare(myself.clone())),
-                beside(myself.clone(), fleet_check::run(Arc::clone(&context))),
+                beside(myself.clone(), fleet_check::run(Arc::clone(&context), server, sessions)),
             ],
         };
         // Children read the projections.
@@ -334,8 +336,11 @@ impl LeaderState {
 fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
     let mut controllers = vec![
         Controller::Scheduler,
+        Controller::Membership,
+        Controller::Chains,
         Controller::Archiver,
         Controller::Retention,
+        Controller::WaterMarks,
         Controller::Cleanup,
         Controller::Sweep,
         Controller::Bundles,

@@ -172,14 +172,7 @@ pub(crate) mod tests {
         LeaderArguments {
             epoch: Epoch(term),
             server: 1,
-            sessions: Sessions::start(
-                node.clone(),
-                1,
-                Arc::clone(&content),
-                dir.join("gateways"),
-                &Threads::start("actors", 1).unwrap(),
-            )
-            .0,
+            sessions: Sessions::start(node.clone(), 1, Arc::clone(&content), &Threads::start("actors", 1).unwrap()).0,
             runners: Arc::new(RunnerLiveness::new()),
             repositories: HostedRepositories::open(dir.join("repositories"), Arc::new(sink)).await.unwrap(),
             archive: ArchiveSettings::default(),

@@ -7,6 +7,7 @@ use roaring::RoaringBitmap;
 
 use swell_model::{
     change::{AppliedBatch, Change},
+    event::{DataKey, Subject},
     ids::{BuildId, PipelineName, RepositoryName, RolloutId},
     pipeline::{Pipeline, Source},
     rollout::decide::ChangedInputs,
@@ -24,6 +25,7 @@ use swell_projections::{
 pub(super) struct Affected {
     pub scheduler: bool,
     pub cleanup: bool,
+    pub servers: bool,
     /// Targets that connected, disconnected, were lost or found again.
     pub presence: RoaringBitmap,
     pub pipelines: BTreeSet<PipelineName>,
@@ -64,6 +66,8 @@ impl LeaderProjections {
     pub fn update(&mut self, batch: &AppliedBatch) -> Affected {
         let mut affected =
             Affected { scheduler: self.queue.update(batch), presence: self.presence.update(batch), ..Affected::default() };
+        affected.servers =
+            batch.events.iter().any(|event| event.subject == Subject::Cluster && event.data.contains_key(&DataKey::Server));
         self.rollouts.update(batch);
         self.moved_refs.update(batch);
         let mut pushed = BTreeSet::new();

@@ -3,11 +3,15 @@
 //!
 //! ```text
 //! Sessions                   on every server: tasks that serve the agents, gateways and runners connected to it
+//! Mesh                       on every server: its sessions with the others, and the one actor that they can address
 //! Node                       on every server
-//! └─ Leader                  only while this server leads
+//! └─ Leader                  only while this server leads, and is in touch with the majority
 //!    ├─ Scheduler            assigns queued builds to runners
+//!    ├─ Membership           makes the members of Raft follow state
+//!    ├─ Chains               compares the servers' chains of events
 //!    ├─ Archiver             seals old events and records, merges segments of the archive
 //!    ├─ Retention            deletes artifacts that have expired
+//!    ├─ WaterMarks           records how full the content store is, and makes room
 //!    ├─ Cleanup              deletes or moves what a removed or renamed resource left
 //!    ├─ Sweep                deletes content that no record names
 //!    ├─ Bundles              merges the bundles of hosted repositories
@@ -30,6 +34,9 @@ mod gateway_sessions;
 mod leader;
 mod leader_context;
 mod leader_projections;
+mod lease;
+mod membership;
+mod mesh;
 mod node;
 mod notifier;
 mod periodic;
@@ -49,6 +56,7 @@ mod stragglers;
 mod supervise;
 mod sweep;
 mod threads;
+mod water_marks;
 
 pub use archiver::{ArchiveError, ArchiveSource, Archiver, Propose};
 pub use node::{Handle, Options, start};

@@ -1,16 +1,17 @@
 //! The root of a node's tree: keeps the leader alive while this server leads; the sessions' tasks keep themselves.
 
 use std::{
-    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
+use tokio::sync::watch;
 
 use super::{
     leader::{Leader, LeaderMessage},
     leader_context::LeaderArguments,
+    lease::Lease,
     sessions::{SessionTasks, Sessions},
     supervise::Failures,
     threads::Threads,
@@ -29,8 +30,6 @@ pub struct Options {
     pub node: Node,
     /// This server's number.
     pub server: u64,
-    /// The file that keeps which gateways there are, for the next start.
-    pub gateways_file: PathBuf,
     /// The store of artifacts, logs and bundles, shared by the cluster.
     pub content: Arc<dyn ContentStore>,
     /// The repositories that Groundswell hosts.
@@ -86,7 +85,7 @@ pub async fn start(options: Options) -> Result<Handle, SpawnErr> {
     let failed = |error: std::io::Error| SpawnErr::StartupFailed(error.into());
     let (threads, agent_threads) = (Threads::start("actors", 1).map_err(failed)?, Threads::for_sessions().map_err(failed)?);
     let (node, content) = (options.node.clone(), Arc::clone(&options.content));
-    let (sessions, tasks) = Sessions::start(node, options.server, content, options.gateways_file.clone(), &threads);
+    let (sessions, tasks) = Sessions::start(node, options.server, content, &threads);
     let started = threads.run(Actor::spawn(None, NodeActor, (options, sessions.clone()))).await;
     let (root, ended) = started.ok_or_else(|| SpawnErr::StartupFailed("the server stops".into()))??;
     Ok(Handle { root, ended, sessions, _session_tasks: tasks, _threads: threads, agent_threads })
@@ -98,6 +97,8 @@ enum NodeMessage {
     Leadership(Leadership),
     RestartLeader,
 }
+
+impl ractor::Message for NodeMessage {}
 
 struct NodeState {
     options: Options,
@@ -124,7 +125,7 @@ impl Actor for NodeActor {
         myself: ActorRef<NodeMessage>,
         (options, sessions): Self::Arguments,
     ) -> Result<NodeState, ActorProcessingErr> {
-        let watcher = tokio::spawn(watch_leadership(options.node.clone(), myself));
+        let watcher = tokio::spawn(watch_leadership(options.node.clone(), sessions.lease(), myself));
         Ok(NodeState { options, sessions, leads: None, leader: None, failures: Failures::default(), watcher })
     }
 
@@ -172,12 +173,20 @@ impl Actor for NodeActor {
     }
 }
 
-async fn watch_leadership(node: Node, root: ActorRef<NodeMessage>) {
+/// A leader without its lease hears from nobody. Its actors end, so that this time counts toward no grace and no bake, even if the
+/// majority returns within the same term.
+async fn watch_leadership(node: Node, mut lease: watch::Receiver<Lease>, root: ActorRef<NodeMessage>) {
     let mut leadership = node.leadership();
     loop {
-        let now = *leadership.borrow_and_update();
-        if root.send_message(NodeMessage::Leadership(now)).is_err() || leadership.changed().await.is_err() {
+        let (now, is_expired) = (*leadership.borrow_and_update(), *lease.borrow() == Lease::Expired);
+        if root.send_message(NodeMessage::Leadership(Leadership { is_leader: now.is_leader && !is_expired, ..now })).is_err() {
             return;
+        }
+        let lease_changed = async { lease.wait_for(|lease| (*lease == Lease::Expired) != is_expired).await.is_ok() };
+        tokio::select! {
+            Ok(()) = leadership.changed() => {}
+            true = lease_changed => {}
+            else => return,
         }
     }
 }

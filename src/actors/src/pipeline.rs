@@ -27,6 +27,11 @@ use swell_projections::moved_refs::MovedSince;
 /// Between a push that could not be read and the next try.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// Branches that are considered without a pause. Hundreds that were pushed together would take a processor from other people's requests,
+/// only to wait in the queue of builds.
+const BRANCHES_AT_ONCE: usize = 32;
+const BRANCH_PAUSE: Duration = Duration::from_millis(100);
+
 /// Interval between steps of stragglers, while more are expected.
 const STRAGGLERS_EVERY: Duration = Duration::from_secs(1);
 
@@ -138,7 +143,7 @@ impl PipelineReconciler {
         let since = |revision| context.projections().moved_refs.since(repository, revision);
         let (moved, revisions) = self.moved(&context.node.view(), pipeline, repository, since)?;
         let default = default_ref(&context.node.view(), pipeline)?;
-        let mut others = moved.into_iter().filter(|moved| Some(&moved.git_ref) != default.as_ref());
+        let mut others = moved.into_iter().filter(|moved| Some(&moved.git_ref) != default.as_ref()).enumerate();
         let mut considered_all = true;
         loop {
             let first = self.moved_among(&context.node.view(), repository, default.as_slice())?.pop();
@@ -147,7 +152,10 @@ impl PipelineReconciler {
             {
                 return Ok(false);
             }
-            let Some(other) = others.next() else { break };
+            let Some((number, other)) = others.next() else { break };
+            if number >= BRANCHES_AT_ONCE {
+                tokio::time::sleep(BRANCH_PAUSE).await;
+            }
             considered_all &= self.consider(context, pipeline, repository, other).await?;
         }
         if considered_all {

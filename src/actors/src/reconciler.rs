@@ -56,6 +56,8 @@ const REJECTIONS_MAX: u32 = 4;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reconcile;
 
+impl ractor::Message for Reconcile {}
+
 /// An actor that reconciles one subject.
 pub(super) struct ReconcilerActor<R>(PhantomData<R>);
 

@@ -9,6 +9,7 @@ use swell_artifacts::store::{ContentStore, StoreError};
 use swell_model::{
     cluster::Cluster,
     command::{Action, ArtifactAction},
+    digest::Digest,
     release::retention::expired_artifacts,
 };
 use swell_raft::Node;
@@ -17,7 +18,7 @@ use swell_raft::Node;
 const LOOK_EVERY: Duration = Duration::from_secs(600);
 
 /// Artifacts deleted by one command.
-const DELETED_AT_ONCE: usize = 50;
+pub(super) const DELETED_AT_ONCE: usize = 50;
 
 /// Commands of one pass; what is left goes with the next, so that the actor ends in time when it is told to.
 const COMMANDS_A_PASS: usize = 16;
@@ -47,8 +48,19 @@ async fn delete_expired(node: &Node, content: &Arc<dyn ContentStore>, propose: P
         let now = Cluster::load(&view)?.clock.now;
         expired_artifacts(&view, now, DELETED_AT_ONCE)?
     };
+    let may_be_more = digests.len() == DELETED_AT_ONCE;
+    delete_artifacts(digests, content, propose).await?;
+    Ok(may_be_more)
+}
+
+/// Deletes artifacts from state, and then their bytes.
+pub(super) async fn delete_artifacts(
+    digests: Vec<Digest>,
+    content: &Arc<dyn ContentStore>,
+    propose: Propose<'_>,
+) -> Result<(), ReconcileError> {
     if digests.is_empty() {
-        return Ok(false);
+        return Ok(());
     }
     propose(ArtifactAction::Delete { digests: digests.clone() }.into()).await?;
     for digest in &digests {
@@ -58,7 +70,7 @@ async fn delete_expired(node: &Node, content: &Arc<dyn ContentStore>, propose: P
             Err(error) => tracing::warn!(%digest, %error, "failed to delete an artifact, leaving it to the sweep"),
         }
     }
-    Ok(digests.len() == DELETED_AT_ONCE)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! The runners connected to this server: assignments down, heartbeats up. Each session is one task, which the change feed wakes when a
 //! build concerns its runner. Knows nothing of how attempts run.
 //!
-//! - `logs`: live logs, read from a runner for whoever follows them
+//! - `logs`: live logs, read from a runner for whoever follows them; `remote_logs`: from the runners of other servers
 
 mod logs;
+mod remote_logs;
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
@@ -23,10 +24,11 @@ use super::{
     supervise::blocking,
 };
 use logs::LogRelay;
+use remote_logs::RemoteLogs;
 use swell_model::{
     build::{
         Build,
-        assignment::{affected_runners, assignments},
+        assignment::{Assignment, AttemptKey, affected_runners, assignments},
         messages::{RunnerRefusal, RunnerToServer, ServerToRunner},
     },
     change::Change,
@@ -64,6 +66,8 @@ enum SessionEnd {
 /// The sessions of all runners, at most one for each name.
 pub(super) struct RunnerSessions {
     node: Node,
+    server: u64,
+    remote_logs: Option<RemoteLogs>,
     pub liveness: Arc<RunnerLiveness>,
     connected: Mutex<BTreeMap<RunnerName, Connected>>,
 }
@@ -89,8 +93,13 @@ impl Drop for Registration<'_> {
 }
 
 impl RunnerSessions {
-    pub fn new(node: Node) -> Self {
-        Self { node, liveness: Arc::new(RunnerLiveness::new()), connected: Mutex::default() }
+    pub fn new(node: Node, server: u64) -> Arc<Self> {
+        Arc::new_cyclic(|this: &Weak<Self>| {
+            let this = this.clone();
+            let local = move |attempt, start| this.upgrade()?.follow_here(attempt, start);
+            let remote_logs = node.peers().map(|peers| RemoteLogs::new(peers.clone(), local));
+            Self { node, server, remote_logs, liveness: Arc::new(RunnerLiveness::new()), connected: Mutex::default() }
+        })
     }
 
     fn connected(&self) -> MutexGuard<'_, BTreeMap<RunnerName, Connected>> {
@@ -132,19 +141,19 @@ impl RunnerSessions {
         let (logs, mut log_requests) = LogRelay::new();
         let session = Connected { assignments_changed: Arc::default(), logs };
         let Some(_registration) = self.register(name, &session) else { return refuse(link, RunnerRefusal::NameInUse).await };
-        // Once this is applied, so is all before it: a runner deletes the attempts that older state would leave out.
+        // Once this is applied here, so is all before it: a runner deletes the attempts that older state would leave out.
         let action = FleetAction::RegisterRunner { name: name.clone(), resources };
         self.node.propose(Proposal::new(action, Principal::new(Role::Runner, name.as_str()))).await?;
         tracing::info!(runner = %name, "runner connected");
-        self.send_assignments(name, link).await?;
+        let mut assigned = self.send_assignments(name, link).await?;
         let mut received_at = Instant::now();
         loop {
             tokio::select! {
-                () = session.assignments_changed.notified() => self.send_assignments(name, link).await?,
+                () = session.assignments_changed.notified() => assigned = self.send_assignments(name, link).await?,
                 Some(request) = log_requests.recv() => send(link, request).await?,
                 message = receive(link, received_at) => {
                     received_at = Instant::now();
-                    self.handle(name, &session, message?, link).await?;
+                    self.handle(name, &session, &assigned, message?, link).await?;
                 }
             }
         }
@@ -153,8 +162,8 @@ impl RunnerSessions {
     /// Takes the name for a session. None while another has it: two machines with one token would both run each attempt.
     fn register<'s>(&'s self, name: &'s RunnerName, session: &Connected) -> Option<Registration<'s>> {
         match self.connected().entry(name.clone()) {
-            Entry::Vacant(free) => free.insert(session.clone()),
-            Entry::Occupied(_) => return None,
+            Entry::Vacant(free) if self.liveness.other_server(name).is_none() => free.insert(session.clone()),
+            _ => return None,
         };
         Some(Registration { sessions: self, name })
     }
@@ -163,12 +172,18 @@ impl RunnerSessions {
         &self,
         name: &RunnerName,
         session: &Connected,
+        assigned: &BTreeSet<AttemptKey>,
         message: RunnerToServer,
         link: &mut RunnerLink,
     ) -> Result<(), SessionEnd> {
         match message {
             RunnerToServer::Heartbeat(status) => {
-                self.liveness.heartbeat(name, status.attempts, status.accepts_work);
+                // Two may have got in at two servers at once, or while those were cut apart: the one at the lower id stays.
+                if self.liveness.other_server(name).is_some_and(|other| other < self.server) {
+                    return Err(SessionEnd::Refused(RunnerRefusal::NameInUse));
+                }
+                // Heartbeats go to all servers, so a runner must not choose their size.
+                self.liveness.heartbeat(name, &status.attempts & assigned, status.accepts_work);
                 send(link, ServerToRunner::Heartbeat).await
             }
             RunnerToServer::Log { reader, chunks } => {
@@ -178,20 +193,34 @@ impl RunnerSessions {
         }
     }
 
-    async fn send_assignments(&self, name: &RunnerName, link: &mut RunnerLink) -> Result<(), SessionEnd> {
+    async fn send_assignments(&self, name: &RunnerName, link: &mut RunnerLink) -> Result<BTreeSet<AttemptKey>, SessionEnd> {
         let (view, name) = (self.node.view(), name.clone());
         let assigned = blocking(move || assignments(&view, &name)).await.ok_or(SessionEnd::Closed)??;
-        send(link, ServerToRunner::Assignments(assigned)).await
+        let attempts = assigned.iter().map(Assignment::key).collect();
+        send(link, ServerToRunner::Assignments(assigned)).await?;
+        Ok(attempts)
+    }
+
+    fn runner_of(&self, (build, attempt): AttemptKey) -> Option<RunnerName> {
+        let read = self.node.view().get::<Build>(&key(build.0));
+        let attempts = read.inspect_err(|error| tracing::error!(%build, %error, "failed to read a build")).ok()??.attempts;
+        Some(attempts.into_iter().find(|known| known.number == attempt)?.runner)
+    }
+
+    fn follow_here(&self, attempt: AttemptKey, start: u64) -> Option<BoxStream<'static, LogChunk>> {
+        let runner = self.runner_of(attempt)?;
+        let logs = Arc::clone(&self.connected().get(&runner)?.logs);
+        logs.follow(attempt, start)
     }
 }
 
 impl LogSource for RunnerSessions {
     fn follow(&self, build: BuildId, attempt: u32, start: u64) -> Option<BoxStream<'static, LogChunk>> {
-        let read = self.node.view().get::<Build>(&key(build.0));
-        let attempts = read.inspect_err(|error| tracing::error!(%build, %error, "failed to read a build")).ok()??.attempts;
-        let runner = attempts.into_iter().find(|known| known.number == attempt)?.runner;
-        let logs = Arc::clone(&self.connected().get(&runner)?.logs);
-        logs.follow((build, attempt), start)
+        let attempt = (build, attempt);
+        self.follow_here(attempt, start).or_else(|| {
+            let server = self.liveness.other_server(&self.runner_of(attempt)?)?;
+            self.remote_logs.as_ref()?.follow(server, attempt, start)
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use super::{
     leader_context::LeaderContext,
     reconciler::{ReconcileError, Reconciler, Requeue},
 };
-use swell_model::{command::BuildAction, interfaces::ProposeError};
+use swell_model::{build::queue::is_queue_held, command::BuildAction, interfaces::ProposeError};
 
 /// How often the queue is looked at when nothing changes: a runner may have connected.
 const TICK: Duration = Duration::from_secs(2);
@@ -31,6 +31,9 @@ impl Reconciler for SchedulerReconciler {
             }
             projections.queue.scheduler_input(|runner| available.contains(runner))
         };
+        if is_queue_held(&context.node.view())? {
+            return Ok(Requeue::After(TICK));
+        }
         let assign = found.schedule().assign;
         let propose =
             |(build, runner)| async move { (build, context.propose(Self::NAME, BuildAction::Assign { build, runner }).await) };

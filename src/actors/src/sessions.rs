@@ -7,9 +7,11 @@
 //! - `shared`: what all sessions have at hand; `view`: what they read of state
 //! - `reports`, `trim`: what agents report, on its way into state
 //! - `routed`: tells sessions what gateways obey
-//! - `recorder`: presence, heartbeats, and the lease without which sessions end
+//! - `recorder`: presence and heartbeats
+//! - `other_servers`: sessions elsewhere
 
 mod agent;
+mod other_servers;
 mod outbox;
 mod recorder;
 mod reports;
@@ -23,7 +25,7 @@ mod view;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, watch};
@@ -31,11 +33,13 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     gateway_sessions::{GATEWAY_GRACE, GatewaySessions},
+    lease::{self, Lease},
     runner_liveness::RunnerLiveness,
     runner_sessions::RunnerSessions,
     supervise::keep_running,
     threads::Threads,
 };
+use other_servers::OtherServers;
 use recorder::PresenceError;
 use reports::{Reports, ReportsInbox};
 use routed::AwaitedRoutes;
@@ -45,8 +49,9 @@ use swell_model::{
     build::messages::{RunnerToServer, ServerToRunner},
     ids::RunnerName,
     interfaces::{Link, LogSource, Proposer, SessionSink},
-    routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
+    routing::messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
     service_logs::LogRequest,
+    tables::TablesError,
     wire::{AgentToServer, ServerToAgent},
 };
 use swell_raft::Node;
@@ -68,14 +73,9 @@ pub(super) struct SessionTasks {
 
 impl Sessions {
     /// Starts what serves the sessions of server number `server`. The change feed is followed on `threads`, ahead of all sessions.
-    pub(super) fn start(
-        node: Node,
-        server: u64,
-        content: Arc<dyn ContentStore>,
-        gateways: PathBuf,
-        threads: &Threads,
-    ) -> (Self, SessionTasks) {
-        Self::start_with(node, server, content, GatewaySessions::new(GATEWAY_GRACE, gateways), threads)
+    pub(super) fn start(node: Node, server: u64, content: Arc<dyn ContentStore>, threads: &Threads) -> (Self, SessionTasks) {
+        let gateways = GatewaySessions::new(GATEWAY_GRACE, node.peers().cloned());
+        Self::start_with(node, server, content, gateways, threads)
     }
 
     fn start_with(
@@ -87,8 +87,16 @@ impl Sessions {
     ) -> (Self, SessionTasks) {
         let (sessions, view) = (Arc::new(SessionTable::new()), Arc::new(FleetView::new()));
         let (reports, inbox) = ReportsInbox::new();
-        let (is_in_touch, in_touch) = watch::channel(true);
-        let is_in_touch = Arc::new(is_in_touch);
+        let (renewed_lease, lease) = watch::channel(Lease::initial(&node));
+        let runners = RunnerSessions::new(node.clone(), server);
+        let others = Arc::new(OtherServers {
+            mesh: Default::default(),
+            lease: lease.clone(),
+            agents: Arc::clone(&sessions),
+            gateways: gateways.clone(),
+            runners: Arc::clone(&runners.liveness),
+            answering: Default::default(),
+        });
         let awaited_routes = AwaitedRoutes::new(gateways.obeyed());
         let agents = Arc::new(Shared {
             node: node.clone(),
@@ -96,9 +104,10 @@ impl Sessions {
             view: Arc::clone(&view),
             reports,
             opening: Semaphore::new(agent::OPENING_MAX),
-            is_in_touch: in_touch,
+            server,
+            lease,
+            others: Arc::clone(&others),
         });
-        let runners = Arc::new(RunnerSessions::new(node.clone()));
         let this = Self { agents, gateways: gateways.clone(), runners: Arc::clone(&runners) };
         let tasks = vec![
             threads.enter(|| keep_running("assignments of runners", move || Arc::clone(&runners).follow_changes())),
@@ -131,12 +140,16 @@ impl Sessions {
                 let sessions = Arc::clone(&sessions);
                 keep_running("heartbeats", move || recorder::turn_wheel(Arc::clone(&sessions)))
             },
-            keep_running("lease", move || recorder::hold_lease(node.clone(), Arc::clone(&sessions), Arc::clone(&is_in_touch))),
+            threads.enter(|| {
+                let peers = node.peers().cloned();
+                keep_running("mesh", move || Arc::clone(&others).run(peers.clone()))
+            }),
+            threads.enter(|| keep_running("lease", move || lease::renew(node.clone(), renewed_lease.clone()))),
         ];
         (this, SessionTasks { _tasks: tasks })
     }
 
-    /// The logs of the attempts whose runners are connected to this server.
+    /// The logs of the attempts whose runners are connected to any server.
     pub fn build_logs(&self) -> Arc<dyn LogSource> {
         self.runners.clone()
     }
@@ -146,6 +159,21 @@ impl Sessions {
         Arc::clone(&self.runners.liveness)
     }
 
+    /// The lease of this server.
+    pub(super) fn lease(&self) -> watch::Receiver<Lease> {
+        self.agents.lease.clone()
+    }
+
+    /// The other servers that are alive and hold their lease.
+    pub(super) fn answering_servers(&self) -> BTreeSet<u64> {
+        self.agents.others.answering().clone()
+    }
+
+    /// The registered gateways that have had no session with any server for their grace. Blocking.
+    pub(super) fn departed_gateways(&self) -> Result<Vec<GatewayId>, TablesError> {
+        self.gateways.departed(&self.agents.node.view())
+    }
+
     /// Records which agents are connected to this server, whose number is `server`, by now. Otherwise that is done once a second.
     pub(super) async fn record_presence(&self, server: u64) -> Result<(), PresenceError> {
         recorder::record_changes(&self.agents.node, server, &self.agents.sessions).await
@@ -153,6 +181,10 @@ impl Sessions {
 }
 
 impl SessionSink for Sessions {
+    fn is_in_touch(&self) -> bool {
+        *self.agents.lease.borrow() != Lease::Expired
+    }
+
     fn agent<'s>(&'s self, link: &'s mut Link<AgentToServer, ServerToAgent>) -> BoxFuture<'s, ()> {
         Box::pin(agent::serve(&self.agents, link))
     }

@@ -9,8 +9,9 @@ use super::{
 };
 use swell_model::units::ByteSize;
 use swell_sandbox::runtime::ShimRuntime;
+use swell_session::Servers;
 
-/// One for each agent. Not `Debug`: it holds the token.
+/// One for each agent.
 pub(super) struct Context {
     pub identity: Identity,
     pub data_dir: PathBuf,
@@ -19,11 +20,8 @@ pub(super) struct Context {
     pub timing: Timing,
     /// Bytes that stay free on the disk of `data_dir`.
     pub reserve: ByteSize,
-    pub client: reqwest::Client,
-    pub token: String,
-    /// Base addresses of the servers, each as `http://ADDRESS:PORT`.
-    pub servers: Vec<String>,
-    /// The server of the present session.
+    pub servers: Servers,
+    /// The base address of the server of the present session.
     pub server: watch::Sender<Option<String>>,
     pub reports: Reports,
     pub ports: PortsInUse,
@@ -39,9 +37,6 @@ impl Context {
 
     /// The servers as a source of bytes, that of the session first.
     pub fn origin(&self) -> Origin {
-        let first = self.server.borrow().clone();
-        let rest = self.servers.iter().filter(|server| first.as_ref() != Some(server)).cloned();
-        let servers = first.clone().into_iter().chain(rest).collect();
-        Origin { client: self.client.clone(), token: self.token.clone(), servers }
+        Origin { client: self.servers.http(), servers: self.servers.urls() }
     }
 }

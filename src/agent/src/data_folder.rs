@@ -80,7 +80,7 @@ impl DataFolder {
     /// # Errors
     /// When the system has no random bytes.
     pub fn begin_incarnation(&self) -> Result<Identity, AgentError> {
-        let path = self.path.join("identity");
+        let path = self.path.join("incarnation");
         let identity = match checksummed_file::load::<Identity>(&path, MAGIC) {
             Ok(Some(last)) => Identity { incarnation: unix_ms().max(last.incarnation + 1), ..last },
             Ok(None) => new_identity()?,
@@ -170,7 +170,7 @@ mod tests {
     fn agent_put_back_to_an_older_snapshot_begins_after_every_start_it_forgot() {
         let root = tempfile::tempdir().unwrap();
         begin(root.path());
-        let identity = root.path().join("identity");
+        let identity = root.path().join("incarnation");
         let snapshot = fs::read(&identity).unwrap();
         let forgotten = [begin(root.path()), begin(root.path())].map(|identity| identity.incarnation);
         fs::write(&identity, snapshot).unwrap();
@@ -186,7 +186,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let first = begin(root.path());
         let later = Identity { incarnation: first.incarnation + 3_600_000, ..first };
-        checksummed_file::save(&root.path().join("identity"), MAGIC, &later).unwrap();
+        checksummed_file::save(&root.path().join("incarnation"), MAGIC, &later).unwrap();
         assert_eq!(begin(root.path()), Identity { incarnation: later.incarnation + 1, ..later });
     }
 
@@ -194,7 +194,7 @@ mod tests {
     fn damaged_identity_is_replaced_by_a_new_one() {
         let root = tempfile::tempdir().unwrap();
         let first = begin(root.path());
-        fs::write(root.path().join("identity"), "damaged").unwrap();
+        fs::write(root.path().join("incarnation"), "damaged").unwrap();
         let second = begin(root.path());
         assert_ne!(second.id, first.id);
         assert_eq!(begin(root.path()).id, second.id);
@@ -205,7 +205,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let first = begin(root.path());
         // In place of the file that is written first stands a folder.
-        fs::create_dir(root.path().join("identity.tmp")).unwrap();
+        fs::create_dir(root.path().join("incarnation.tmp")).unwrap();
         let (second, third) = (begin(root.path()), begin(root.path()));
         assert!(first.id != second.id && second.id != third.id);
     }

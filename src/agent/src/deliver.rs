@@ -31,12 +31,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// What stat(2) counts blocks in.
 const BLOCK_BYTES: u64 = 512;
 
-/// The servers, as a source of bytes. Not `Debug`: it holds the token.
+/// The servers, as a source of bytes.
 #[derive(Clone)]
 pub(super) struct Origin {
     pub client: reqwest::Client,
-    pub token: String,
-    /// `http://ADDRESS:PORT`, the likeliest first.
+    /// Base addresses, the likeliest first.
     pub servers: Vec<String>,
 }
 
@@ -132,7 +131,7 @@ async fn archive(
     let archive = place.archives.join(format!("{}.tar.zst", release.artifact.hex()));
     check_space(place, &manifest).await?;
     let base_url = format!("{server}/v1/artifacts/{{digest}}/content");
-    let source = Source { client: &origin.client, base_url: &base_url, token: Some(&origin.token) };
+    let source = Source { client: &origin.client, base_url: &base_url };
     let options = FetchOptions { piece_timeout: Millis::from_secs(30), attempts_max: 3, ..FetchOptions::default() };
     let fetched = fetch(source, &manifest, &archive, &options, &fastrand::f64, &|_| ()).await.map_err(not_fetched)?;
     tracing::info!(artifact = %release.artifact, bytes = fetched.fetched_bytes, resumed = fetched.resumed_bytes, "fetched");
@@ -156,7 +155,7 @@ async fn manifest(origin: &Origin, server: &str, release: &DesiredRelease) -> Re
     let failed = |error: reqwest::Error| {
         DeliverError::new(format!("failed to fetch the manifest from {url}: {}", chain(&error.without_url())), UNREACHABLE, true)
     };
-    let request = origin.client.get(&url).bearer_auth(&origin.token).timeout(REQUEST_TIMEOUT);
+    let request = origin.client.get(&url).timeout(REQUEST_TIMEOUT);
     let mut response = request.send().await.map_err(failed)?;
     let status = response.status();
     if !status.is_success() {
@@ -259,7 +258,7 @@ fn remove_file(path: &Path) -> io::Result<()> {
 pub(super) async fn upload(origin: &Origin, bytes: Vec<u8>) -> Option<Digest> {
     let digest = Digest::of(&bytes);
     for server in &origin.servers {
-        let request = origin.client.post(format!("{server}/v1/blobs")).bearer_auth(&origin.token).body(bytes.clone());
+        let request = origin.client.post(format!("{server}/v1/blobs")).body(bytes.clone());
         match request.header("content-type", "application/octet-stream").timeout(REQUEST_TIMEOUT).send().await {
             Ok(response) if response.status().is_success() => return Some(digest),
             Ok(response) => tracing::debug!(%server, status = %response.status(), "server refused output"),

@@ -35,7 +35,7 @@ pub(super) async fn drain(context: &Context) -> Result<(), AgentError> {
 async fn ask(context: &Context) -> Result<(), String> {
     let mut servers = context.server.subscribe();
     let server = servers.wait_for(Option::is_some).await.map_err(|error| error.to_string())?.clone().unwrap_or_default();
-    let request = context.client.post(format!("{server}/v1/targets/{}/drain", context.around.info.name));
-    let answer = request.bearer_auth(&context.token).send().await.and_then(reqwest::Response::error_for_status);
+    let request = context.servers.http().post(format!("{server}/v1/targets/{}/drain", context.around.info.name));
+    let answer = request.send().await.and_then(reqwest::Response::error_for_status);
     answer.map(drop).map_err(|error| error.to_string())
 }

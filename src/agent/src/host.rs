@@ -29,9 +29,8 @@ use super::{
 };
 use swell_model::{ids::PipelineName, rollout::assignment::DesiredTarget};
 use swell_sandbox::{isolation, runtime::ShimRuntime};
+use swell_session::Servers;
 
-/// How long a connection to a server may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before the task of a pipeline that panicked is started again.
 const PANIC_PAUSE: Duration = Duration::from_secs(5);
 /// What isolation needs to run instances, as `sandbox::isolation` names it.
@@ -55,13 +54,11 @@ impl Agent {
     ///
     /// # Errors
     /// When the options are wrong, the folder cannot be used or another agent has it, or instances would not be isolated.
-    pub fn open(mut options: AgentOptions) -> Result<Self, AgentError> {
-        options.check()?;
+    pub fn open(mut options: AgentOptions, servers: Servers) -> Result<Self, AgentError> {
+        options.info.agent_version = env!("CARGO_PKG_VERSION").to_owned();
         let folder = DataFolder::open(&options.data_dir)?;
         let confinement = Confinement::new(&options, is_isolated(options.allow_unisolated)?)?;
         let desired = folder.load_desired()?;
-        let client = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy().build();
-        let client = client.map_err(|error| AgentError::Client(error.to_string()))?;
         let context = Context {
             identity: folder.begin_incarnation()?,
             around: Surroundings { info: options.info, tag: folder.tag(), confinement },
@@ -69,9 +66,7 @@ impl Agent {
             timing: options.timing,
             reserve: options.reserve,
             data_dir: folder.path.clone(),
-            client,
-            token: options.token,
-            servers: options.servers,
+            servers,
             server: watch::Sender::new(None),
             reports: Reports::default(),
             ports: recorded_ports(&folder)?,

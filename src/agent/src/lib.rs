@@ -31,7 +31,8 @@
 //! | path | meaning |
 //! |---|---|
 //! | `lock` | held by the agent as long as it lives |
-//! | `identity` | the agent's id and how often it was started |
+//! | `identity/` | the key and certificate of an agent that joined, and the servers that it knows |
+//! | `incarnation` | the agent's id and how often it was started |
 //! | `desired` | the last desired state, with its state version |
 //! | `current/PIPELINE` | link to the folder of the release that is active |
 //! | `pipelines/PIPELINE/journal` | which instances there are and why |

@@ -44,7 +44,7 @@ async fn answer(context: &Context, server: &str, LogRequest { ticket, pipeline, 
     let read = move || rmp_serde::to_vec_named(&logs::read_page(&folder, service.as_ref(), start, Timestamp(unix_ms())));
     // Fails only when the agent stops: a struct of plain fields always serializes.
     let Ok(Ok(page)) = tokio::task::spawn_blocking(read).await else { return };
-    let request = context.client.post(format!("{server}/v1/agents/logs/{ticket}")).bearer_auth(&context.token);
+    let request = context.servers.http().post(format!("{server}/v1/agents/logs/{ticket}"));
     if let Err(error) = request.body(page).timeout(SENT_WITHIN).send().await.and_then(reqwest::Response::error_for_status) {
         tracing::debug!(%server, %pipeline, error = %error.without_url(), "failed to send logs");
     }

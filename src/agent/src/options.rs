@@ -12,8 +12,6 @@ use swell_model::{
 use swell_system::{checksummed_file, files::FileError};
 
 /// Options of an agent.
-///
-/// Not `Debug`: it holds the token.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AgentOptions {
@@ -21,10 +19,6 @@ pub struct AgentOptions {
     pub info: TargetInfo,
     /// Where everything is kept, for this agent alone.
     pub data_dir: PathBuf,
-    /// Servers of the cluster, as `http://HOST:PORT` or `HOST:PORT`; tried in turn.
-    pub servers: Vec<String>,
-    /// An agent's token, sent to servers as a bearer token.
-    pub token: String,
     /// Bytes that stay free on the disk of `data_dir`, beyond what `system::disk_space` reserves anyway.
     #[serde(default)]
     pub reserve: ByteSize,
@@ -50,12 +44,10 @@ pub struct AgentOptions {
 
 impl AgentOptions {
     /// Options with everything else at its default.
-    pub fn new(info: TargetInfo, data_dir: impl Into<PathBuf>, servers: Vec<String>, token: impl Into<String>) -> Self {
+    pub fn new(info: TargetInfo, data_dir: impl Into<PathBuf>) -> Self {
         Self {
             info,
             data_dir: data_dir.into(),
-            servers,
-            token: token.into(),
             reserve: ByteSize(0),
             allow_unisolated: false,
             service_data: "/var/lib/swell/data".into(),
@@ -65,37 +57,6 @@ impl AgentOptions {
             shim: None,
             timing: Timing::default(),
         }
-    }
-
-    /// Brings the servers' addresses into one form and fills in the version.
-    ///
-    /// # Errors
-    /// When there is no server or an address is none.
-    pub(super) fn check(&mut self) -> Result<(), AgentError> {
-        if self.servers.is_empty() {
-            return Err(AgentError::NoServers);
-        }
-        for server in &mut self.servers {
-            *server = server_url(server)?;
-        }
-        self.info.agent_version = env!("CARGO_PKG_VERSION").to_owned();
-        Ok(())
-    }
-}
-
-/// `http://HOST:PORT` for an address with or without the scheme.
-fn server_url(server: &str) -> Result<String, AgentError> {
-    let (scheme, address) = server.split_once("://").unwrap_or(("http", server));
-    if scheme != "http" {
-        return Err(AgentError::Scheme { server: server.to_owned(), scheme: scheme.to_owned() });
-    }
-    let url = format!("http://{}", address.trim_end_matches('/'));
-    let parsed =
-        reqwest::Url::parse(&url).ok().filter(|url| url.path() == "/" && url.query().is_none() && url.fragment().is_none());
-    let is_address = |url: &reqwest::Url| url.username().is_empty() && url.password().is_none();
-    match parsed.filter(is_address) {
-        Some(_) => Ok(url),
-        None => Err(AgentError::Server(server.to_owned())),
     }
 }
 
@@ -157,20 +118,6 @@ pub enum AgentError {
     /// A record in the data folder cannot be read.
     #[error(transparent)]
     Record(#[from] checksummed_file::Error),
-    /// The options name no server.
-    #[error("no server is configured; name one with --server, such as 10.0.0.1:7400")]
-    NoServers,
-    /// An address in the options is none.
-    #[error("`{0}` is not the address of a server; write HOST:PORT, such as \"10.0.0.1:7400\"")]
-    Server(String),
-    /// Servers are not reached this way.
-    #[error("`{server}` begins with `{scheme}://`, and servers speak http alone; write HOST:PORT, such as \"10.0.0.1:7400\"")]
-    Scheme {
-        /// The address as it was written.
-        server: String,
-        /// The URL scheme that it begins with, without `://`.
-        scheme: String,
-    },
     /// The policy cannot be followed.
     #[error("failed to apply `[policy]` and `service_data`")]
     Policy(#[from] PolicyError),
@@ -183,32 +130,11 @@ pub enum AgentError {
     /// The system gives no random bytes.
     #[error("failed to choose the agent's id: {0}; check the system's random device")]
     Random(getrandom::Error),
-    /// The HTTP client could not be made.
-    #[error("failed to prepare the HTTP client: {0}; check the machine's resolver configuration")]
-    Client(String),
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn server_is_accepted_with_and_without_scheme() {
-        for server in ["10.0.0.1:7400", "http://10.0.0.1:7400", "http://10.0.0.1:7400/"] {
-            assert_eq!(server_url(server).unwrap(), "http://10.0.0.1:7400");
-        }
-        assert_eq!(server_url("[::1]:7400").unwrap(), "http://[::1]:7400");
-    }
-
-    #[test]
-    fn server_that_is_no_address_is_refused_with_the_right_form() {
-        for server in ["", "http://", "http://http://10.0.0.1:7400", "10.0.0.1:7400/v1", "a:b@10.0.0.1", "10.0.0.1:x"] {
-            let error = server_url(server).unwrap_err().to_string();
-            assert!(error.contains("write HOST:PORT") && !error.contains("write http"), "{error}");
-        }
-        assert!(server_url("https://10.0.0.1").unwrap_err().to_string().contains("servers speak http alone"));
-    }
 
     #[test]
     fn wait_doubles_up_to_the_longest() {

@@ -21,7 +21,7 @@ use swell_model::{
     units::Millis,
     wire::{AgentHello, AgentToServer, PROTOCOL_VERSION, ServerToAgent},
 };
-use swell_session::{Client, Session, SessionError};
+use swell_session::{Client, SessionError};
 
 /// Reports that follow each other sooner go together.
 const REPORT_PAUSE: Duration = Duration::from_millis(20);
@@ -38,7 +38,7 @@ pub(super) struct Following {
     pub hash: Digest,
 }
 
-/// Keeps a session with one of the servers until `stop`, trying them in turn, each time after a longer wait.
+/// Keeps a session with one of the servers until `stop`, each time after a longer wait.
 pub(super) async fn keep(
     context: Arc<Context>,
     following: watch::Receiver<Option<Following>>,
@@ -46,13 +46,11 @@ pub(super) async fn keep(
     stop: CancellationToken,
 ) {
     let mut failures: u32 = 0;
-    // Anywhere in the list, so that a fleet spreads over its servers.
-    let first = fastrand::usize(..context.servers.len().max(1));
-    for server in context.servers.iter().cycle().skip(first) {
+    loop {
         let mut welcomed = false;
         let ended = tokio::select! {
             () = stop.cancelled() => return,
-            ended = one_session(server, &context, &following, &offers, &mut welcomed) => ended,
+            ended = one_session(&context, &following, &offers, &mut welcomed) => ended,
         };
         context.server.send_replace(None);
         let Err(error) = ended;
@@ -61,9 +59,9 @@ pub(super) async fn keep(
         let retry_in_ms = wait.as_millis() as u64;
         match error {
             error if error.needs_change() => {
-                tracing::error!(%server, %error, retry_in_ms, "no session, keeping instances running")
+                tracing::error!(%error, retry_in_ms, "no session, keeping instances running")
             }
-            error => tracing::warn!(%server, %error, retry_in_ms, "session lost, keeping instances running"),
+            error => tracing::warn!(%error, retry_in_ms, "session lost, keeping instances running"),
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -89,13 +87,13 @@ fn wait_after(error: &SessionEnd, failures: u32, timing: &Timing, random: f64) -
 
 /// A session from connecting to its end, which is always an error. `welcomed` is set when the server opened it.
 async fn one_session(
-    server: &str,
     context: &Arc<Context>,
     following: &watch::Receiver<Option<Following>>,
     offers: &mpsc::Sender<DesiredTarget>,
     welcomed: &mut bool,
 ) -> Result<Infallible, SessionEnd> {
-    let mut session = Session::<ServerToAgent, AgentToServer>::connect(&Client::AGENT, server, &context.token).await?;
+    let mut session = context.servers.connect::<ServerToAgent, AgentToServer>(&Client::AGENT).await?;
+    let server = &context.servers.url(session.server());
     let following = following.borrow().clone();
     session.send(&AgentToServer::Hello(hello(context, following.as_ref()))).await?;
     let logs = LogAnswers::start(Arc::clone(context), server.to_owned());

@@ -75,7 +75,7 @@ mod tests {
         let at = |index| StateVersion { cluster: 1, index };
         let ahead = text(Refusal::AheadOfCluster { following: at(50_000), cluster: at(40_000) });
         assert!(ahead.contains("goes to 1.40000 and this agent follows 1.50000"), "{ahead}");
-        assert!(ahead.ends_with("run `swell cluster new-generation`"), "{ahead}");
+        assert!(ahead.ends_with("run `swell cluster recover` there"), "{ahead}");
         let rejected = text(Refusal::Rejected { code: "invalid_label".to_owned(), reason: "label `x y` is invalid".to_owned() });
         assert!(rejected.contains("label `x y` is invalid (invalid_label); correct"), "{rejected}");
     }

@@ -23,13 +23,11 @@ use swell_system::disk_space::{self, NoSpace, SpaceError};
 /// A server that has the artifact.
 #[derive(Clone, Copy)]
 pub struct Source<'a> {
-    /// Client whose connections and redirect policy are used.
+    /// Client whose connections, credentials and redirect policy are used.
     pub client: &'a reqwest::Client,
     /// The artifact is at `<base_url>/<digest>`, `http://server:7700/v1/content` for example; or, where `{digest}` stands in it, at what it is
     /// with the digest in that place: `http://server:7700/v1/artifacts/{digest}/content`.
     pub base_url: &'a str,
-    /// Sent as a bearer token.
-    pub token: Option<&'a str>,
 }
 
 /// The longest that a busy source may ask to wait.
@@ -262,10 +260,7 @@ async fn piece_with_retries(
 async fn piece(source: Source<'_>, url: &str, manifest: &Manifest, index: usize, range: Range) -> Result<Bytes> {
     let failed = |error: reqwest::Error| FetchError::Connection { index, url: url.to_owned(), source: error.without_url() };
     let protocol = |why| FetchError::Protocol { url: url.to_owned(), why };
-    let mut request = source.client.get(url).header(header::RANGE, format!("bytes={}-{}", range.start, range.end - 1));
-    if let Some(token) = source.token {
-        request = request.bearer_auth(token);
-    }
+    let request = source.client.get(url).header(header::RANGE, format!("bytes={}-{}", range.start, range.end - 1));
     let mut response = request.send().await.map_err(failed)?;
     let whole = range == (0..manifest.size);
     match response.status() {

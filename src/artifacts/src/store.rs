@@ -1,47 +1,65 @@
 //! The content store: bytes by their SHA-256. Knows nothing of what the bytes mean or who may read them.
 
+mod bucket;
 mod count;
 pub mod embedded;
 mod layout;
 mod options;
+mod protocol;
 mod read_threads;
-pub mod scrubbing;
+mod repair;
+mod replicated;
+mod resuming;
+mod s3;
+mod s3_settings;
+mod scrubbing;
+mod servers;
+mod turns;
 mod uploads;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-use std::{fmt, io, ops::Range, path::PathBuf, str::FromStr};
+use std::{collections::BTreeMap, fmt, io, ops::Range, path::PathBuf, str::FromStr};
 
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
+use futures::{StreamExt, TryFutureExt as _, future::BoxFuture, stream::BoxStream};
+use serde::{Deserialize, Serialize};
 
 use swell_model::{digest::Digest, units::Millis};
 use swell_system::disk_space::{NoSpace, SpaceError};
 
 pub use embedded::Embedded;
-pub use options::EmbeddedOptions;
+pub use options::{ContentSettings, EmbeddedOptions};
+pub use replicated::Replicated;
+pub use s3::S3Store;
+pub use s3_settings::{S3Settings, S3SettingsError};
+pub use servers::Voters;
+pub use swell_model::content::Level;
+
+/// Most objects of one listing.
+const LISTED_MAX: usize = 10_000;
 
 /// A stream of content. Chunks should stay below 1 MiB: a store buffers up to 1 MiB and one chunk.
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// A stored object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
     pub digest: Digest,
     pub size: u64,
 }
 
 /// How much a store holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Totals {
     pub bytes: u64,
     pub objects: u64,
 }
 
 /// Usage of a store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// What it holds; `None` until that was counted, which goes on for a while after a start.
     pub totals: Option<Totals>,
@@ -51,21 +69,20 @@ pub struct Usage {
     pub capacity_bytes: u64,
     /// Level against the water marks.
     pub level: Level,
+    /// Objects on this disk that lack a copy elsewhere; `None` while they are counted.
+    pub debt: Option<u64>,
 }
 
-/// Usage of a disk against its water marks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
-    /// Below both water marks.
-    Normal,
-    /// At the low mark: the oldest unreferenced artifacts are deleted, and a warning is shown.
-    Low,
-    /// At the high mark: builds wait; rollouts and rollbacks go on.
-    High,
+/// The store as one server has it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerUsage {
+    /// `disks`, or the address of a bucket. All servers must have the same.
+    pub store: String,
+    pub usage: Usage,
 }
 
 /// Result of checking an object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scrubbed {
     /// The object matches its digest.
     Intact,
@@ -144,9 +161,9 @@ pub enum StoreError {
     /// The same upload is being sent by another client.
     #[error("upload `{0}` is being sent over another connection; wait for that to end")]
     Busy(UploadId),
-    /// The store has no byte of that upload.
-    #[error("there is no upload `{0}`; begin it at byte 0")]
-    UnknownUpload(UploadId),
+    /// Other servers or the bucket do not answer. Says nothing of whether an object exists.
+    #[error("failed to {action}: {cause}")]
+    Unavailable { action: &'static str, cause: String },
     /// Larger than any object may be.
     #[error("the content is larger than the {0} bytes an object may have")]
     TooLarge(u64),
@@ -176,13 +193,26 @@ impl From<SpaceError> for StoreError {
 impl StoreError {
     /// Whether the same call may succeed later, unchanged.
     pub fn retryable(&self) -> bool {
-        matches!(self, Self::Busy(_) | Self::Stalled(_) | Self::Incoming(_) | Self::Leased { .. } | Self::Mismatch { .. })
+        matches!(
+            self,
+            Self::Busy(_)
+                | Self::Stalled(_)
+                | Self::Incoming(_)
+                | Self::Leased { .. }
+                | Self::Mismatch { .. }
+                | Self::Offset { .. }
+                | Self::Unavailable { .. }
+        )
+    }
+
+    fn unavailable(action: &'static str, cause: impl fmt::Display) -> Self {
+        Self::Unavailable { action, cause: cause.to_string() }
     }
 }
 
 type Result<T, E = StoreError> = std::result::Result<T, E>;
 
-/// Stores bytes by their SHA-256. What `put` and `upload_finish` acknowledged is on the disk; incomplete objects are never visible.
+/// Stores bytes by their SHA-256. What `put` and `put_resumable` acknowledged is durable; incomplete objects are never visible.
 pub trait ContentStore: Send + Sync + 'static {
     /// Stores a stream, and leases it as [`ContentStore::lease`] does. With `expected`, any other digest is refused. Idempotent.
     fn put(&self, content: ByteStream, expected: Option<Digest>) -> BoxFuture<'_, Result<Stored>>;
@@ -191,7 +221,7 @@ pub trait ContentStore: Send + Sync + 'static {
     /// it, so it is for what nobody depends on, and whoever reads it checks its digest.
     fn put_unsynced(&self, content: ByteStream) -> BoxFuture<'_, Result<Stored>>;
 
-    /// The bytes `range` of an object, also when it is deleted while they are read.
+    /// The bytes `range` of an object.
     fn get_range(&self, digest: Digest, range: Range<u64>) -> BoxFuture<'_, Result<ByteStream>>;
 
     /// The object, if it is stored.
@@ -210,8 +240,24 @@ pub trait ContentStore: Send + Sync + 'static {
     /// Up to `limit` objects (at most 10,000) by ascending digest, those after `after`.
     fn list(&self, after: Option<Digest>, limit: usize) -> BoxFuture<'_, Result<Vec<Stored>>>;
 
-    /// Usage of the store.
+    /// Usage of this server's disk.
     fn usage(&self) -> BoxFuture<'_, Result<Usage>>;
+
+    /// Usage of the servers that answer, a few seconds old at most.
+    fn usage_by_server(&self) -> BTreeMap<u64, ServerUsage> {
+        BTreeMap::new()
+    }
+
+    /// The level of all servers together, if enough of them answer.
+    fn level(&self) -> Option<Level> {
+        None
+    }
+
+    /// Has a server that is about to leave pass on the objects that only it has. Fails after some seconds while that goes on: ask again.
+    /// A server that does not answer has nothing to pass on.
+    fn hand_over(&self, _server: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Reads the object and sets it aside if it does not match its digest.
     fn scrub(&self, digest: Digest) -> BoxFuture<'_, Result<Scrubbed>>;
@@ -219,15 +265,9 @@ pub trait ContentStore: Send + Sync + 'static {
     /// Bytes that an upload has: where it continues; 0 before it begins.
     fn upload_offset(&self, upload: UploadId) -> BoxFuture<'_, Result<u64>>;
 
-    /// Adds to an upload at `offset`, which must be the bytes that it has; 0 begins one. Returns the bytes that it then has. When the
-    /// stream breaks, what was received is kept for a day.
-    fn upload_append(&self, upload: UploadId, offset: u64, content: ByteStream) -> BoxFuture<'_, Result<u64>>;
-
-    /// Turns the upload into an object if it matches `expected`; else it is dropped. Idempotent.
-    fn upload_finish(&self, upload: UploadId, expected: Digest) -> BoxFuture<'_, Result<Stored>>;
-
-    /// Drops an upload.
-    fn upload_abort(&self, upload: UploadId) -> BoxFuture<'_, Result<()>>;
+    /// Like [`ContentStore::put`] of the first `offset` bytes of an upload, followed by `rest`. When the stream breaks, what was received
+    /// is kept for a day.
+    fn put_resumable(&self, upload: UploadId, offset: u64, rest: ByteStream, expected: Digest) -> BoxFuture<'_, Result<Stored>>;
 }
 
 /// Bytes in memory as a stream.
@@ -248,14 +288,35 @@ pub async fn read_small(store: &dyn ContentStore, digest: Digest, bytes_max: u64
     }
     let found = Digest::of(&whole);
     if found != digest {
+        // The next read then finds another copy.
+        store.scrub(digest).await?;
         return Err(StoreError::Mismatch { expected: digest, found, size: whole.len() as u64 });
     }
     Ok(whole.freeze())
 }
 
-/// Whether an object that was stored is there no more, or is damaged. Otherwise it is leased: see [`ContentStore::lease`].
+/// Whether an object that was stored is gone, damaged, or on no server that answers, so that one that can be made anew should be.
+/// Otherwise it is leased: see [`ContentStore::lease`].
 pub async fn is_lost(store: &dyn ContentStore, digest: Digest) -> Result<bool> {
     // What is damaged is set aside, and cannot be leased.
-    store.scrub(digest).await?;
-    Ok(!store.lease(digest).await?)
+    match store.scrub(digest).and_then(|_| store.lease(digest)).await {
+        Err(StoreError::Unavailable { .. }) => Ok(true),
+        leased => Ok(!leased?),
+    }
+}
+
+/// Makes one page of the pages of several listings.
+fn first_of(mut objects: Vec<Stored>, limit: usize) -> Vec<Stored> {
+    objects.sort_by_key(|stored| stored.digest);
+    objects.dedup_by_key(|stored| stored.digest);
+    objects.truncate(limit.min(LISTED_MAX));
+    objects
+}
+
+/// Refuses a range that is not within an object.
+fn check_range(Stored { digest, size }: Stored, range: &Range<u64>) -> Result<()> {
+    if range.start > range.end || range.end > size {
+        return Err(StoreError::Range { digest, size, start: range.start, end: range.end });
+    }
+    Ok(())
 }

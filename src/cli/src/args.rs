@@ -4,8 +4,9 @@ use clap::{Parser, Subcommand};
 
 use super::{
     commands::{
-        act, artifact, audit, build, cluster, completion, config, deploy, diff, env, events, fleet, git_credential, history,
-        init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, status, token, undeploy, validate, why,
+        act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, env, events, fleet, git_credential,
+        history, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, status, token, undeploy, upgrade,
+        validate, why,
     },
     globals::Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, RunnerArgs, ServerArgs},
@@ -115,9 +116,12 @@ pub enum Command {
     /// Manages environments: sets of targets, and the policy for changing them
     #[command(subcommand)]
     Env(env::EnvCommand),
-    /// Shows the state of the cluster, and lets agents follow it after a restore
+    /// Founds a cluster, lets machines join it, and shows and changes its servers
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Creates, checks and restores backups of the cluster
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
 
     /// Manages tokens: one for each person, agent, runner and gateway
     #[command(subcommand)]
@@ -136,6 +140,8 @@ pub enum Command {
     Config(config::ConfigCommand),
     /// Prints a completion script for a shell
     Completion(completion::CompletionArgs),
+    /// Replaces this program by that of a signed bundle, or goes back
+    Upgrade(upgrade::UpgradeArgs),
     /// Prints the version
     Version,
 }

@@ -21,6 +21,11 @@ impl Check {
         Self { name: name.to_owned(), ok: true, detail: detail.into(), hint: None }
     }
 
+    /// A check that passed although something should be done.
+    pub fn warned(name: &str, detail: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { ok: true, ..Self::failed(name, detail, hint) }
+    }
+
     /// A check that failed, with what to do about it.
     pub fn failed(name: &str, detail: impl Into<String>, hint: impl Into<String>) -> Self {
         Self { name: name.to_owned(), ok: false, detail: detail.into(), hint: Some(hint.into()) }

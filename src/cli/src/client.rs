@@ -1,10 +1,16 @@
 //! The HTTP client of the API: sends requests with the token and an idempotency key, and retries where that is
-//! safe. Knows nothing of single resources.
+//! safe, at the next server if there are several. Knows nothing of single resources.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use reqwest::{
-    Method, RequestBuilder, Response, StatusCode, Url,
+    Certificate, Method, RequestBuilder, Response, StatusCode, Url,
     header::{HeaderMap, RETRY_AFTER},
     redirect,
 };
@@ -15,8 +21,13 @@ use super::{
     problem,
     retry::Backoff,
 };
+use swell_system::sockets::is_loopback;
 
-/// How often a request is sent. With the delays between, the last try is about two seconds after the first: short for someone who
+/// The way out for a client that cannot verify its server.
+const TRUST: &str =
+    "use the address that the server advertises, and trust its cluster with `swell login --ca-hash HASH` or --ca-file";
+
+/// How often a request is sent to each server. With the delays between, the last try is about two seconds after the first: short for someone who
 /// forgot to start a server, long enough for a change of leader.
 const TRIES_MAX: u32 = 5;
 const RETRY_DELAY_FIRST: Duration = Duration::from_millis(150);
@@ -27,11 +38,13 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The page size that lists request.
 pub const PAGE_ITEMS: usize = 500;
 
-/// A client for one server, with one token.
+/// A client for the servers of one cluster, with one token. It stays with a server for as long as that one answers.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
-    base: Url,
+    servers: Arc<[Url]>,
+    /// Index of the server that is asked next.
+    present: Arc<AtomicUsize>,
     token: Option<String>,
     timeout: Duration,
 }
@@ -45,23 +58,39 @@ struct RequestError {
 }
 
 impl Client {
-    /// A client for the server at `addr`. `timeout` bounds each try of a request.
-    pub fn new(addr: &str, token: Option<String>, timeout: Duration) -> Result<Self> {
-        let base = Url::parse(addr).map_err(|error| Failure::usage(format!("`{addr}` is not a URL: {error}")))?;
+    /// A client for `servers`, at least one. It trusts `authorities`, or else the system's. `timeout` bounds each try of a request.
+    pub fn new(servers: Vec<Url>, authorities: Vec<Certificate>, token: Option<String>, timeout: Duration) -> Result<Self> {
+        if let Some(url) = servers.iter().find(|url| url.scheme() == "http" && !is_loopback(url.host_str().unwrap_or_default())) {
+            let detail = format!("{} is not encrypted, which servers allow only on loopback", shown(url));
+            return Err(Failure::usage(detail).hint("write https:// in place of http://"));
+        }
+        // HTTP/2 would lose its connection to unanswered pings while a pager holds the output.
+        let mut http = reqwest::Client::builder().http1_only();
+        if !authorities.is_empty() || servers.iter().all(|url| url.scheme() == "http") {
+            http = http.tls_certs_only(authorities);
+        }
         // A redirect or a proxy would receive the token.
-        let http = reqwest::Client::builder()
+        let http = http
             .redirect(redirect::Policy::none())
             .no_proxy()
             .connect_timeout(CONNECT_TIMEOUT)
             .user_agent(concat!("swell/", env!("CARGO_PKG_VERSION")))
             .build()
-            .map_err(|error| Failure::new(Exit::Failed, "client", format!("failed to set up the HTTP client: {error}")))?;
-        Ok(Self { http, base, token, timeout })
+            .map_err(|error| {
+                Failure::new(Exit::Failed, "client", format!("failed to set up the HTTP client: {}", innermost(&error)))
+                    .hint(TRUST)
+            })?;
+        Ok(Self { http, servers: servers.into(), present: Arc::default(), token, timeout })
     }
 
-    /// The address of the server, without a slash at the end.
+    /// The address of the server that answered last, without a slash at the end.
     pub fn addr(&self) -> &str {
-        self.base.as_str().trim_end_matches('/')
+        shown(&self.servers[self.present.load(Ordering::Relaxed)])
+    }
+
+    /// Whether a request may go to any of several servers.
+    pub fn has_several_servers(&self) -> bool {
+        self.servers.len() > 1
     }
 
     /// Whether requests carry a token.
@@ -71,13 +100,12 @@ impl Client {
 
     /// Sends a GET, with retries. `path` is a list of segments, which may contain any characters.
     pub async fn get(&self, path: &[&str], query: &[(&str, String)]) -> Result<Value> {
-        self.tries(|| self.request(Method::GET, path, query).timeout(self.timeout)).await
+        self.tries(TRIES_MAX, |server| Ok(self.request(server, Method::GET, path, query).timeout(self.timeout))).await
     }
 
-    /// Sends a GET once, for callers that poll.
+    /// Sends a GET at most once to each server, for callers that poll.
     pub async fn get_once(&self, path: &[&str]) -> Result<Value> {
-        let request = self.request(Method::GET, path, &[]).timeout(self.timeout);
-        once(request, self.addr()).await.map_err(|error| error.failure)
+        self.tries(1, |server| Ok(self.request(server, Method::GET, path, &[]).timeout(self.timeout))).await
     }
 
     /// Sends a POST, with retries under one idempotency key: the change is made once.
@@ -88,11 +116,11 @@ impl Client {
     /// Posts `body`, or sends a DELETE where there is none.
     pub async fn change(&self, path: &[&str], query: &[(&str, String)], body: Option<&Value>) -> Result<Value> {
         let key = idempotency_key()?;
-        let request = || match body {
-            Some(body) => self.request(Method::POST, path, query).json(body),
-            None => self.request(Method::DELETE, path, query),
+        let request = |server: &Url| match body {
+            Some(body) => self.request(server, Method::POST, path, query).json(body),
+            None => self.request(server, Method::DELETE, path, query),
         };
-        self.tries(|| request().timeout(self.timeout).header("idempotency-key", &key)).await
+        self.tries(TRIES_MAX, |server| Ok(request(server).timeout(self.timeout).header("idempotency-key", &key))).await
     }
 
     /// Posts bytes; `body` is called for each try.
@@ -103,18 +131,8 @@ impl Client {
         body: impl Fn() -> Result<reqwest::Body>,
     ) -> Result<Value> {
         let key = idempotency_key()?;
-        let mut backoff = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX);
-        for attempt in 1.. {
-            let request = self.request(Method::POST, path, query).header("idempotency-key", &key);
-            let request = request.header("content-type", "application/octet-stream").body(body()?);
-            match once(request, self.addr()).await {
-                Err(error) if error.retryable && attempt < TRIES_MAX => {
-                    tokio::time::sleep(backoff.wait().max(error.retry_after)).await;
-                }
-                done => return done.map_err(|error| error.failure),
-            }
-        }
-        Ok(Value::Null)
+        let request = |server: &Url| self.request(server, Method::POST, path, query).header("idempotency-key", &key);
+        self.tries(TRIES_MAX, |server| Ok(request(server).header("content-type", "application/octet-stream").body(body()?))).await
     }
 
     /// The first `limit` items of a list, over as many pages as needed.
@@ -142,11 +160,37 @@ impl Client {
 
     /// Sends a GET whose answer is a stream. The time limit is for its head; the caller bounds the body.
     pub async fn stream(&self, path: &[&str], query: &[(&str, String)], headers: HeaderMap) -> Result<Response> {
+        self.stream_from_any(|server| self.request(server, Method::GET, path, query).headers(headers.clone())).await
+    }
+
+    /// The same for a POST that does no harm when it is repeated.
+    pub async fn download(&self, path: &[&str], body: &Value) -> Result<Response> {
+        self.stream_from_any(|server| self.request(server, Method::POST, path, &[]).json(body)).await
+    }
+
+    async fn stream_from_any(&self, request: impl Fn(&Url) -> RequestBuilder) -> Result<Response> {
+        let mut untried = self.servers.len();
+        loop {
+            let index = self.present.load(Ordering::Relaxed);
+            let server = &self.servers[index];
+            let failure = match self.open_stream(shown(server), || request(server)).await {
+                Err(failure) if failure.exit() == Exit::Unreachable => failure,
+                done => return done,
+            };
+            self.leave(index);
+            untried -= 1;
+            if untried == 0 {
+                return Err(failure);
+            }
+        }
+    }
+
+    async fn open_stream(&self, addr: &str, request: impl Fn() -> RequestBuilder) -> Result<Response> {
         let mut attempt = 1;
         let response = loop {
-            let sent = self.request(Method::GET, path, query).headers(headers.clone()).send();
-            let answered = tokio::time::timeout(self.timeout, sent).await.map_err(|_| no_answer(self.addr(), self.timeout))?;
-            let response = answered.map_err(|error| unreachable(self.addr(), &error).failure)?;
+            let answered =
+                tokio::time::timeout(self.timeout, request().send()).await.map_err(|_| no_answer(addr, self.timeout))?;
+            let response = answered.map_err(|error| unreachable(addr, &error).failure)?;
             if response.status() != StatusCode::TOO_MANY_REQUESTS || attempt == TRIES_MAX {
                 break response;
             }
@@ -157,12 +201,17 @@ impl Client {
         if status.is_success() {
             return Ok(response);
         }
-        let body = tokio::time::timeout(self.timeout, whole(response)).await.map_err(|_| no_answer(self.addr(), self.timeout))?;
+        let body = tokio::time::timeout(self.timeout, whole(response)).await.map_err(|_| no_answer(addr, self.timeout))?;
         Err(problem::failure(status, &body.unwrap_or_default()))
     }
 
-    fn request(&self, method: Method, path: &[&str], query: &[(&str, String)]) -> RequestBuilder {
-        let mut url = self.base.clone();
+    /// Goes on to the server after the one at `index`, unless another request has done so.
+    fn leave(&self, index: usize) {
+        self.present.compare_exchange(index, (index + 1) % self.servers.len(), Ordering::Relaxed, Ordering::Relaxed).ok();
+    }
+
+    fn request(&self, server: &Url, method: Method, path: &[&str], query: &[(&str, String)]) -> RequestBuilder {
+        let mut url = server.clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().extend(path);
         }
@@ -176,19 +225,35 @@ impl Client {
         request
     }
 
-    async fn tries(&self, request: impl Fn() -> RequestBuilder) -> Result<Value> {
+    /// Asks the servers in turn, each at most `rounds` times, and waits only when all have failed.
+    async fn tries(&self, rounds: u32, request: impl Fn(&Url) -> Result<RequestBuilder>) -> Result<Value> {
         let mut backoff = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX);
-        let mut attempt = 1;
+        let (mut left, mut answered) = (rounds as usize * self.servers.len(), None);
         loop {
-            match once(request(), self.addr()).await {
-                Err(error) if error.retryable && attempt < TRIES_MAX => {
-                    tokio::time::sleep(backoff.wait().max(error.retry_after)).await;
-                    attempt += 1;
-                }
+            let index = self.present.load(Ordering::Relaxed);
+            let error = match once(request(&self.servers[index])?, shown(&self.servers[index])).await {
+                Err(error) if error.retryable => error,
                 done => return done.map_err(|error| error.failure),
+            };
+            self.leave(index);
+            left -= 1;
+            // A server's own answer says more than that another one is down.
+            let error: RequestError = answered.take().filter(|_| error.failure.code() == "unreachable").unwrap_or(error);
+            if left == 0 {
+                return Err(error.failure);
+            }
+            if left.is_multiple_of(self.servers.len()) {
+                tokio::time::sleep(backoff.wait().max(error.retry_after)).await;
+            } else {
+                answered = Some(error);
             }
         }
     }
+}
+
+/// An address as people write it: without a slash at the end.
+pub fn shown(server: &Url) -> &str {
+    server.as_str().trim_end_matches('/')
 }
 
 async fn once(request: RequestBuilder, addr: &str) -> Result<Value, RequestError> {
@@ -238,6 +303,11 @@ async fn whole(mut response: Response) -> reqwest::Result<Vec<u8>> {
 /// Every change carries an idempotency key, so a request whose connection broke may be sent again.
 fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
     let cause = innermost(error);
+    // The type of the error is hidden in several layers of `io::Error`.
+    if cause.contains("invalid peer certificate") {
+        let failure = Failure::new(Exit::NotAllowed, "untrusted", format!("failed to verify {addr}: {cause}")).hint(TRUST);
+        return RequestError { failure, retryable: false, retry_after: Duration::ZERO };
+    }
     let detail =
         if error.is_timeout() { format!("{addr} did not answer in time") } else { format!("failed to reach {addr}: {cause}") };
     let failure = Failure::new(Exit::Unreachable, "unreachable", detail)

@@ -25,8 +25,9 @@ const SYSTEM_FILE: &str = "/etc/swell/config.toml";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Every setting of the client.
-pub const KEYS: [Key; 5] = [
-    Key { name: "addr", variable: "SWELL_ADDR", default: Some("http://127.0.0.1:7400"), about: "address of the server" },
+pub const KEYS: [Key; 6] = [
+    Key { name: "addr", variable: "SWELL_ADDR", default: Some("http://127.0.0.1:7400"), about: "addresses of the servers" },
+    Key { name: "ca_file", variable: "SWELL_CA_FILE", default: None, about: "file of the authorities that servers are verified by" },
     Key { name: "token_file", variable: "SWELL_TOKEN_FILE", default: None, about: "file that holds the token" },
     Key { name: "environment", variable: "SWELL_ENVIRONMENT", default: None, about: "environment used without --env" },
     Key { name: "color", variable: "SWELL_COLOR", default: Some("auto"), about: "auto, always or never; NO_COLOR means never" },
@@ -139,6 +140,11 @@ impl Settings {
         self.get(key)?.value.as_deref()
     }
 
+    /// The addresses in the setting `addr`; at least one.
+    pub fn servers(&self) -> Vec<reqwest::Url> {
+        self.value("addr").unwrap_or_default().split(',').filter_map(|addr| addr.parse().ok()).collect()
+    }
+
     /// The setting `color`.
     pub fn color(&self) -> ColorChoice {
         self.value("color").and_then(|text| text.parse().ok()).unwrap_or_default()
@@ -158,7 +164,7 @@ impl Settings {
         for setting in &self.0 {
             let Some(value) = setting.value.as_deref() else { continue };
             match setting.key {
-                "addr" => check_addr(value).map_err(|why| wrong(setting, why))?,
+                "addr" => value.split(',').try_for_each(check_addr).map_err(|why| wrong(setting, why))?,
                 "color" => drop(value.parse::<ColorChoice>().map_err(|why| wrong(setting, why))?),
                 "request_timeout" => drop(value.parse::<Millis>().map_err(|error| wrong(setting, error.to_string()))?),
                 _ => {}
@@ -170,9 +176,8 @@ impl Settings {
 
 fn check_addr(text: &str) -> Result<(), String> {
     match reqwest::Url::parse(text) {
-        Ok(url) if url.scheme() == "http" && url.has_host() => Ok(()),
-        Ok(url) if url.scheme() == "https" => Err("this version supports only http://; use a tunnel for TLS".to_owned()),
-        _ => Err("write an address such as http://127.0.0.1:7400".to_owned()),
+        Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => Ok(()),
+        _ => Err("write an address such as http://127.0.0.1:7400 or https://10.0.0.1:7400, several with commas between them".to_owned()),
     }
 }
 
@@ -180,6 +185,7 @@ fn flag(globals: &Globals, key: &str) -> Option<(&'static str, String)> {
     match key {
         "addr" => Some(("--addr", globals.addr.clone()?)),
         "token_file" => Some(("--token-file", globals.token_file.as_ref()?.display().to_string())),
+        "ca_file" => Some(("--ca-file", globals.ca_file.as_ref()?.display().to_string())),
         "color" => Some(("--color", globals.color?.to_string())),
         _ => None,
     }
@@ -191,9 +197,9 @@ type Values = BTreeMap<String, String>;
 fn files(globals: &Globals, sources: &Sources<'_>) -> Result<Vec<(Origin, Values)>> {
     let mut files = Vec::new();
     if let Some((path, values)) = project_file(sources.folder)? {
-        if values.contains_key("token_file") {
-            let detail = format!("`{}` sets `token_file`, which a project must not choose", path.display());
-            return Err(Failure::usage(detail).hint("move `token_file` to your user configuration file"));
+        if let Some(key) = ["token_file", "ca_file"].into_iter().find(|key| values.contains_key(*key)) {
+            let detail = format!("`{}` sets `{key}`, which a project must not choose", path.display());
+            return Err(Failure::usage(detail).hint(format!("move `{key}` to your user configuration file")));
         }
         files.push((Origin::Project(path), values));
     }

@@ -13,6 +13,8 @@ use super::{
     globals::Globals,
     interrupt::Interrupt,
     output::{ColorChoice, Output},
+    recovery::Recovery,
+    trust,
 };
 use swell_system::clock::unix_ms;
 
@@ -23,6 +25,7 @@ pub struct Hooks {
     pub pack: fn(&Path, &mut dyn io::Write, u64) -> anyhow::Result<()>,
     /// Checks what this machine can isolate builds with, for `swell doctor`. May block.
     pub isolation: fn() -> Vec<Check>,
+    pub recovery: &'static dyn Recovery,
 }
 
 /// Looks up an environment variable.
@@ -90,13 +93,18 @@ impl Context {
     /// A client for the configured server, with the token for that server.
     pub fn client(&self) -> Result<Client> {
         let token = credentials::find(&self.settings, &self.var)?;
-        self.client_with(token)
+        self.client_with(token, self.authorities()?.as_deref())
     }
 
-    /// A client for the configured server with another token.
-    pub fn client_with(&self, token: Option<String>) -> Result<Client> {
-        let addr = self.settings.value("addr").unwrap_or_default();
-        Client::new(addr, token, self.settings.request_timeout().as_duration())
+    /// A client for the configured server with another token, which trusts the `authorities` in a PEM text or else the system's.
+    pub fn client_with(&self, token: Option<String>, authorities: Option<&str>) -> Result<Client> {
+        let authorities = authorities.map(trust::parse).transpose()?.unwrap_or_default();
+        Client::new(self.settings.servers(), authorities, token, self.settings.request_timeout().as_duration())
+    }
+
+    /// The authorities that were named or stored for the configured server, as PEM.
+    pub fn authorities(&self) -> Result<Option<String>> {
+        trust::file(&self.settings, &self.var).map(|path| trust::read(&path)).transpose()
     }
 
     /// The current time, in milliseconds since 1970.

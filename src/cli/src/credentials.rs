@@ -35,6 +35,13 @@ pub fn find(settings: &Settings, var: &dyn Fn(&str) -> Option<String>) -> Result
         }
         return Ok(Some(token.trim().to_owned()));
     }
+    let mut tokens = addr.split(',').map(|addr| known_for(addr, var)).collect::<Result<Vec<_>>>()?;
+    tokens.dedup();
+    // It may go to any of the servers, so it must have been given for each.
+    Ok(tokens.pop().flatten().filter(|_| tokens.is_empty()))
+}
+
+fn known_for(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<String>> {
     if let Some(path) = stored_file(var)
         && let Some(token) = read_stored(&path)?.get(&normal(addr))
     {
@@ -55,12 +62,12 @@ fn local(folder: &Path, addr: &str) -> Option<String> {
     if is_its { read_secret(&folder.join("tokens/admin")).ok() } else { None }
 }
 
-/// Stores `token` for the server at `addr` in a file that only its owner can read. Returns the file.
+/// Stores `token` for each server in `addr`, in a file that only its owner can read. Returns the file.
 pub fn store(addr: &str, token: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<PathBuf> {
     let path = stored_file(var)
         .ok_or_else(|| Failure::usage("no home folder to store the token in").hint("set HOME, or use SWELL_TOKEN"))?;
     let mut stored = read_stored(&path)?;
-    stored.insert(normal(addr), token.to_owned());
+    stored.extend(addr.split(',').map(|addr| (normal(addr), token.to_owned())));
     let text = toml::to_string(&stored).map_err(|error| Failure::usage(error.to_string()))?;
     write_secret(&path, &text).map_err(|error| file_error("write", &path, &error))?;
     Ok(path)
@@ -95,7 +102,7 @@ fn read_secret(path: &Path) -> Result<String> {
 }
 
 /// Replaces the file atomically.
-fn write_secret(path: &Path, text: &str) -> io::Result<()> {
+pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let new = path.with_extension(format!("new.{}", std::process::id()));
@@ -138,6 +145,8 @@ mod tests {
         let (right, wrong) = (at("http://10.0.0.1:7400/"), at("http://10.0.0.2:7400"));
         assert_eq!(find(&settings(dir.path(), &right), &right).unwrap().as_deref(), Some("swell_developer_1"));
         assert_eq!(find(&settings(dir.path(), &wrong), &wrong).unwrap(), None);
+        let both = at("http://10.0.0.2:7400,http://10.0.0.1:7400");
+        assert_eq!(find(&settings(dir.path(), &both), &both).unwrap(), None);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
         assert_eq!(find(&settings(dir.path(), &right), &right).unwrap_err().code(), "exposed");
     }

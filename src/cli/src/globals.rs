@@ -11,9 +11,12 @@ pub struct Globals {
     /// Print the result as JSON; server, agent, gateway and dev log as JSON
     #[arg(long, global = true)]
     pub json: bool,
-    /// Address of the server, such as http://10.0.0.1:7400
+    /// Addresses of servers, such as https://10.0.0.1:7400,https://10.0.0.2:7400
     #[arg(long, global = true, value_name = "URL")]
     pub addr: Option<String>,
+    /// PEM file of the authorities that servers are verified by
+    #[arg(long, global = true, value_name = "FILE")]
+    pub ca_file: Option<PathBuf>,
     /// Configuration file to read in place of the default one
     #[arg(long = "config", global = true, value_name = "FILE")]
     pub config_file: Option<PathBuf>,

@@ -16,9 +16,10 @@
 //! - `context`: what a command runs in: output, settings, client, clock
 //! - `client`, `retry`, `sse`: requests to the API, waits between retries, and streams of events
 //! - `views`, `problem`: the API's answers and errors
-//! - `config`, `credentials`: settings with their origin, and tokens
+//! - `config`, `credentials`, `trust`: settings with their origin, tokens, and the authorities of servers
 //! - `failure`, `check`: exit codes and failures, and results of `swell doctor`
 //! - `output`, `human`, `suggest`: what is printed, numbers and times for people, and names for mistyped ones
+//! - `recovery`: the work on backups and data folders that `main` supplies
 //! - `interrupt`: Ctrl-C
 
 pub mod args;
@@ -37,16 +38,19 @@ mod human;
 mod interrupt;
 mod output;
 mod problem;
+pub mod recovery;
 mod retry;
 mod role_file;
 pub mod roles;
 mod sse;
 mod start;
 mod suggest;
+mod trust;
 mod views;
 
 pub use args::{Cli, Command};
 pub use check::Check;
+pub use commands::cluster::ClusterCommand;
 pub use context::Hooks;
 pub use failure::{Exit, Failure};
 pub use globals::Globals;

@@ -116,8 +116,16 @@ pub fn name(arg: &Arg) -> String {
 
 fn with_default(command: Command, role: &str, arg: &Arg, values: Vec<String>) -> Command {
     let id = arg.get_id().as_str();
-    let set = |arg: Arg| arg.default_values(values);
-    if id == TOKEN_FILE { command.mut_arg(id, set) } else { command.mut_subcommand(role, |below| below.mut_arg(id, set)) }
+    let set = |arg: Arg| if arg.get_id() == id { arg.default_values(values.clone()) } else { arg };
+    if id == TOKEN_FILE {
+        return command.mut_arg(id, set);
+    }
+    // A command that prepares a server's folder has some of its flags, and must mean the same by them.
+    let of_server = |leaf: Command| {
+        let is_offline = role == "server" && leaf.get_arguments().any(|arg| arg.get_id() == "peer_listen");
+        if is_offline { leaf.mut_args(set) } else { leaf }
+    };
+    command.mut_subcommand(role, |below| below.mut_arg(id, set)).mut_subcommands(|group| group.mut_subcommands(of_server))
 }
 
 fn unknown(path: &Path, role: &str, key: &str, names: impl Iterator<Item = String>) -> Failure {

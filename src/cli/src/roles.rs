@@ -8,7 +8,12 @@ use super::{
     build_caps::BuildCapsArgs,
     flag_values::{cpus, host_port, key_value, port_range},
 };
-use swell_model::{fleet::PortRange, ids::EnvironmentName, routing::table::ServiceKey, units::ByteSize};
+use swell_model::{
+    fleet::PortRange,
+    ids::{EnvironmentName, ServerName},
+    routing::table::ServiceKey,
+    units::ByteSize,
+};
 
 /// The default data folder of a role: below `/var/lib/swell` for root, else below the user's state folder.
 pub fn default_data_dir(role: &str) -> PathBuf {
@@ -40,6 +45,9 @@ pub struct DevArgs {
     /// Address of the gateway's own /readyz and /metrics
     #[arg(long, default_value = "127.0.0.1:7481", value_name = "ADDR")]
     pub gateway_admin: SocketAddr,
+    /// Number of servers to run; each takes two ports from that of --listen on
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=7))]
+    pub servers: u16,
     /// Number of targets to run, spread over two zones
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     pub agents: u16,
@@ -52,17 +60,45 @@ pub struct DevArgs {
 }
 
 /// The keys of a server's configuration file that have no flag.
-pub const SERVER_TABLES: [&str; 2] = ["webhook", "git"];
+pub const SERVER_TABLES: [&str; 4] = ["backup", "content", "webhook", "git"];
+
+/// The folder, name and addresses of a server
+#[derive(Debug, Clone, Args)]
+pub struct MemberArgs {
+    /// Folder for state and artifacts
+    #[arg(long, env = "SWELL_DATA", value_name = "DIR")]
+    pub data: Option<PathBuf>,
+    /// Name under which this server founds or joins a cluster [default: its host name]
+    #[arg(long, env = "SWELL_NAME", value_name = "NAME")]
+    pub name: Option<ServerName>,
+    /// Address that the API listens on
+    #[arg(long, default_value = "127.0.0.1:7400", value_name = "ADDR")]
+    pub listen: SocketAddr,
+    /// Address at which others reach the API [default: that of --listen; for 0.0.0.0, the host name]
+    #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
+    pub advertise: Option<String>,
+    /// Address on which other servers are heard [default: that of --listen, with port 7401]
+    #[arg(long, value_name = "ADDR")]
+    pub peer_listen: Option<SocketAddr>,
+    /// Address at which other servers reach this one [default: that of --peer-listen; for 0.0.0.0, the host of --advertise]
+    #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
+    pub peer_advertise: Option<String>,
+}
 
 /// Options of `swell server`
 #[derive(Debug, Clone, Args)]
 pub struct ServerArgs {
-    /// Folder for state and artifacts
-    #[arg(long, env = "SWELL_DATA", value_name = "DIR")]
-    pub data: Option<PathBuf>,
-    /// Address that the API listens on
-    #[arg(long, default_value = "127.0.0.1:7400", value_name = "ADDR")]
-    pub listen: SocketAddr,
+    #[command(flatten)]
+    pub member: MemberArgs,
+    /// Token of `swell cluster token --role server` with which to join a cluster; ignored once joined
+    #[arg(long, env = "SWELL_JOIN", hide_env_values = true, value_name = "TOKEN")]
+    pub join: Option<String>,
+    /// PEM file of a certificate for clients that reach the API by a host name [default: one of the cluster's CA]
+    #[arg(long, value_name = "FILE")]
+    pub tls_cert: Option<PathBuf>,
+    /// PEM file of that certificate's key
+    #[arg(long, value_name = "FILE")]
+    pub tls_key: Option<PathBuf>,
     /// Requests a second that one token may send; 0 for no limit
     #[arg(long, default_value_t = 100, value_name = "N")]
     pub token_rate: u32,
@@ -87,6 +123,9 @@ pub struct ServerArgs {
 impl ServerArgs {
     /// Checks settings that depend on each other, wherever each comes from. The error says what to change.
     pub fn check(&self) -> Result<(), String> {
+        if self.tls_cert.is_some() != self.tls_key.is_some() {
+            return Err("--tls-cert and --tls-key go together: name both files, or neither".to_owned());
+        }
         let given = [("runner-config", self.runner_config.is_some()), ("allow-unisolated", self.allow_unisolated)];
         match given.iter().find(|(_, is_given)| *is_given && !self.runner) {
             Some((name, _)) => Err(format!("{name} needs --runner: add it (`runner = true` in the file), or remove {name}")),
@@ -95,22 +134,11 @@ impl ServerArgs {
     }
 }
 
-/// Options of `swell runner`, whose name is that of its token
+/// Options of `swell runner`
 #[derive(Debug, Clone, Args)]
 pub struct RunnerArgs {
-    /// Address of a server; repeat it for each server, which are tried in turn
-    #[arg(
-        long = "server",
-        env = "SWELL_SERVERS",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:7400",
-        value_name = "HOST:PORT",
-        value_parser = host_port
-    )]
-    pub servers: Vec<String>,
-    /// Folder for running builds and mirrors of repositories
-    #[arg(long, env = "SWELL_DATA", value_name = "DIR")]
-    pub data: Option<PathBuf>,
+    #[command(flatten)]
+    pub upstream: Upstream,
     /// CPUs that builds may use [default: all]
     #[arg(long, value_name = "N", value_parser = cpus)]
     pub cpu: Option<f64>,
@@ -127,18 +155,14 @@ pub struct RunnerArgs {
     pub tuning: Tuning,
 }
 
-/// The connection of an agent or gateway to the servers.
+/// The connection of an agent, runner or gateway to the servers.
 #[derive(Debug, Clone, Args)]
 pub struct Upstream {
-    /// Address of a server; repeat it for each server, which are tried in turn
-    #[arg(
-        long = "server",
-        env = "SWELL_SERVERS",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:7400",
-        value_name = "HOST:PORT",
-        value_parser = host_port
-    )]
+    /// Token from `swell cluster token` to join with; ignored once this machine has joined
+    #[arg(long, env = "SWELL_JOIN", hide_env_values = true, value_name = "TOKEN")]
+    pub join: Option<String>,
+    /// Address of a server, besides those that the cluster names; repeat it for each [default with --token-file: 127.0.0.1:7400]
+    #[arg(long = "server", env = "SWELL_SERVERS", value_delimiter = ',', value_name = "HOST:PORT", value_parser = host_port)]
     pub servers: Vec<String>,
     /// Name of this machine in the cluster [default: its host name]
     #[arg(long, env = "SWELL_NAME", value_name = "NAME")]

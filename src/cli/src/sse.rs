@@ -14,7 +14,7 @@ use super::{
 };
 
 /// How long the server may be silent; it sends a heartbeat every 10 s.
-const SILENCE_MAX: Duration = Duration::from_secs(35);
+pub const SILENCE_MAX: Duration = Duration::from_secs(35);
 /// How long the server may be unreachable before following ends.
 pub const AWAY_MAX: Duration = Duration::from_secs(600);
 /// The longest line, in bytes.

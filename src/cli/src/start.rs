@@ -7,9 +7,9 @@ use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind};
 use super::{
     args::{Cli, Command},
     commands::{
-        act, artifact, audit, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, git_credential,
-        history, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, schema, status, token, undeploy,
-        validate, version, whoami, why,
+        act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet,
+        git_credential, history, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, schema, status, token,
+        undeploy, upgrade, validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -76,7 +76,9 @@ pub(super) fn parse_with(
     let parse = |command: clap::Command| Cli::from_arg_matches(&command.try_get_matches_from(arguments)?);
     let cli = parse(command())?;
     let role = match &cli.command {
-        Command::Server(_) => "server",
+        Command::Server(_)
+        | Command::Cluster(cluster::ClusterCommand::Init(_) | cluster::ClusterCommand::Recover(_))
+        | Command::Backup(backup::BackupCommand::Restore { .. }) => "server",
         Command::Runner(_) => "runner",
         Command::Agent(_) => "agent",
         Command::Gateway(_) => "gateway",
@@ -94,7 +96,8 @@ pub(super) fn parse_with(
         Command::Gateway(args) => args.tuning = tuning,
         Command::Runner(args) => args.tuning = tuning,
         Command::Server(args) => args.tuning = tuning,
-        _ => {}
+        // The file is the server's, and holds no settings of a client.
+        _ => cli.globals.config_file = None,
     }
     Ok(cli)
 }
@@ -170,12 +173,14 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Fleet(command) => fleet::run(context, command).await,
         Command::Env(command) => env::run(context, command).await,
         Command::Cluster(command) => cluster::run(context, command).await,
+        Command::Backup(command) => backup::run(context, command).await,
         Command::Login(args) => login::run(context, args).await,
         Command::Whoami => whoami::run(context).await,
         Command::GitCredential(args) => git_credential::run(context, args),
         Command::Doctor => doctor::run(context).await,
         Command::Config(command) => config::run(context, command),
         Command::Completion(args) => completion::run(context, args, &mut Cli::command()),
+        Command::Upgrade(args) => upgrade::run(context, args).await,
         Command::Version => version::run(context),
     }
 }

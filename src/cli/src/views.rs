@@ -130,7 +130,7 @@ views! {
 
     /// A dry run.
     Plan {
-        git_ref: String, commit: String,
+        git_ref: String, commit: String, subject: Option<String>,
         pipeline: String, environment: String, release: String, stable: Option<String>, purpose: Named<Purpose>, digest: String,
         blocked: Option<String>, total: u64, connected: u64, waves: Vec<PlannedWave>, settings: PlanSettings, timing: Timing,
     }
@@ -148,10 +148,13 @@ views! {
     }
     /// A part of the chain of events, as the server hashed it anew.
     Chain { events: u64, up_to: String, previous: String, head: Option<String>, broken_at: Option<String>, }
+    /// The certificate authority of the cluster.
+    Authority { number: u64, hash: String, certificate: String, created_at: u64, }
     /// A token; with its secret only when it is created.
     Token {
         id: String, token: String, name: String, role: String, state: String, region: Option<String>, zone: Option<String>,
         labels: BTreeMap<String, String>, addresses: Vec<String>, environments: Vec<String>, created_by: String, expires_at: u64,
+        kind: String, terms: Option<String>,
     }
     /// The evidence about a build or rollout.
     Why {
@@ -240,6 +243,15 @@ views! {
         last_event: String, event_head: String, events: u64, targets: u64, targets_connected: u64,
         runners: u64, version: String, machine_token_expires_at: Option<u64>,
     }
+    /// The servers of the cluster.
+    Members { servers: Vec<Member>, failure_tolerance: Option<u64>, feature_level: u32, advice: Option<String>, }
+    /// One of the servers.
+    Member {
+        id: u64, name: String, state: String, api_address: String, peer_address: String, version: String, applied: Option<u64>,
+        problem: Option<String>, hint: Option<String>, content: Option<MemberContent>,
+    }
+    /// Its part of the content store.
+    MemberContent { store: String, free_bytes: u64, level: String, debt: Option<u64>, }
     /// Whether a server is ready.
     Ready { ready: bool, checks: Vec<ReadyCheck>, }
     /// One of its checks.

@@ -2,7 +2,6 @@
 //! Knows nothing of the command line or of files.
 
 use std::{
-    fmt,
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     time::Duration,
@@ -15,6 +14,7 @@ use swell_model::{
     routing::{messages::ServedServices, table::ServiceKey},
     units::{ByteSize, Millis},
 };
+use swell_session::Servers;
 
 /// Configuration of a gateway. Every part has a default, but by default nothing is served.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,7 +35,8 @@ pub struct GatewayConfig {
     /// File of the last table, so that the gateway serves after a restart without any server; `None` to keep it in memory only.
     pub table_file: Option<PathBuf>,
     /// Servers that send routes; `None` when tables are applied by the caller ([`super::TableHandle::apply`]).
-    pub session: Option<SessionConfig>,
+    #[serde(skip)]
+    pub servers: Option<Servers>,
     /// Keep the `X-Forwarded-For`, `X-Forwarded-Proto`, `X-Forwarded-Host` and `Forwarded` of requests, for a gateway behind a load
     /// balancer that sets them. Otherwise they are replaced, since any client could have written them.
     pub trust_forwarded: bool,
@@ -51,7 +52,7 @@ impl Default for GatewayConfig {
             hosts: Hosts::default(),
             admin: Some((Ipv4Addr::LOCALHOST, 7481).into()),
             table_file: None,
-            session: None,
+            servers: None,
             trust_forwarded: false,
             limits: Limits::default(),
         }
@@ -94,23 +95,8 @@ impl GatewayConfig {
         if self.limits.header_bytes_max.0 < 8 << 10 {
             return Err("`header_bytes_max` is below 8 KiB, the least".into());
         }
-        let Some(session) = &self.session else { return Ok(()) };
-        if session.servers.is_empty() {
-            return Err("no server is configured; name one with --server, such as 10.0.0.1:7400".into());
-        }
-        session.servers.iter().try_for_each(|server| check_server(server))
+        Ok(())
     }
-}
-
-fn check_server(server: &str) -> Result<(), String> {
-    let is_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port > 0);
-    let is_host = |host: &str| !host.is_empty() && !host.contains(['/', '@', '?', '#', ' ']);
-    let is_address = server.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && is_port(port));
-    if is_address {
-        return Ok(());
-    }
-    let scheme = server.split_once("://").map(|(scheme, _)| format!(", without {scheme}://")).unwrap_or_default();
-    Err(format!("`{server}` is not a server's address; write HOST:PORT, such as 10.0.0.1:7400{scheme}"))
 }
 
 /// An address that accepts requests.
@@ -122,23 +108,6 @@ pub struct Listener {
     /// Service of every request to this address, whatever its host; `None` to route by host.
     #[serde(default)]
     pub service: Option<ServiceKey>,
-}
-
-/// Servers that send routes.
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SessionConfig {
-    /// `HOST:PORT` of each server, tried in turn; at least one.
-    pub servers: Vec<String>,
-    /// Token of role gateway. Never written anywhere.
-    #[serde(skip)]
-    pub token: String,
-}
-
-impl fmt::Debug for SessionConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionConfig").field("servers", &self.servers).finish_non_exhaustive()
-    }
 }
 
 /// Bounds of a gateway.
@@ -239,22 +208,6 @@ mod tests {
         let default: GatewayConfig = toml::from_str("").unwrap();
         assert_eq!(default.listeners[0].address.to_string(), "127.0.0.1:7480");
         assert!(toml::from_str::<GatewayConfig>("listen = 1").is_err());
-    }
-
-    #[test]
-    fn server_address_with_scheme_is_refused_with_the_way_to_write_it() {
-        let check = |server: &str| {
-            let session = SessionConfig { servers: vec![server.to_owned()], token: String::new() };
-            GatewayConfig { session: Some(session), ..crate::tests::support::config() }.check()
-        };
-        for good in ["10.0.0.1:7400", "[::1]:7400", "swell.example:7400"] {
-            assert_eq!(check(good), Ok(()));
-        }
-        let reason = "`http://10.0.0.1:7400` is not a server's address; write HOST:PORT, such as 10.0.0.1:7400, without http://";
-        assert_eq!(check("http://10.0.0.1:7400"), Err(reason.to_owned()));
-        for bad in ["", "10.0.0.1", "10.0.0.1:", ":7400", "10.0.0.1:0", "10.0.0.1:70000", "a/b:7400"] {
-            assert!(check(bad).is_err(), "{bad}");
-        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub mod table;
 pub mod table_file;
 pub mod upgrade;
 
-pub use config::{GatewayConfig, Limits, Listener, SessionConfig};
+pub use config::{GatewayConfig, Limits, Listener};
 pub use listen::{Gateway, GatewayError};
 pub use table::TableHandle;
 

@@ -149,9 +149,9 @@ impl Gateway {
             let admin = Admin { table: table.clone(), meters, stopping: Arc::clone(&stopping) };
             beside.spawn(serve_admin(listener, admin, until_end.clone()));
         }
-        if let Some(session) = config.session {
+        if let Some(servers) = config.servers {
             let identity = Identity { gateway: id.clone(), name: config.name, zone: config.zone, addresses, serves };
-            beside.spawn(session::keep(session, identity, table.clone(), saved.subscribe(), shutdown.clone()));
+            beside.spawn(session::keep(servers, identity, table.clone(), saved.subscribe(), shutdown.clone()));
         }
         if let Some(path) = config.table_file {
             beside.spawn(save_tables(path, id, table, unsaved, saved, until_end.clone()));

@@ -11,7 +11,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{config::SessionConfig, table::TableHandle};
+use super::table::TableHandle;
 use swell_model::{
     rollout::assignment::StateVersion,
     routing::{
@@ -20,7 +20,7 @@ use swell_model::{
     },
     wire::{HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal},
 };
-use swell_session::{Client, Session, SessionError, refusal_text};
+use swell_session::{Client, Servers, SessionError, refusal_text};
 use updates::{Applied, Updates};
 
 /// The first wait before another server is tried; doubled each time.
@@ -69,16 +69,16 @@ pub struct Identity {
 /// Keeps a session with one of the servers until `stop`, trying them in turn with growing waits. `saved` follows the state version of the table
 /// on the disk.
 pub async fn keep(
-    config: SessionConfig,
+    servers: Servers,
     identity: Identity,
     table: TableHandle,
     saved: watch::Receiver<Option<StateVersion>>,
     stop: CancellationToken,
 ) {
     let mut failures: u32 = 0;
-    for server in config.servers.iter().cycle() {
+    loop {
         let mut is_useful = false;
-        let session = one_session(server, &config.token, &identity, &table, saved.clone(), &mut is_useful);
+        let session = one_session(&servers, &identity, &table, saved.clone(), &mut is_useful);
         let ended = tokio::select! {
             () = stop.cancelled() => return,
             ended = session => ended,
@@ -88,13 +88,13 @@ pub async fn keep(
             Ok(never) => match never {},
             Err(error) => error,
         };
-        let wait = wait_after(&error, failures, config.servers.len() == 1);
+        let wait = wait_after(&error, failures, servers.urls().len() == 1);
         let retry_in_ms = wait.as_millis() as u64;
         match error {
             error if error.needs_change() => {
-                tracing::error!(%server, %error, retry_in_ms, "no session, routing by the last table")
+                tracing::error!(%error, retry_in_ms, "no session, routing by the last table")
             }
-            error => tracing::warn!(%server, %error, retry_in_ms, "session lost, routing by the last table"),
+            error => tracing::warn!(%error, retry_in_ms, "session lost, routing by the last table"),
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -123,14 +123,14 @@ fn backoff(failures: u32) -> Duration {
 
 /// Runs a session from connecting to its end, which is always an error. `is_useful` is set when the server sent a valid message.
 async fn one_session(
-    server: &str,
-    token: &str,
+    servers: &Servers,
     identity: &Identity,
     table: &TableHandle,
     mut saved: watch::Receiver<Option<StateVersion>>,
     is_useful: &mut bool,
 ) -> Result<std::convert::Infallible, SessionEnd> {
-    let mut session = Session::<ServerToGateway, GatewayToServer>::connect(&Client::GATEWAY, server, token).await?;
+    let mut session = servers.connect::<ServerToGateway, GatewayToServer>(&Client::GATEWAY).await?;
+    let server = &servers.url(session.server());
     let (state_version, hash) = {
         let held = table.load();
         (held.state_version, held.hash)

@@ -312,9 +312,8 @@ impl Invocation {
             }
         }
         self.confinement.apply(&mut self.command, self.grants).map_err(GitError::Start)?;
-        let mut child = self.command.stderr(Stdio::piped()).spawn().map_err(GitError::Start)?;
-        // The parent's copy of the files given above goes with the command.
-        drop(self.command);
+        self.command.stderr(Stdio::piped());
+        let mut child = spawn(self.command).await?;
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let mut group = ProcessGroup::of(child);
         let feed = async {
@@ -343,6 +342,11 @@ impl Invocation {
             None => Ok(Output { success: status.success(), stdout, stderr }),
         }
     }
+}
+
+/// Starts `command` and closes this process's copies of its files. On a blocking thread: forking and confining take milliseconds.
+pub async fn spawn(mut command: Command) -> Result<Child, GitError> {
+    tokio::task::spawn_blocking(move || command.spawn()).await.map_err(io::Error::other).flatten().map_err(GitError::Start)
 }
 
 /// Reads to the end; `None` when there is more than `bytes_max` (the writer then finds its pipe closed).

@@ -30,6 +30,14 @@ impl CommitFiles {
         self.git.command(what).memory_bytes_max(MEMORY_BYTES_MAX).reading(&self.git_dir).args(["--git-dir"]).args([&self.git_dir])
     }
 
+    /// The first line of a commit's message, cut at 100 characters.
+    ///
+    /// Errors: `Failed` where the commit is not here.
+    pub async fn subject(&self, commit: &CommitId) -> Result<String, GitError> {
+        let log = self.local("reading a commit").args(["log", "-1", "--format=%<(100,trunc)%s", commit.as_str(), "--"]);
+        Ok(String::from_utf8_lossy(&log.stdout_bytes_max(4096).run_ok().await?).trim_end().to_owned())
+    }
+
     /// Paths that differ between two commits, both sides of a rename; all paths of `new` without `old`.
     ///
     /// Errors: `TooLarge` where they exceed 16 MiB; `Failed` where a commit is not here.

@@ -14,6 +14,7 @@ use axum::{
 use hyper::{
     Method, StatusCode,
     header::{HeaderValue, WWW_AUTHENTICATE},
+    http::request::Parts,
 };
 
 use super::{
@@ -21,7 +22,7 @@ use super::{
     access_rules::{Needs, Rule},
     authentication::{Authenticated, authenticate, line},
     caller::Caller,
-    input,
+    consistency, input,
     problem::Problem,
     request_classes::hold,
 };
@@ -32,19 +33,26 @@ use swell_model::{
 use swell_repositories::HostedRepositories;
 
 /// Passes a request to its endpoint if the endpoint's rule allows it, and ends it when the answer takes too long to begin.
-pub async fn guard(State(app): State<App>, matched: MatchedPath, mut request: Request, next: Next) -> Response {
+pub async fn guard(State(app): State<App>, matched: MatchedPath, request: Request, next: Next) -> Response {
     let method = if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
     let Some(rule) = app.rules.find(&method, matched.as_str()) else {
         let detail = format!("{method} {} has no access rule", request.uri().path());
         return Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "`/openapi.json` lists the endpoints").into_response();
     };
-    match allow(&app, rule, request.method().clone(), &request) {
+    let (head, body) = request.into_parts();
+    let allowed = allow(&app, rule, &head).await;
+    let mut request = Request::from_parts(head, body);
+    match allowed {
         Ok(None) => {}
         Ok(Some(principal)) => {
             tracing::Span::current().record("principal", tracing::field::display(&principal));
             request.extensions_mut().insert(Caller(principal));
         }
         Err(problem) => return challenge(rule, problem),
+    }
+    if rule.class.needs_majority() && !app.sessions.is_in_touch() {
+        let (detail, hint) = ("this server has lost touch with the majority", "use another server; see `swell cluster status`");
+        return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_majority", detail, hint).retryable().into_response();
     }
     let sender = request.extensions().get::<Caller>().map(|caller| &caller.0);
     let share = match app.quotas.admit(sender, rule.class, Instant::now()) {
@@ -70,11 +78,11 @@ pub async fn guard(State(app): State<App>, matched: MatchedPath, mut request: Re
 
 async fn answer(app: &App, rule: &Rule, request: Request, next: Next) -> Response {
     if rule.streams {
-        return next.run(request).await;
+        return consistency::run(&app.node, rule, request, next).await;
     }
     let answer = async {
         match input::received(request).await {
-            Ok(request) => next.run(request).await,
+            Ok(request) => consistency::run(&app.node, rule, request, next).await,
             Err(problem) => problem.into_response(),
         }
     };
@@ -89,31 +97,32 @@ async fn within(limit: Duration, answer: impl Future<Output = Response>) -> Resp
     })
 }
 
-fn allow(app: &App, rule: &Rule, method: Method, request: &Request) -> Result<Option<Principal>, Problem> {
+async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Principal>, Problem> {
     let needed: &[Role] = match rule.needs {
         Needs::Nothing => return Ok(None),
         Needs::OneOf(roles) => roles,
+        Needs::JoinToken | Needs::Certificate => &Role::JOINING,
         Needs::Git => {
-            let path = request.uri().path();
+            let path = request.uri.path();
             // Authorized by the path as written and served by the path as decoded, so the two must be equal.
             if path.contains('%') {
                 let detail = "a path below `/git/` must not contain `%`";
                 return Err(Problem::invalid(detail, "write the name of the repository without escapes"));
             }
             let sub_path = path.splitn(4, '/').nth(3).unwrap_or_default();
-            if HostedRepositories::is_push(sub_path, request.uri().query()) {
+            if HostedRepositories::is_push(sub_path, request.uri.query()) {
                 &[Role::Developer]
             } else {
                 &[Role::Viewer, Role::Runner]
             }
         }
     };
-    let sender = authenticate(app, request, rule.needs == Needs::Git)?;
+    let sender = authenticate(app, request, rule.needs).await?;
     let role = sender.role;
     if !needed.iter().any(|needed| role.allows(*needed)) {
-        app.denials.record(sender, Denial::Forbidden, &line(&method, request.uri()));
+        app.denials.record(sender, Denial::Forbidden, &line(&request.method, &request.uri));
         let names: Vec<_> = needed.iter().map(|role| role.name()).collect();
-        let path = request.uri().path();
+        let (method, path) = (&request.method, request.uri.path());
         let detail = format!("the token's role is {role}; {method} {path} needs the role {}", names.join(" or "));
         return Err(Problem::new(
             StatusCode::FORBIDDEN,

@@ -16,6 +16,10 @@ pub enum Needs {
     OneOf(&'static [Role]),
     /// A viewer's or runner's token to fetch, a developer's to push; git sends it as the password.
     Git,
+    /// The secret of a join token.
+    JoinToken,
+    /// The certificate of a machine, which may have expired.
+    Certificate,
 }
 
 /// The access rule of an endpoint.

@@ -60,7 +60,9 @@ impl Admission {
     async fn refuse<Out>(self, app: &App, mismatch: Mismatch, outgoing: &mut Outgoing<Out>, message: fn(Refusal) -> Out) {
         let Mismatch { property, claimed, granted } = mismatch;
         app.denials.record(self.sender, Denial::Forbidden, &format!("session with {property} `{claimed}`"));
-        let reason = format!("its token grants {property} `{granted}`, not `{claimed}`; `swell token create` makes another");
+        let reason = format!(
+            "its token grants {property} `{granted}`, not `{claimed}`; to change that, revoke it and join again with a token from `swell cluster token`"
+        );
         let refusal = message(Refusal::Rejected { code: "not_granted".to_owned(), reason });
         if !matches!(timeout(SILENCE_MAX.as_duration(), outgoing.send(refusal)).await, Ok(Ok(()))) {
             tracing::debug!("the other side was gone before it was refused");

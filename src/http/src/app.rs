@@ -18,6 +18,7 @@ use super::{
     access_rules::Rules,
     attempt_uploads::AttemptUploads,
     caller::Caller,
+    catch_up::CatchUp,
     denials::Denials,
     input::Guards,
     log_relay::LogRelay,
@@ -25,7 +26,9 @@ use super::{
     problem::Problem,
     quotas::{Quota, Quotas},
     request_classes::{Limits, RequestSlots},
+    server_list::ServerList,
     shared_event_tail::SharedEventTail,
+    tls::ApiTls,
     token_uses::TokenUses,
     waits::Waits,
 };
@@ -40,9 +43,8 @@ use swell_model::{
 };
 use swell_raft::{Node, View};
 use swell_repositories::{Commits, HostedRepositories};
+use swell_security::ServerIdentity;
 
-/// How long the answer to a change waits until this server has applied the change. Followers apply a little later than the leader.
-const APPLIED_WITHIN: Duration = Duration::from_secs(5);
 /// How many requests read the archive at the same time; the others wait in turn. Each may hold some dozens of MiB.
 const ARCHIVE_READS_MAX: usize = 4;
 /// The log index of the state that was read.
@@ -65,6 +67,8 @@ pub struct Api {
     pub git: Option<HostedRepositories>,
     /// Resolves refs to commits.
     pub commits: Commits,
+    /// None for a server without a seal key.
+    pub backups: Option<swell_backup::Backups>,
     pub options: Options,
 }
 
@@ -85,8 +89,12 @@ pub struct Options {
     pub limits: Limits,
     /// The part of them that one principal may use. Unless set, all.
     pub quota: Quota,
+    /// Signs the certificates of machines. Unless set, none can join.
+    pub identity: Option<ServerIdentity>,
     /// Where the sessions of agents run, so that no request waits behind thousands of them. Unless set, they run where requests do.
     pub agent_threads: Option<Handle>,
+    /// Unless set, only loopback is served.
+    pub tls: Option<Arc<ApiTls>>,
 }
 
 impl Default for Options {
@@ -99,23 +107,30 @@ impl Default for Options {
             artifact_bytes_max: swell_artifacts::pieces::CONTENT_BYTES_MAX,
             limits: Limits::default(),
             quota: Quota::default(),
+            identity: None,
             agent_threads: None,
+            tls: None,
         }
     }
 }
 
-/// The API as handlers share it.
+/// The API as handlers share it. One pointer, since the router clones it many times for each request.
 #[derive(Clone)]
-pub struct App {
-    api: Arc<Api>,
+pub struct App(Arc<AppState>);
+
+/// The parts of the API, and what it keeps between requests.
+pub struct AppState {
+    api: Api,
     pub(super) meters: Arc<Meters>,
     pub(super) rules: Arc<Rules>,
     pub(super) token_uses: Arc<TokenUses>,
     pub(super) denials: Arc<Denials>,
+    pub(super) catch_up: Arc<CatchUp>,
     pub(super) events: SharedEventTail,
     pub(super) request_slots: Arc<RequestSlots>,
     pub(super) attempt_uploads: Arc<AttemptUploads>,
     pub(super) quotas: Arc<Quotas>,
+    pub(super) server_list: Arc<ServerList>,
     pub(super) waits: Arc<Waits>,
     pub(super) log_relay: Arc<LogRelay>,
     /// Bounds how many requests read the archive at a time.
@@ -123,6 +138,14 @@ pub struct App {
 }
 
 impl Deref for App {
+    type Target = AppState;
+
+    fn deref(&self) -> &AppState {
+        &self.0
+    }
+}
+
+impl Deref for AppState {
     type Target = Api;
 
     fn deref(&self) -> &Api {
@@ -133,25 +156,28 @@ impl Deref for App {
 impl App {
     pub(super) fn new(api: Api, rules: Rules, request_slots: Arc<RequestSlots>) -> Self {
         let events = SharedEventTail::start(api.node.clone());
-        let token_uses = Arc::new(TokenUses::start(api.node.clone()));
+        let token_uses = Arc::new(TokenUses::start(api.node.clone(), Arc::clone(&api.sessions)));
+        let log_relay = LogRelay::start(api.node.clone(), Arc::clone(&api.sessions));
         let denials = Arc::new(Denials::start(Arc::clone(&api.proposer)));
         let rules = Arc::new(rules);
         let (waits, archive_reads) = (Arc::new(Waits::new()), Arc::new(Semaphore::new(ARCHIVE_READS_MAX)));
         let quotas = Arc::new(Quotas::new(api.options.quota, api.options.limits.clone()));
-        Self {
-            api: Arc::new(api),
+        Self(Arc::new(AppState {
+            server_list: Arc::new(ServerList::new(api.node.clone())),
+            api,
             meters: Arc::default(),
             rules,
             token_uses,
             denials,
+            catch_up: Arc::default(),
             events,
             request_slots,
             attempt_uploads: Arc::default(),
             quotas,
             waits,
-            log_relay: Arc::default(),
+            log_relay,
             archive_reads,
-        }
+        }))
     }
 
     /// Reads this server's state on a blocking thread. It may lag behind the leader's.
@@ -190,9 +216,7 @@ impl App {
         let begun = std::time::Instant::now();
         let proposed = self.proposer.propose(proposal).await;
         self.meters.record(begun.elapsed());
-        let outcome = proposed?;
-        self.wait_until_applied(&outcome).await;
-        Ok(outcome)
+        Ok(proposed?)
     }
 
     /// The outcome of an earlier request with the same `Idempotency-Key`. For requests whose action depends on state, which may have
@@ -205,19 +229,6 @@ impl App {
             Ok(kept.map(|kept| kept.replay(fingerprint)).transpose()?)
         })
         .await
-    }
-
-    /// Waits until this server has applied `outcome`, so that the client sees its own change. Bounded: a follower that lags far
-    /// behind answers with the state that it has.
-    async fn wait_until_applied(&self, outcome: &Outcome) {
-        let mut last = self.node.last_event();
-        if *last.borrow() >= outcome.last_event {
-            return;
-        }
-        let shown = tokio::time::timeout(APPLIED_WITHIN, last.wait_for(|last| *last >= outcome.last_event)).await;
-        if !matches!(shown, Ok(Ok(_))) {
-            tracing::warn!(last_event = %outcome.last_event, "change not applied on this server in time, answering with older state");
-        }
     }
 }
 

@@ -1,13 +1,14 @@
-//! Authentication: finds the principal that a request's token proves, and holds the request to that token while it lasts. Knows nothing
-//! of what a role may do.
+//! Authentication: finds the principal that a request's token or certificate proves, and holds the request to it while it lasts.
+//! Knows nothing of what a role may do.
 
 use std::sync::Arc;
 
 use axum::{extract::Request, response::Response};
 use base64::Engine as _;
-use hyper::{HeaderMap, Method, StatusCode, Uri, header::AUTHORIZATION};
+use hyper::{HeaderMap, Method, StatusCode, Uri, header::AUTHORIZATION, http::request::Parts};
 
 use super::{
+    access_rules::Needs,
     app::{App, existing},
     caller::{Caller, unauthorized},
     denials::anonymous,
@@ -20,33 +21,82 @@ use swell_model::{
     event::Subject,
     principal::{Origin, Principal},
     tables::key,
-    token::{Denial, Token},
-    units::Timestamp,
+    token::{
+        Credential, Denial, Token,
+        proof::{Finding, Proof, Usage},
+    },
 };
 use swell_security::tokens;
-use swell_system::clock::unix_ms;
 
-/// The sender of a request, for one hash and one read of state. `basic_too`: the token may come as git sends it.
-pub fn authenticate(app: &App, request: &Request, basic_too: bool) -> Result<Principal, Problem> {
-    // No denial: git always asks without a token first.
-    let secret = secret(request.headers(), basic_too)
-        .ok_or_else(|| unauthorized("the request has no `Authorization: Bearer TOKEN` header"))?;
-    let peer = request.extensions().get::<Arc<Peer>>().ok_or_else(|| Problem::internal("a request has no peer"))?;
-    let token = app.read_here(|view| Ok(Token::find(view, &tokens::hash(&secret))?))?;
-    let origin = Origin { token: token.as_ref().map(Token::id), address: peer.address };
-    let Some(token) = token else {
-        app.denials.record(anonymous().with_origin(origin), Denial::UnknownToken, &line(request.method(), request.uri()));
-        return Err(unauthorized("the token does not belong to this cluster"));
+const JOIN_AGAIN: &str =
+    "remove `identity` from the machine's data folder, and start it with --join and a token from `swell cluster token`";
+
+/// The sender of a request: the holder of its secret, or else of the key of its connection. Waits only before it refuses.
+pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Principal, Problem> {
+    let peer = request.extensions.get::<Arc<Peer>>().ok_or_else(|| Problem::internal("a request has no peer"))?;
+    let proof = match (secret(&request.headers, needs == Needs::Git), &peer.key) {
+        (Some(secret), _) => Proof::Secret(tokens::hash(&secret), peer.address),
+        (None, Some(key)) => Proof::Key(key.hash),
+        // No denial: git always asks without a token first.
+        (None, None) => return Err(unauthorized("the request has no `Authorization: Bearer TOKEN` header")),
     };
-    let (id, sender) = (token.id(), token.grant.holder().with_origin(origin));
-    let Some(denial) = token.denial(Timestamp(unix_ms())) else { return Ok(sender) };
-    let (end, hint) = match denial {
-        Denial::TokenExpired => ("has expired", format!("ask an administrator to run `swell token renew {id}`")),
-        _ => ("was revoked", "ask an administrator for a new one, then run `swell login`".to_owned()),
+    let usage = match needs {
+        Needs::JoinToken => Usage::Join,
+        Needs::Certificate => Usage::Renewal,
+        _ => Usage::Other,
     };
-    let detail = format!("the token {id} of {sender} {end}");
-    app.denials.record(sender, denial, &line(request.method(), request.uri()));
-    Err(Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail, hint))
+    let check = || app.read_here(|view| Ok(proof.check(view, usage, app.node.now())?));
+    let mut finding = check()?;
+    if matches!(finding, Finding::Unknown | Finding::Denied(_, Denial::TokenExpired | Denial::CertificateExpired)) {
+        // It may have been created or renewed at another server just now. Boxed, since few requests come here.
+        Box::pin(app.catch_up.wait(&app.node)).await?;
+        finding = check()?;
+    }
+    let holder = |token: &Token| token.grant.holder().with_origin(Origin { token: Some(token.id()), address: peer.address });
+    let (sender, (denial, problem)) = match finding {
+        Finding::Valid(token) => return Ok(holder(&token)),
+        Finding::Denied(token, denial) => (holder(&token), (denial, denied(&token, denial, usage))),
+        Finding::Unknown => (anonymous().with_origin(Origin { token: None, address: peer.address }), unknown(proof, usage)),
+    };
+    app.denials.record(sender, denial, &line(&request.method, &request.uri));
+    Err(problem)
+}
+
+fn unknown(proof: Proof, usage: Usage) -> (Denial, Problem) {
+    let (denial, detail, hint) = match (proof, usage) {
+        (Proof::Key(_), _) => {
+            (Denial::UnknownCertificate, "the certificate is that of no agent, runner or gateway of this cluster", JOIN_AGAIN)
+        }
+        (_, Usage::Join) => {
+            (Denial::UnknownToken, "the join token does not belong to this cluster", "`swell cluster token` makes one")
+        }
+        _ => return (Denial::UnknownToken, unauthorized("the token does not belong to this cluster")),
+    };
+    (denial, Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail, hint))
+}
+
+fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
+    let (id, holder) = (token.id(), token.grant.holder());
+    let (subject, replace) = match token.credential {
+        Credential::Secret => {
+            (format!("the token {id} of {holder}"), "ask an administrator for a new one, then run `swell login`")
+        }
+        Credential::Key => (format!("the certificate {id} of {holder}"), JOIN_AGAIN),
+        Credential::Join(_) => (format!("the join token {id}"), "`swell cluster token` makes another"),
+    };
+    let renew = format!("ask an administrator to run `swell token renew {id}`");
+    let join = "start the machine with --join and a token from `swell cluster token`";
+    let (code, fault, hint) = match (denial, usage) {
+        (Denial::TokenRevoked, _) => ("unauthorized", "was revoked", replace),
+        (Denial::TokenExpired, _) => ("unauthorized", "has expired", renew.as_str()),
+        (Denial::CertificateExpired, _) => ("certificate_expired", "has expired", "the machine renews it by itself"),
+        (Denial::CertificateNeeded, _) => ("unauthorized", "is valid only on the machine of a server", join),
+        (_, Usage::Join) => ("forbidden", "is no join token", join),
+        (_, Usage::Renewal) => ("forbidden", "is no certificate", renew.as_str()),
+        (_, Usage::Other) => ("forbidden", "allows nothing but joining", join),
+    };
+    let status = if denial == Denial::Forbidden { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
+    Problem::new(status, code, format!("{subject} {fault}"), hint)
 }
 
 /// Reads the token with which `caller` was authenticated.
@@ -88,8 +138,8 @@ impl Authenticated {
     pub fn begin(app: &App, class: RequestClass, request: &Request) -> Option<Self> {
         let Caller(sender) = request.extensions().get::<Caller>()?.clone();
         let (token, peer) = (sender.origin.as_ref()?.token?, request.extensions().get::<Arc<Peer>>()?);
-        let is_long = !matches!(class, RequestClass::Read | RequestClass::Change);
-        let token_use = is_long.then(|| (app.token_uses.begin(token, peer), Arc::clone(peer)));
+        let is_long = !matches!(class, RequestClass::Read | RequestClass::Change | RequestClass::Certificates);
+        let token_use = is_long.then(|| (app.token_uses.begin(token, peer, class.needs_majority()), Arc::clone(peer)));
         Some(Self { sender, method: request.method().clone(), uri: request.uri().clone(), token_use })
     }
 

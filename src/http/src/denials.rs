@@ -29,7 +29,7 @@ const WINDOW: Duration = Duration::from_secs(600);
 const STRANGERS_MAX: usize = 10;
 const TOKENS_MAX: usize = 50;
 
-/// The most different requests of one token that are recorded one by one. Of a stranger it is one.
+/// The most different requests of one token that are recorded one by one. Of a stranger it is one for each reason.
 const REQUESTS_MAX: usize = 5;
 
 /// The most of a request that is recorded, in bytes.
@@ -118,13 +118,14 @@ impl Window {
         let origin = entry.sender.origin.as_deref().copied();
         let own = match origin.and_then(|origin| origin.token) {
             Some(token) => tally(&mut self.tokens, token, TOKENS_MAX).zip(Some(REQUESTS_MAX)),
-            None => tally(&mut self.strangers, origin.map(|origin| origin.address), STRANGERS_MAX).zip(Some(1)),
+            None => tally(&mut self.strangers, origin.map(|origin| origin.address), STRANGERS_MAX).zip(Some(REQUESTS_MAX)),
         };
         if own.is_none() {
             entry.sender = Principal::system("others");
         }
         let (tally, recorded_max) = own.unwrap_or((&mut self.others, 0));
-        let refused = (entry.denial, entry.request.clone());
+        let is_stranger = origin.is_none_or(|origin| origin.token.is_none());
+        let refused = (entry.denial, if is_stranger { String::new() } else { entry.request.clone() });
         if tally.recorded.len() < recorded_max && !tally.recorded.contains(&refused) {
             tally.recorded.push(refused);
             self.due.push(entry);

@@ -13,9 +13,9 @@ use super::{
     app::App,
     request_classes::RequestClass,
     resources::{
-        artifact_imports, artifacts, attempts, audit, blobs, builds, cluster, environments, events, git, health, lifecycle, logs,
-        pipelines, plans, reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners, service_logs,
-        sessions, targets, tokens, why,
+        artifact_imports, artifacts, attempts, audit, authority, backup, blobs, builds, cluster, environments, events, git,
+        health, joins, lifecycle, logs, members, pipelines, plans, reconfigurations, releases, repositories, restarts, rollbacks,
+        rollouts, runners, service_logs, sessions, targets, tokens, why,
     },
 };
 use swell_model::principal::Role;
@@ -69,9 +69,18 @@ pub fn documented() -> Vec<Documented> {
         of(ADMIN, routes!(tokens::get)),
         of(ADMIN, routes!(tokens::renew)),
         of(ADMIN, routes!(tokens::revoke)),
+        of(ADMIN, routes!(joins::create_token)),
+        of(READ, routes!(authority::get)),
+        of(ADMIN, routes!(authority::rotate)),
         of(READ, routes!(audit::verify)),
+        of(READ, routes!(members::list)),
+        of(ADMIN, routes!(members::remove)),
+        of(ADMIN, routes!(members::transfer)),
+        of(ADMIN, routes!(members::raise_feature_level)),
         of(READ, routes!(cluster::get)),
-        of(ADMIN, routes!(cluster::begin_generation)),
+        of(READ, routes!(backup::status)),
+        on(RequestClass::Transfer, ADMIN, routes!(backup::create)),
+        of(ADMIN, routes!(backup::export_seal_key)),
         on(RequestClass::Watch, READ, routes!(events::events)),
         of(READ, routes!(why::get)),
         of(READ, routes!(repositories::list)),
@@ -146,6 +155,20 @@ pub fn undocumented() -> Vec<Undocumented> {
     let git = routing::get(git::serve).post(git::serve).layer(DefaultBodyLimit::disable());
     vec![
         Undocumented {
+            methods: POST,
+            path: "/v1/join",
+            needs: Needs::JoinToken,
+            class: RequestClass::Certificates,
+            routes: routing::post(joins::join),
+        },
+        Undocumented {
+            methods: POST,
+            path: "/v1/renew",
+            needs: Needs::Certificate,
+            class: RequestClass::Certificates,
+            routes: routing::post(joins::renew),
+        },
+        Undocumented {
             methods: &[Method::POST],
             path: "/v1/agents/logs/{ticket}",
             needs: Needs::OneOf(&[Role::Agent]),
@@ -181,11 +204,11 @@ pub fn undocumented() -> Vec<Undocumented> {
             routes: routing::post(attempts::report),
         },
         Undocumented {
-            methods: POST,
+            methods: GET_AND_POST,
             path: "/v1/attempts/{build}/{attempt}/uploads/{kind}/{digest}",
             needs: Needs::OneOf(&[Role::Runner]),
             class: RequestClass::Transfer,
-            routes: routing::post(attempts::upload),
+            routes: routing::post(attempts::upload).get(attempts::upload_offset),
         },
         Undocumented {
             methods: GET_AND_POST,

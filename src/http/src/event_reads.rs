@@ -13,15 +13,20 @@ pub fn read_events(events: &EventStore, after: EventSeq, limit: usize) -> Result
 
 /// The same of one subject, from the index of subjects.
 pub fn read_subject(events: &EventStore, subject: &Subject, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
-    // The index alone does not tell whether events after `after` were deleted.
-    read_events(events, after, 1)?;
+    check_kept(events, after)?;
     events.by_subject(subject, Some(after), false, limit).map_err(Problem::internal)
 }
 
 /// The same of what the audit lists, from its index.
 pub fn read_audited(events: &EventStore, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
-    read_events(events, after, 1)?;
+    check_kept(events, after)?;
     events.audited(after, limit).map_err(Problem::internal)
+}
+
+/// An index alone does not tell whether events after `after` were deleted, or are still to come from another server.
+fn check_kept(events: &EventStore, after: EventSeq) -> Result<(), Problem> {
+    read_events(events, after, 1)?;
+    if events.is_fetching_after(after) { Err(problem(events, EventsError::Fetching)) } else { Ok(()) }
 }
 
 fn problem(events: &EventStore, error: EventsError) -> Problem {
@@ -29,6 +34,10 @@ fn problem(events: &EventStore, error: EventsError) -> Problem {
         EventsError::Gone { .. } => {
             let hint = "read the current state, then follow events from `cursor`";
             Problem::new(StatusCode::GONE, "cursor_too_old", error.to_string(), hint).cursor(events.last())
+        }
+        EventsError::Fetching => {
+            let hint = "retry in a few seconds, or use another server";
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", error.to_string(), hint).retryable()
         }
         EventsError::Storage(error) => Problem::internal(error),
     }

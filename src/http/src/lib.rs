@@ -7,6 +7,7 @@
 //! - `resources`: the handlers, a file for each kind of resource
 //! - `views`: the API's resources, with sentences made of typed reasons
 //! - `app`: the state that handlers share
+//! - `consistency`: catches up with the leader before a read
 //! - `input`, `page`, `problem`: what requests are parsed into, lists with cursors, errors
 //! - `access`, `access_rules`, `authentication`, `caller`: who sends a request, and whether they may
 //! - `admission`: holds the hello of an agent or gateway to its token
@@ -19,7 +20,8 @@
 //! - `waits`: what builds and rollouts wait for, and `memo`, which keeps expensive answers
 //! - `meters`, `metrics`, `metrics_text`: what this server measures of itself, and metrics for Prometheus
 //! - `webhooks`: notifications as signed requests to their receivers
-//! - `serve`: the API on a socket
+//! - `serve`, `tls`: the API on a socket, and its certificates
+//! - `server_list`: the addresses of the servers, which machines learn in their sessions
 
 mod access;
 mod access_rules;
@@ -29,9 +31,11 @@ mod archive;
 mod attempt_uploads;
 mod authentication;
 mod caller;
+mod catch_up;
 mod connections;
+mod consistency;
 mod constraints;
-mod denials;
+pub mod denials;
 mod endpoints;
 mod event_reads;
 mod event_stream;
@@ -51,7 +55,9 @@ mod request_classes;
 mod resources;
 mod routes;
 mod serve;
+mod server_list;
 mod shared_event_tail;
+mod tls;
 mod token_uses;
 mod views;
 mod waits;
@@ -64,6 +70,7 @@ pub use request_classes::{Limits, Machine, RequestClass};
 
 pub use routes::{openapi, router, rules};
 pub use serve::serve;
+pub use tls::{ApiTls, CertificateError, CertificateFiles, GivenCertificate};
 
 use app::App;
 

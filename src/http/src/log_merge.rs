@@ -54,6 +54,8 @@ struct Source {
     target: u32,
     name: String,
     start: LogStart,
+    /// The time from which an age in `start` counts, however late the target answers.
+    began: Instant,
     lines: VecDeque<ServiceLine>,
     /// Full pages in a row. Unless it is 0, the next page may have lines that come before those of other targets.
     full_pages: u32,
@@ -78,6 +80,7 @@ impl MergedLog {
             target,
             name,
             start: start.clone(),
+            began: Instant::now(),
             lines: VecDeque::new(),
             full_pages: 0,
             due,
@@ -121,7 +124,11 @@ impl MergedLog {
 impl Source {
     /// Reads the next page. Returns a notice where output is missing.
     async fn refill(&mut self, reader: &LogReader, now: Instant, follow: bool) -> Option<ServiceLogEntry> {
-        let page = reader.page(self.target, self.start.clone()).await;
+        let mut start = self.start.clone();
+        if let LogStart::Tail { age_max: Some(age), .. } = &mut start {
+            age.0 = age.0.saturating_add(self.began.elapsed().as_millis() as u64);
+        }
+        let page = reader.page(self.target, start).await;
         let was_missing = std::mem::replace(&mut self.is_missing, page.is_err());
         let full_pages = std::mem::take(&mut self.full_pages);
         self.due = follow.then_some(now + if page == Err(NoPage::NoAnswer) { SILENT_PAUSE } else { FOLLOW_EVERY });

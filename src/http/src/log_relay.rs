@@ -1,5 +1,5 @@
-//! Asks agents for pages of their services' output, and admits only the pages that were asked for. Knows nothing of what readers do with
-//! them.
+//! Asks agents for pages of their services' output, through the server that has their session, and admits only the pages that were asked
+//! for. Knows nothing of what readers do with them.
 
 use std::{
     collections::HashMap,
@@ -7,13 +7,21 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::oneshot, time::timeout};
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::{Semaphore, oneshot},
+    time::timeout,
+};
 
 use swell_model::{
+    fleet::servers_of,
     ids::{PipelineName, ServiceName},
     interfaces::SessionSink,
     service_logs::{LogPage, LogRequest, LogStart},
 };
+use swell_peers::{Channel, Method};
+use swell_raft::Node;
 
 /// The most readers at once, and the most of one token. Each holds a page for each of its targets.
 const READERS_MAX: usize = 64;
@@ -21,16 +29,33 @@ const READERS_OF_ONE_MAX: usize = 8;
 
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 
+/// Asks another server for a page of an agent that is connected there.
+const PAGE: Method<PageQuery, Result<LogPage, NoPage>> =
+    Method::new("logs/services", Channel::Bulk).timeout(ANSWERED_WITHIN.saturating_add(Duration::from_secs(2)));
+
+/// Most pages that other servers are asked for at once: a quarter of the streams that they share with snapshots and content.
+const REMOTE_PAGES_MAX: usize = 128;
+
+#[derive(Clone, Serialize, Deserialize)]
+struct PageQuery {
+    target: u32,
+    pipeline: PipelineName,
+    service: Option<ServiceName>,
+    start: LogStart,
+}
+
 /// The readers of logs on this server, and the pages that they wait for.
-#[derive(Default)]
 pub struct LogRelay {
+    node: Node,
+    sessions: Arc<dyn SessionSink>,
+    remote_pages: Semaphore,
     /// The name of each reader's token.
     readers: Mutex<Vec<String>>,
     tickets: Mutex<HashMap<u128, oneshot::Sender<LogPage>>>,
 }
 
 /// Reason for which a target's page is missing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoPage {
     NotConnected,
     /// Its agent sent nothing in time, or something that is no page.
@@ -40,7 +65,6 @@ pub enum NoPage {
 /// One reader of a pipeline's logs. Its place is free when it is dropped.
 pub struct LogReader {
     relay: Arc<LogRelay>,
-    sessions: Arc<dyn SessionSink>,
     name: String,
     pipeline: PipelineName,
     service: Option<ServiceName>,
@@ -50,46 +74,81 @@ pub struct LogReader {
 struct Issued<'r>(&'r LogRelay, u128);
 
 impl LogRelay {
+    /// Makes a relay that also answers other servers, until it is dropped.
+    pub fn start(node: Node, sessions: Arc<dyn SessionSink>) -> Arc<Self> {
+        let (readers, tickets) = Default::default();
+        let relay = Arc::new(Self { node, sessions, remote_pages: Semaphore::new(REMOTE_PAGES_MAX), readers, tickets });
+        if let Some(peers) = relay.node.peers() {
+            let relay = Arc::downgrade(&relay);
+            peers.answer(&PAGE, move |_, query| {
+                let relay = relay.upgrade();
+                async move { relay.ok_or(NoPage::NotConnected)?.page_here(query).await }
+            });
+        }
+        relay
+    }
+
     /// Admits a reader with the token `name`. None where there are too many.
-    pub fn reader(
-        self: &Arc<Self>,
-        sessions: Arc<dyn SessionSink>,
-        name: String,
-        pipeline: PipelineName,
-        service: Option<ServiceName>,
-    ) -> Option<LogReader> {
+    pub fn reader(self: &Arc<Self>, name: String, pipeline: PipelineName, service: Option<ServiceName>) -> Option<LogReader> {
         let mut readers = lock(&self.readers);
         if readers.len() >= READERS_MAX || readers.iter().filter(|reader| **reader == name).count() >= READERS_OF_ONE_MAX {
             return None;
         }
         readers.push(name.clone());
-        Some(LogReader { relay: Arc::clone(self), sessions, name, pipeline, service })
+        Some(LogReader { relay: Arc::clone(self), name, pipeline, service })
     }
 
     /// Uses a ticket up, and returns where its page goes. None where nobody waits for it.
     pub fn redeem(&self, ticket: u128) -> Option<oneshot::Sender<LogPage>> {
         lock(&self.tickets).remove(&ticket)
     }
-}
 
-impl LogReader {
-    /// Asks the agent of `target` for a page.
-    pub async fn page(&self, target: u32, start: LogStart) -> Result<LogPage, NoPage> {
+    async fn page_here(&self, PageQuery { target, pipeline, service, start }: PageQuery) -> Result<LogPage, NoPage> {
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| {
             tracing::error!(%error, "failed to read random bytes for a ticket");
             NoPage::NoAnswer
         })?;
         let (ticket, (sender, page)) = (u128::from_le_bytes(random), oneshot::channel());
-        lock(&self.relay.tickets).insert(ticket, sender);
-        let _issued = Issued(&self.relay, ticket);
-        let request = LogRequest { ticket, pipeline: self.pipeline.clone(), service: self.service.clone(), start };
+        lock(&self.tickets).insert(ticket, sender);
+        let _issued = Issued(self, ticket);
+        let request = LogRequest { ticket, pipeline, service: service.clone(), start };
         if !self.sessions.request_logs(target, request) {
             return Err(NoPage::NotConnected);
         }
-        let is_asked_for =
-            |page: &LogPage| self.service.iter().all(|service| page.lines.iter().all(|line| line.service == *service));
+        let is_asked_for = |page: &LogPage| service.iter().all(|service| page.lines.iter().all(|line| line.service == *service));
         timeout(ANSWERED_WITHIN, page).await.ok().and_then(Result::ok).filter(is_asked_for).ok_or(NoPage::NoAnswer)
+    }
+
+    /// Asks all servers at once that state names for the target: one of them may be dead.
+    async fn page_elsewhere(&self, query: &PageQuery) -> Result<LogPage, NoPage> {
+        let peers = self.node.peers().ok_or(NoPage::NotConnected)?;
+        let mut servers = servers_of(&self.node.view(), query.target).map_err(|error| {
+            tracing::error!(%error, "failed to read where an agent is connected");
+            NoPage::NoAnswer
+        })?;
+        servers.retain(|server| *server != peers.id());
+        let _place = timeout(ANSWERED_WITHIN, self.remote_pages.acquire()).await.map_err(|_| NoPage::NoAnswer)?;
+        let mut answers: FuturesUnordered<_> = servers.into_iter().map(|server| peers.call(server, &PAGE, query)).collect();
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(Err(NoPage::NotConnected)) => {}
+                Ok(page) => return page,
+                Err(error) => tracing::debug!(%error, "failed to ask another server for logs"),
+            }
+        }
+        Err(NoPage::NotConnected)
+    }
+}
+
+impl LogReader {
+    /// Asks the agent of `target` for a page.
+    pub async fn page(&self, target: u32, start: LogStart) -> Result<LogPage, NoPage> {
+        let query = PageQuery { target, pipeline: self.pipeline.clone(), service: self.service.clone(), start };
+        match self.relay.page_here(query.clone()).await {
+            Err(NoPage::NotConnected) => self.relay.page_elsewhere(&query).await,
+            page => page,
+        }
     }
 }
 

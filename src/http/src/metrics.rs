@@ -8,6 +8,7 @@ use swell_model::{
     cluster::Cluster,
     fleet::connected,
     rollout::{OpenRollout, RolloutHead, RolloutState},
+    server::{ServerState, health::Survey, majority::failure_tolerance},
     tables::{ReadTables, key},
     token::next_machine_expiry,
     units::Timestamp,
@@ -41,10 +42,30 @@ pub async fn text(app: &App) -> Result<String, Problem> {
         if let Some(totals) = usage.totals {
             out.one("swell_content_bytes", "gauge", "Size of the objects in the content store.", totals.bytes as f64);
         }
+        if let Some(debt) = usage.debt {
+            out.one("swell_content_debt_objects", "gauge", "Objects of this server that lack a copy elsewhere.", debt as f64);
+        }
         out.one("swell_content_free_bytes", "gauge", "Free space on the disk of the content store.", usage.free_bytes as f64);
     }
+    of_servers(&app.node.survey().await?, &mut out);
     app.meters.write(&mut out);
     Ok(out.finish())
+}
+
+fn of_servers(survey: &Survey, out: &mut MetricsText) {
+    let (servers, healthy) = (&survey.servers, survey.healthy());
+    out.one("swell_servers", "gauge", "Servers of the cluster.", servers.members.len() as f64);
+    out.one(
+        "swell_servers_healthy",
+        "gauge",
+        "Servers that answer this one, follow a leader and have caught up.",
+        healthy.len() as f64,
+    );
+    let tolerance = failure_tolerance(&servers.in_state(ServerState::Voter), &healthy).map_or(-1.0, |voters| voters as f64);
+    out.one("swell_failure_tolerance", "gauge", "Further voters that may fail; -1 without a healthy majority.", tolerance);
+    let diverged = servers.members.values().filter(|server| server.has_diverged).count();
+    out.one("swell_servers_diverged", "gauge", "Servers that have other events than the rest.", diverged as f64);
+    out.one("swell_feature_level", "gauge", "Feature level of the cluster.", f64::from(servers.feature_level));
 }
 
 fn of_state(view: &View, out: &mut MetricsText) -> Result<(), Problem> {
@@ -54,6 +75,8 @@ fn of_state(view: &View, out: &mut MetricsText) -> Result<(), Problem> {
         let help = "Next time at which the token of an agent, runner or gateway expires.";
         out.one("swell_machine_token_expiry_timestamp_seconds", "gauge", help, (at.0 / 1000) as f64);
     }
+    let level = f64::from(cluster.content_level as u8);
+    out.one("swell_content_level", "gauge", "1 at the low water mark of the content store, 2 at the high one.", level);
     out.one("swell_targets", "gauge", "Targets in the fleet.", f64::from(cluster.target_count));
     out.one("swell_targets_connected", "gauge", "Targets whose agents are connected.", connected(view)?.len() as f64);
 

@@ -1,4 +1,4 @@
-//! The other end of a connection: its address, and a way to cut it off below whatever is spoken. Knows nothing of why it is cut.
+//! The other end of a connection: its address and key, and a way to cut it off below whatever is spoken. Knows nothing of why it is cut.
 
 use std::{
     io::{self, IoSlice},
@@ -16,10 +16,19 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+
+use swell_security::certificate::PublicKey;
+
+/// A connection, plain or encrypted. The state of TLS is on the heap, so that plain sessions do not pay for it.
+pub type Transport = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// The other end of one connection. Each of its requests has it as an extension.
 pub struct Peer {
     pub address: IpAddr,
+    /// The key that it proved in the TLS handshake, if any.
+    pub key: Option<PublicKey>,
     is_cut: AtomicBool,
     reader: AtomicWaker,
     writer: AtomicWaker,
@@ -47,16 +56,21 @@ impl Peer {
 
 /// A connection that obeys [`Peer::cut`].
 pub struct PeerStream {
-    stream: TcpStream,
+    stream: Transport,
     peer: Arc<Peer>,
 }
 
 impl PeerStream {
     /// Wraps a connection. Fails if it has ended already.
-    pub fn new(stream: TcpStream) -> io::Result<(Self, Arc<Peer>)> {
+    pub fn new(stream: Transport) -> io::Result<(Self, Arc<Peer>)> {
+        let (socket, certificates) = match &stream {
+            Either::Left(socket) => (socket, None),
+            Either::Right(tls) => (tls.get_ref().0, tls.get_ref().1.peer_certificates()),
+        };
         let peer = Arc::new(Peer {
             // A socket that listens on IPv6 shows peers of IPv4 as mapped addresses.
-            address: stream.peer_addr()?.ip().to_canonical(),
+            address: socket.peer_addr()?.ip().to_canonical(),
+            key: certificates.and_then(|chain| PublicKey::of(chain.first()?).ok()),
             is_cut: AtomicBool::new(false),
             reader: AtomicWaker::new(),
             writer: AtomicWaker::new(),

@@ -18,6 +18,7 @@ use swell_artifacts::store::StoreError;
 use swell_model::{
     interfaces::ProposeError,
     rejection::{Rejection, RuleError},
+    server::ServerRejection,
     tables::TablesError,
 };
 use swell_repositories::ResolveError;
@@ -148,7 +149,7 @@ impl IntoResponse for Problem {
 /// The HTTP status of a rejected command.
 fn status_of(rejection: &Rejection) -> StatusCode {
     match rejection {
-        Rejection::NotFound(_) => StatusCode::NOT_FOUND,
+        Rejection::NotFound(_) | Rejection::Server(ServerRejection::Unknown(_)) => StatusCode::NOT_FOUND,
         Rejection::Invalid { .. }
         | Rejection::NoFreePorts { .. }
         | Rejection::FixedPortInRange { .. }
@@ -162,8 +163,10 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         Rejection::ArtifactDeleted(_) => StatusCode::GONE,
         Rejection::Exists(_)
         | Rejection::TokenRevoked(_)
+        | Rejection::Identity(_)
         | Rejection::Illegal { .. }
         | Rejection::StaleEpoch { .. }
+        | Rejection::Server(_)
         | Rejection::StaleAttempt(..)
         | Rejection::RefMoved { .. }
         | Rejection::ProtectedBranch { .. }
@@ -286,6 +289,14 @@ impl From<StoreError> for Problem {
             StoreError::Mismatch { .. } | StoreError::Incoming(_) | StoreError::Stalled(_) => {
                 (StatusCode::BAD_REQUEST, "broken_upload", "send it again")
             }
+            StoreError::Offset { .. } | StoreError::Busy(_) => {
+                (StatusCode::CONFLICT, "upload_conflict", "ask where the upload continues")
+            }
+            StoreError::Unavailable { .. } => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "content_unavailable",
+                "try again; `swell cluster status` shows each server's content",
+            ),
             StoreError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "too_large", "send a smaller body"),
             StoreError::NoSpace(_) => {
                 (StatusCode::INSUFFICIENT_STORAGE, "no_space", "free space on the server's disk, or lower a pipeline's retention")

@@ -37,6 +37,8 @@ pub enum RequestClass {
     Content,
     /// Pushes, uploads and fetches of git, which take as long as they are large.
     Transfer,
+    /// Joins and renewals, which a whole fleet may ask for at once after an outage.
+    Certificates,
     /// Output of failed instances, which all targets of a wave may send at once.
     Output,
 }
@@ -44,10 +46,15 @@ pub enum RequestClass {
 impl RequestClass {
     pub(super) const COUNT: usize = RequestClass::Output as usize + 1;
 
+    /// Whether its requests wait for news, which a server has only while it is in touch with the majority.
+    pub(super) fn needs_majority(self) -> bool {
+        matches!(self, RequestClass::Watch | RequestClass::Agents | RequestClass::Gateways | RequestClass::Runners)
+    }
+
     /// When a client that finds the class full should come back, in seconds. Clients add jitter.
     fn retry_after_s(self) -> u16 {
         match self {
-            RequestClass::Change | RequestClass::Read => 1,
+            RequestClass::Change | RequestClass::Read | RequestClass::Certificates => 1,
             RequestClass::Agents
             | RequestClass::Gateways
             | RequestClass::Runners
@@ -68,6 +75,7 @@ impl RequestClass {
             RequestClass::Runners => "sessions of runners",
             RequestClass::Content => "downloads",
             RequestClass::Transfer => "uploads",
+            RequestClass::Certificates => "joins and renewals",
             RequestClass::Output => "uploads of output",
         }
     }
@@ -106,6 +114,8 @@ pub struct Limits {
     pub contents: usize,
     /// Uploads and fetches of git under way; 128.
     pub transfers: usize,
+    /// Joins and renewals under way; 32.
+    pub certificates: usize,
     /// Uploads of output under way; 8, which store some thousand a second.
     pub outputs: usize,
     /// Connections without a request under way: those that have said nothing yet, and idle ones. 2,048; beyond it the oldest is closed.
@@ -142,6 +152,7 @@ impl Default for Limits {
             runners: 1024,
             contents: 128,
             transfers: 128,
+            certificates: 32,
             outputs: 8,
             waiting: 2048,
         }
@@ -150,7 +161,7 @@ impl Default for Limits {
 
 impl Limits {
     /// Limits that `machine` can hold. Agents give way first, because another server may take them, until there is only room for
-    /// [`AGENTS_WANTED`]; then everything else but changes: of 20,000 descriptors agents have 17,040.
+    /// [`AGENTS_WANTED`]; then everything else but changes: of 20,000 descriptors agents have 17,008.
     #[must_use]
     pub fn within(self, machine: Machine) -> Self {
         let by_memory = usize::try_from(machine.memory / AGENTS_MEMORY_PART / AGENT_BYTES).unwrap_or(usize::MAX);
@@ -170,9 +181,10 @@ impl Limits {
 
     /// What is open at the most.
     fn descriptors(&self) -> usize {
-        let Self { changes, reads, watches, agents, gateways, runners, contents, transfers, outputs, waiting } = self;
+        let Self { changes, reads, watches, agents, gateways, runners, contents, transfers, certificates, outputs, waiting } =
+            self;
         // A content's or transfer's file is open beside its connection.
-        changes + reads + watches + agents + gateways + runners + 2 * (contents + transfers + outputs) + waiting
+        changes + reads + watches + agents + gateways + runners + certificates + 2 * (contents + transfers + outputs) + waiting
     }
 
     /// The number of places in `class`.
@@ -186,6 +198,7 @@ impl Limits {
             RequestClass::Runners => self.runners,
             RequestClass::Content => self.contents,
             RequestClass::Transfer => self.transfers,
+            RequestClass::Certificates => self.certificates,
             RequestClass::Output => self.outputs,
         }
     }
@@ -209,8 +222,8 @@ pub struct RequestSlots([Arc<Semaphore>; RequestClass::COUNT]);
 impl RequestSlots {
     /// All places are free.
     pub fn new(limits: &Limits) -> Self {
-        use RequestClass::{Agents, Change, Content, Gateways, Output, Read, Runners, Transfer, Watch};
-        let classes = [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, Output];
+        use RequestClass::{Agents, Certificates, Change, Content, Gateways, Output, Read, Runners, Transfer, Watch};
+        let classes = [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, Certificates, Output];
         Self(classes.map(|class| Arc::new(Semaphore::new(limits.of(class)))))
     }
 

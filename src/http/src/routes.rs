@@ -58,10 +58,13 @@ pub fn router(api: Api, request_slots: Arc<RequestSlots>) -> Router {
         .route_layer(middleware::from_fn_with_state(app.clone(), access::guard))
         .method_not_allowed_fallback(method_not_allowed)
         .fallback(not_found)
-        .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
-        .layer(middleware::from_fn(framing::check))
-        .layer(CatchPanicLayer::custom(panicked))
-        .layer(TraceLayer::new_for_http().make_span_with(span).on_failure(log_failure))
+        // Outermost first. Each call of `layer` would box all below it, and clone them for each request.
+        .layer((
+            TraceLayer::new_for_http().make_span_with(span).on_failure(log_failure),
+            CatchPanicLayer::custom(panicked),
+            middleware::from_fn(framing::check),
+            DefaultBodyLimit::max(JSON_BYTES_MAX),
+        ))
         .with_state(app)
 }
 

@@ -3,18 +3,27 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::BoxError;
+use axum::{
+    BoxError,
+    response::{IntoResponse as _, Response},
+};
+use futures::{StreamExt as _, stream::select_all};
 use hyper::{Request, StatusCode, body::Incoming, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
     service::TowerToHyperService,
 };
+use rustls::server::{Accepted, Acceptor};
 use tokio::{
     net::{TcpListener, TcpStream},
     runtime::Handle,
+    sync::Semaphore,
 };
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake, server::TlsStream};
+use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::{
+    either::Either,
     sync::CancellationToken,
     task::{AbortOnDropHandle, TaskTracker},
 };
@@ -22,10 +31,13 @@ use tokio_util::{
 use super::{
     Api,
     connections::{Connection, Connections},
-    peer::PeerStream,
+    peer::{PeerStream, Transport},
+    problem::Problem,
     request_classes::{RequestClass, RequestSlots, hold},
     router,
+    tls::ApiTls,
 };
+use swell_security::protocols::AGENT_SESSION;
 use swell_system::sockets::{Speaks, prepare, speaks};
 
 /// Interval and time-out of HTTP/2 pings.
@@ -45,20 +57,26 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const ACCEPT_FAILED_SHED: usize = 64;
 /// How the connection of an agent's session begins.
 const AGENT_REQUEST: &[u8] = b"GET /v1/agents/session ";
+/// The first byte of TLS: the type of a handshake record.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// Handshakes that compete with requests for their threads; the others wait in turn.
+const HANDSHAKES_MAX: usize = 4;
 
-/// Serves the API over HTTP/1.1 and HTTP/2 without TLS until `stop` completes; then gives requests five seconds to finish.
+/// Serves the API over HTTP/1.1 and HTTP/2 until `stop` completes; then gives requests five seconds to finish. Only loopback may do
+/// without TLS.
 ///
 /// Accepting waits for nothing: requests are bounded by what they are for (`request_classes`), and connections without one apart from them.
-pub async fn serve(listener: TcpListener, api: Api, stop: impl Future<Output = ()>) {
+pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Output = ()>) {
     let front = Arc::new(Front::new(api));
+    let mut incoming = select_all(listeners.into_iter().map(TcpListenerStream::new));
     let tasks = TaskTracker::new();
     let (ending, cut) = (CancellationToken::new(), CancellationToken::new());
     let mut stop = std::pin::pin!(stop);
     loop {
         let stream = tokio::select! {
             () = &mut stop => break,
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => stream,
+            Some(accepted) = incoming.next() => match accepted {
+                Ok(stream) => stream,
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
                     front.connections.shed(ACCEPT_FAILED_SHED);
@@ -75,7 +93,7 @@ pub async fn serve(listener: TcpListener, api: Api, stop: impl Future<Output = (
             }
         });
     }
-    drop(listener);
+    drop(incoming);
     ending.cancel();
     tasks.close();
     if tokio::time::timeout(GRACE, tasks.wait()).await.is_err() {
@@ -93,12 +111,21 @@ struct Front {
     head_timeout: Duration,
     idle_timeout: Duration,
     agent_threads: Option<Handle>,
+    tls: Option<Arc<ApiTls>>,
+    handshakes: Semaphore,
+}
+
+/// The beginning of a connection.
+enum Opening {
+    Plain(Speaks),
+    Tls(Box<Accepted>),
 }
 
 impl Front {
     fn new(api: Api) -> Self {
         let (head_timeout, idle_timeout) = (api.options.head_timeout, api.options.idle_timeout);
         let agent_threads = api.options.agent_threads.clone();
+        let (tls, handshakes) = (api.options.tls.clone(), Semaphore::new(HANDSHAKES_MAX));
         let slots = Arc::new(RequestSlots::new(&api.options.limits));
         let connections = Arc::new(Connections::new(api.options.limits.waiting, slots.places(RequestClass::Agents)));
         let mut builder = auto::Builder::new(TokioExecutor::new());
@@ -107,37 +134,85 @@ impl Front {
         builder.http2().max_concurrent_streams(STREAMS_MAX);
         let service = TowerToHyperService::new(router(api, slots));
         let (http1, http2) = (builder.clone().http1_only(), builder.http2_only());
-        Self { service, connections, http1, http2, head_timeout, idle_timeout, agent_threads }
+        Self { service, connections, http1, http2, head_timeout, idle_timeout, agent_threads, tls, handshakes }
     }
 
     async fn serve(
         self: Arc<Self>,
-        stream: TcpStream,
+        mut stream: TcpStream,
         connection: Arc<Connection>,
         ending: &CancellationToken,
     ) -> Result<(), BoxError> {
         prepare(&stream, self.idle_timeout)?;
-        let spoken = tokio::select! {
-            spoken = speaks(&stream, self.head_timeout) => spoken?,
-            // It has not asked for anything.
-            () = ending.cancelled() => return Ok(()),
-            () = connection.evicted() => return Ok(()),
+        let (opening, is_agent) = self.before_requests(&connection, ending, self.opening(&mut stream)).await?;
+        let Some(threads) = self.agent_threads.clone().filter(|_| is_agent) else {
+            return self.serve_opened(stream, opening, connection, ending).await;
         };
+        // A socket is watched by the threads on which it was registered. The handshakes of a fleet that comes back are computed there too.
+        let (stream, ending) = (stream.into_std()?, ending.clone());
+        let served = async move { self.serve_opened(TcpStream::from_std(stream)?, opening, connection, &ending).await };
+        AbortOnDropHandle::new(threads.spawn(served)).await?
+    }
+
+    /// Bounds a step of a connection that has not asked for anything: by time, and by its place among those that wait.
+    async fn before_requests<T>(
+        &self,
+        connection: &Connection,
+        ending: &CancellationToken,
+        step: impl Future<Output = Result<T, BoxError>>,
+    ) -> Result<T, BoxError> {
+        tokio::select! {
+            done = tokio::time::timeout(self.head_timeout, step) => done?,
+            () = ending.cancelled() => Err("the server stops".into()),
+            () = connection.evicted() => Err("its place is needed".into()),
+        }
+    }
+
+    /// Looks at the beginning of a connection. Also returns whether it is for the session of an agent.
+    async fn opening(&self, stream: &mut TcpStream) -> Result<(Opening, bool), BoxError> {
+        let spoken = speaks(stream, self.head_timeout).await?;
         let mut start = [0; AGENT_REQUEST.len()];
         // Does not wait: `speaks` has seen the first bytes.
         stream.peek(&mut start).await?;
-        let Some(threads) = self.agent_threads.clone().filter(|_| start == AGENT_REQUEST) else {
-            return self.serve_requests(stream, spoken, connection, ending).await;
+        if start[0] != TLS_HANDSHAKE {
+            return Ok((Opening::Plain(spoken), start == AGENT_REQUEST));
+        }
+        let hello = Box::new(Box::pin(LazyConfigAcceptor::new(Acceptor::default(), stream)).await?.accepted);
+        let is_agent = hello.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == AGENT_SESSION));
+        if !is_agent {
+            // Its handshake is computed as soon as its turn is over.
+            let _turn = self.handshakes.acquire().await?;
+            tokio::task::yield_now().await;
+        }
+        Ok((Opening::Tls(hello), is_agent))
+    }
+
+    async fn handshake(&self, stream: TcpStream, hello: Box<Accepted>) -> Result<Box<TlsStream<TcpStream>>, BoxError> {
+        let config = self.tls.as_ref().ok_or("this server has no certificate")?.config_for(&hello.client_hello());
+        Ok(Box::new(StartHandshake::from_parts(*hello, stream).into_stream(config).await?))
+    }
+
+    async fn serve_opened(
+        &self,
+        stream: TcpStream,
+        opening: Opening,
+        connection: Arc<Connection>,
+        ending: &CancellationToken,
+    ) -> Result<(), BoxError> {
+        let (stream, spoken) = match opening {
+            Opening::Plain(spoken) => (Either::Left(stream), spoken),
+            Opening::Tls(hello) => {
+                let stream = self.before_requests(&connection, ending, Box::pin(self.handshake(stream, hello))).await?;
+                let is_http2 = matches!(stream.get_ref().1.alpn_protocol(), Some(b"h2"));
+                (Either::Right(stream), if is_http2 { Speaks::Http2 } else { Speaks::Http1 })
+            }
         };
-        // A socket is watched by the threads on which it was registered.
-        let (stream, ending) = (stream.into_std()?, ending.clone());
-        let served = async move { self.serve_requests(TcpStream::from_std(stream)?, spoken, connection, &ending).await };
-        AbortOnDropHandle::new(threads.spawn(served)).await?
+        self.serve_requests(stream, spoken, connection, ending).await
     }
 
     async fn serve_requests(
         &self,
-        stream: TcpStream,
+        stream: Transport,
         spoken: Speaks,
         connection: Arc<Connection>,
         ending: &CancellationToken,
@@ -146,13 +221,15 @@ impl Front {
             Speaks::Http1 => &self.http1,
             Speaks::Http2 => &self.http2,
         };
+        let is_encrypted = matches!(stream, Either::Right(_));
         let (stream, peer) = PeerStream::new(stream)?;
+        let is_private = is_encrypted || peer.address.is_loopback();
         let counted = Arc::clone(&connection);
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(Arc::clone(&peer));
-            let under_way = counted.begin();
-            let answer = hyper::service::Service::call(&self.service, request);
+            let begun = is_private.then(|| (counted.begin(), hyper::service::Service::call(&self.service, request)));
             async move {
+                let Some((under_way, answer)) = begun else { return Ok(tls_required()) };
                 let response = answer.await?;
                 if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                     under_way.forever();
@@ -179,4 +256,9 @@ impl Front {
         }
         tokio::time::timeout(EVICTION_GRACE, serving).await.unwrap_or(Ok(()))
     }
+}
+
+fn tls_required() -> Response {
+    let hint = "write https:// in place of http://, and revoke a token that was sent unencrypted; machines join with --join";
+    Problem::new(StatusCode::BAD_REQUEST, "tls_required", "plain HTTP is served only on loopback", hint).into_response()
 }

@@ -1,5 +1,6 @@
-//! Sessions, streams and transfers by their tokens: cuts their connections when the token is revoked or expires. Knows nothing of what
-//! they carry.
+//! Sessions, streams and transfers by their tokens: cuts their connections when the token is revoked or expires, and those of sessions
+//! and streams when this server has lost touch with the majority, and would hear of neither news nor revocations. Knows nothing of what they
+//! carry.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,12 +15,12 @@ use super::peer::Peer;
 use swell_model::{
     event::Subject,
     ids::TokenId,
+    interfaces::SessionSink,
     tables::{ReadTables, key},
     token::Token,
     units::Timestamp,
 };
 use swell_raft::{FeedItem, Node};
-use swell_system::clock::unix_ms;
 
 /// The least time between two looks at what was applied, so that writes wake nobody here, and the most batches of one.
 const FOLLOW_EVERY: Duration = Duration::from_millis(50);
@@ -40,6 +41,8 @@ struct Uses {
     /// By token and number, each with the time at which its token is read again.
     by_token: BTreeMap<(TokenId, u64), (Timestamp, Weak<Peer>)>,
     by_due: BTreeSet<(Timestamp, TokenId, u64)>,
+    /// Sessions and streams, by number.
+    needing_majority: BTreeMap<u64, Weak<Peer>>,
 }
 
 /// One use of a token, until it is dropped.
@@ -51,19 +54,20 @@ pub struct TokenUse {
 
 impl TokenUses {
     /// Follows the tokens of `node` until dropped.
-    pub fn start(node: Node) -> Self {
+    pub fn start(node: Node, sessions: Arc<dyn SessionSink>) -> Self {
         let uses = Arc::default();
-        let task = tokio::spawn(follow(node, Arc::clone(&uses)));
+        let task = tokio::spawn(follow(node, sessions, Arc::clone(&uses)));
         Self { uses, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Ties the connection of `peer` to a token. The token is read again soon, since it may have been revoked since it was verified.
-    pub fn begin(&self, token: TokenId, peer: &Arc<Peer>) -> TokenUse {
+    pub fn begin(&self, token: TokenId, peer: &Arc<Peer>, needs_majority: bool) -> TokenUse {
         let mut uses = lock(&self.uses);
         uses.next_number += 1;
         let number = uses.next_number;
         uses.by_token.insert((token, number), (Timestamp(0), Arc::downgrade(peer)));
         uses.by_due.insert((Timestamp(0), token, number));
+        uses.needing_majority.extend(needs_majority.then(|| (number, Arc::downgrade(peer))));
         TokenUse { uses: Arc::clone(&self.uses), token, number }
     }
 }
@@ -71,16 +75,17 @@ impl TokenUses {
 impl Drop for TokenUse {
     fn drop(&mut self) {
         let mut uses = lock(&self.uses);
+        uses.needing_majority.remove(&self.number);
         if let Some((due, _)) = uses.by_token.remove(&(self.token, self.number)) {
             uses.by_due.remove(&(due, self.token, self.number));
         }
     }
 }
 
-async fn follow(node: Node, uses: Arc<Mutex<Uses>>) {
+async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses>>) {
     let mut feed = node.changes();
     while let Some(items) = timeout(EXPIRY_EVERY, feed.next_chunk(FEED_ITEMS_MAX)).await.unwrap_or(Some(Vec::new())) {
-        let now = Timestamp(unix_ms());
+        let now = node.now();
         let mut due: BTreeSet<TokenId> =
             lock(&uses).by_due.iter().take_while(|(at, ..)| *at <= now).map(|(_, token, _)| *token).collect();
         for item in items {
@@ -96,6 +101,10 @@ async fn follow(node: Node, uses: Arc<Mutex<Uses>>) {
             check(&node, &uses, token, now);
             tokio::task::consume_budget().await;
         }
+        if !sessions.is_in_touch() {
+            let cut = std::mem::take(&mut lock(&uses).needing_majority);
+            cut.values().filter_map(Weak::upgrade).for_each(|peer| peer.cut());
+        }
         sleep(FOLLOW_EVERY).await;
     }
 }
@@ -106,7 +115,7 @@ fn check(node: &Node, uses: &Mutex<Uses>, id: TokenId, now: Timestamp) {
         tracing::error!(token = %id, %error, "failed to read a token, taking it for invalid");
         None
     });
-    let valid_until = token.filter(|token| token.denial(now).is_none()).map(|token| token.expires_at);
+    let valid_until = token.and_then(|token| token.sessions_end(now));
     let mut cut = Vec::new();
     {
         let Uses { by_token, by_due, .. } = &mut *lock(uses);

@@ -44,9 +44,7 @@ pub enum WebhookError {
     TooMany,
     #[error("two webhooks are called {0}; give each its own name")]
     SameName(ReceiverName),
-    #[error("webhook {0} has an https address, and this version has no TLS; name a relay on this machine with http://")]
-    Tls(ReceiverName),
-    #[error("the `url` of webhook {0} is not valid; write http://HOST:PORT/PATH")]
+    #[error("the `url` of webhook {0} is not valid; write http://HOST:PORT/PATH or https://HOST/PATH")]
     Url(ReceiverName),
     #[error("failed to read the secret of a webhook in {0}; name a file that the server may read")]
     Unreadable(PathBuf, #[source] io::Error),
@@ -54,7 +52,7 @@ pub enum WebhookError {
         "{0} does not hold `whsec_` and {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes in base64; `echo whsec_$(head -c 32 /dev/urandom | base64)` makes a secret"
     )]
     Secret(PathBuf),
-    #[error("failed to set up the HTTP client of webhooks")]
+    #[error("failed to set up the HTTP client of webhooks; for https install ca-certificates, or set SSL_CERT_FILE")]
     Client(#[from] reqwest::Error),
 }
 
@@ -84,14 +82,15 @@ struct Webhook {
 impl Webhook {
     fn open(WebhookSettings { name, url, secret_file, topics }: WebhookSettings) -> Result<Self, WebhookError> {
         let url = match Url::parse(&url) {
-            Ok(url) if url.scheme() == "http" => url,
-            Ok(url) if url.scheme() == "https" => return Err(WebhookError::Tls(name)),
+            Ok(url) if matches!(url.scheme(), "http" | "https") => url,
             _ => return Err(WebhookError::Url(name)),
         };
         let secret = fs::read_to_string(&secret_file).map_err(|error| WebhookError::Unreadable(secret_file.clone(), error))?;
         let key = SigningKey::parse(&secret).ok_or(WebhookError::Secret(secret_file))?;
         // A receiver must not send this server elsewhere. No connection is kept: it would end with the threads of its leadership.
         let client = Client::builder().redirect(redirect::Policy::none()).no_proxy().pool_max_idle_per_host(0);
+        // The system's authorities are read only where they are needed: a machine may have none.
+        let client = if url.scheme() == "https" { client } else { client.tls_certs_only([]) };
         let client = client.timeout(ANSWER_WITHIN).user_agent(concat!("swell/", env!("CARGO_PKG_VERSION"))).build()?;
         Ok(Self { name, url, topics: topics.unwrap_or_else(|| Topic::ALL.into()), key, client })
     }
@@ -162,7 +161,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, "whsec_hush").unwrap();
         for (url, times, words) in [
-            ("https://chat/hush", 1, "no TLS"),
+            ("https://chat/hush", 1, "makes a secret"),
             ("file:///hush", 1, "write http://"),
             ("http://chat", 1, "makes a secret"),
             ("http://chat", 2, "two webhooks"),

@@ -8,7 +8,9 @@ use crate::{
     build::{Build, OpenBuild, Runner},
     cluster::Cluster,
     event::Event,
-    fleet::{Environment, EnvironmentMembers, LostTargets, PortLeases, Presence, Target, observation::Observation},
+    fleet::{
+        Environment, EnvironmentMembers, LostTargets, PortLeases, Presence, RegisteredGateway, Target, observation::Observation,
+    },
     pipeline::{ConsideredRef, Pipeline},
     release::{Artifact, Release, Uses},
     repository::{Bundle, Ref, Repository},
@@ -42,6 +44,7 @@ pub enum Change {
     Observation(Arc<Observation>),
     PortLeases(Arc<PortLeases>),
     Runner(Arc<Runner>),
+    Gateway(Arc<RegisteredGateway>),
     ActorFailure(Arc<ActorFailure>),
     /// The record under this key was removed.
     Removed(Table, Key),

@@ -46,6 +46,22 @@ pub(crate) enum Check {
     Clock,
     /// A wall clock that jumped is confirmed only after it was steady for long enough.
     ClockConfirmation,
+    /// A token or key that was revoked proves nothing.
+    Revocation,
+    /// A key ages with the cluster's uptime, not by a wall clock.
+    KeyUptime,
+    /// A key may renew for some time after its expiry.
+    RenewalGrace,
+    /// A join token ends with the cluster's uptime too.
+    JoinTokenUptime,
+    /// A join token lets in no more machines than it has uses.
+    JoinTokenUses,
+    /// A joiner does not get the name of another machine.
+    NameTaken,
+    /// A member is known by its key, whichever CA signed its certificate.
+    KnownServerKey,
+    /// A server that was removed is refused on the peer port.
+    RemovedServer,
 }
 
 /// Whether `check` is enforced. Always true, except in the simulation.

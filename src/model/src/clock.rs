@@ -21,6 +21,18 @@ const BEGINNING_MAX: Timestamp = Timestamp(1_924_992_000_000);
 /// Time of a cluster whose first wall clock is later than [`BEGINNING_MAX`], until one is confirmed: 2026.
 const BEGINNING: Timestamp = Timestamp(1_767_225_600_000);
 
+/// Difference up to which two wall clocks agree. More than reading another server's clock may take.
+const CLOCK_SKEW_MAX: Millis = Millis::from_secs(2);
+
+/// The latest time that the clocks of a majority have reached, so that a minority moves it neither way. `others` has an item for each other
+/// voter, `None` where its clock is not known. It is `own` where that agrees, and where too few clocks are known.
+pub fn majority_time(own: Timestamp, others: &[Option<Timestamp>]) -> Timestamp {
+    let mut known: Vec<Timestamp> = others.iter().flatten().copied().chain([own]).collect();
+    known.sort_unstable();
+    let reached = known.into_iter().nth_back(others.len().div_ceil(2));
+    reached.filter(|reached| reached.0.abs_diff(own.0) > CLOCK_SKEW_MAX.0).unwrap_or(own)
+}
+
 /// Monotonic time of the process that proposed a command. Times of two runs cannot be compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MonotonicTime {
@@ -43,6 +55,8 @@ pub struct ClockDisagreement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClusterClock {
     pub now: Timestamp,
+    /// Sum of the monotonic time between commands. No wall clock moves it, and it stands still while the servers are down.
+    pub uptime: Millis,
     /// Monotonic time of the last command.
     last: MonotonicTime,
     pub disagreement: Option<ClockDisagreement>,
@@ -58,6 +72,7 @@ impl ClusterClock {
     pub fn advance(&mut self, wall: Timestamp, monotonic: MonotonicTime) {
         let same_run = monotonic.run == self.last.run;
         let passed = if same_run { monotonic.elapsed.0.saturating_sub(self.last.elapsed.0) } else { 0 };
+        self.uptime = Millis(self.uptime.0.saturating_add(passed));
         // The monotonic times of two processes cannot be compared.
         let step = if same_run { passed.saturating_mul(EXTRA_SPEED).min(CLOCK_STEP_MAX.0) } else { CLOCK_STEP_MAX.0 };
         let elapsed = if same_run { monotonic.elapsed.max(self.last.elapsed) } else { monotonic.elapsed };
@@ -112,6 +127,20 @@ mod tests {
             clock.advance(Timestamp(START + second * 1000), at(1, second * 1000));
         }
         clock
+    }
+
+    #[test]
+    fn minority_of_clocks_does_not_move_the_time() {
+        let [behind, right, close, ahead] = [START - YEAR, START, START + 900, START + YEAR].map(Timestamp);
+        for wrong in [behind, ahead] {
+            assert_eq!(majority_time(wrong, &[Some(right), Some(right)]), right);
+            assert_eq!(majority_time(right, &[Some(wrong), Some(close)]), right);
+            assert_eq!(majority_time(wrong, &[Some(wrong), Some(right), Some(right), Some(right)]), right);
+        }
+        assert_eq!(majority_time(ahead, &[Some(right)]), right);
+        assert_eq!(majority_time(ahead, &[Some(right), None]), right);
+        assert_eq!(majority_time(right, &[Some(ahead), Some(ahead)]), ahead);
+        assert_eq!((majority_time(ahead, &[]), majority_time(ahead, &[None, None])), (ahead, ahead));
     }
 
     #[test]

@@ -10,6 +10,7 @@ pub use crate::ids::Epoch;
 use crate::{
     clock::ClusterClock,
     command::Outcome,
+    content::Level,
     digest::Digest,
     event::EventSeq,
     rejection::Rejection,
@@ -26,7 +27,7 @@ pub const IDEMPOTENCY_KEYS_MAX: u64 = 200_000;
 /// The record of the cluster as a whole, of which there is one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Raised by an admin after a restore or recovery. Agents and gateways ignore states of an earlier generation: see
+    /// Raised by a restore or recovery. Agents and gateways ignore states of an earlier generation: see
     /// [`BeginGeneration`](crate::command::ClusterAction::BeginGeneration).
     pub generation: u64,
     pub epoch: Epoch,
@@ -57,6 +58,9 @@ pub struct Cluster {
     pub next_segment: u64,
     /// Number of kept answers.
     pub idempotency_key_count: u64,
+    /// How full the leader last found the content store.
+    #[serde(default)]
+    pub content_level: Level,
 }
 
 impl Default for Cluster {
@@ -78,6 +82,7 @@ impl Default for Cluster {
             target_count: 0,
             next_segment: 0,
             idempotency_key_count: 0,
+            content_level: Level::Normal,
         }
     }
 }

@@ -13,7 +13,10 @@ use crate::{
     digest::Digest,
     event::{EventSeq, Subject},
     fleet::{EnvironmentEdit, PolicyLimits, TargetInfo, observation::TargetReports},
-    ids::{BuildId, EnvironmentName, Epoch, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName},
+    identity::IdentityAction,
+    ids::{
+        BuildId, EnvironmentName, Epoch, GatewayId, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName,
+    },
     notification::NotificationCursor,
     pipeline::{PipelineEdit, Retention, SkipReason, Source},
     pipeline_file::PipelineFile,
@@ -21,6 +24,7 @@ use crate::{
     rejection::Rejection,
     repository::{BundleRange, CommitId, RefUpdate},
     rollout::{Evidence, Gate, Purpose, Verdict, plan::Plan, plan_input::PlanBasis},
+    server::ServerAction,
     token::TokenAction,
     units::{ByteSize, Millis, Timestamp},
 };
@@ -72,7 +76,9 @@ pub struct Outcome {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Action {
     Cluster(ClusterAction),
+    Server(ServerAction),
     Token(TokenAction),
+    Identity(IdentityAction),
     Repository(RepositoryAction),
     Pipeline(PipelineAction),
     Build(BuildAction),
@@ -93,9 +99,14 @@ pub enum ClusterAction {
         epoch: Epoch,
         server: u64,
     },
-    /// Begins a new generation of the cluster after its state went back, because a backup was restored or it was founded anew: agents and
-    /// gateways that follow a later log index of a former generation obey the cluster again. Proposed by admins.
-    BeginGeneration,
+    /// Begins a later generation, which the fleet obeys although state went back. Applied without a network, by a restore or recovery.
+    BeginGeneration { generation: u64 },
+    /// Announces a backup before any of it leaves a server: `backup.started`. Proposed by admins and by schedules.
+    BeginBackup,
+    /// Records a finished backup by the digest of its manifest: `backup.created`.
+    RecordBackup { manifest: Digest, missing_objects: u64 },
+    /// Records that an admin gets the seal key: `cluster.seal-key-exported`.
+    ExportSealKey,
     /// Removes the events up to and including `up_to` from the servers' event logs, after they were written to a segment:
     /// `cluster.events-archived`.
     ArchiveEvents {
@@ -267,6 +278,10 @@ pub enum ArtifactAction {
     /// Marks artifacts as deleted, after which their bytes are removed from the content store. Proposed by the leader when retention
     /// no longer keeps them. Rejected while an environment could go back to one.
     Delete { digests: Vec<Digest> },
+    /// The same whatever retention says, for artifacts that a restored backup left out.
+    Abandon { digests: Vec<Digest> },
+    /// Records how full the content store is: `cluster.content-level-changed`. Proposed by the leader.
+    RecordLevel { level: crate::content::Level },
 }
 
 /// Actions on the archive. Proposed by the leader's archiver.
@@ -363,7 +378,7 @@ pub enum FleetAction {
     /// away for [`crate::fleet::TARGET_GRACE`]. Skips targets that are connected.
     DeclareLost { targets: RoaringBitmap },
     /// Records which agents connected to a server and which disconnected since its last command: `fleet.presence-changed`. Proposed by
-    /// each server at most once a second.
+    /// each server at most once a second, and by the leader for a server that is silent.
     RecordPresence {
         server: u64,
         /// Targets whose agents connected. May have others that are connected already.
@@ -379,6 +394,10 @@ pub enum FleetAction {
     },
     /// Adds a runner, or changes the resources that it offers: `runner.registered`. Proposed by the runner's server.
     RegisterRunner { name: RunnerName, resources: Resources },
+    /// Has every server wait for a gateway before instances drain. No event. Proposed by its server before that sends it routes.
+    RegisterGateway { id: GatewayId, name: String },
+    /// Ends that for gateways that have had no session for their grace. No event. Proposed by the leader.
+    ForgetGateways { gateways: Vec<GatewayId> },
 }
 
 /// Actions on rollouts. Proposed by the rollout's actor unless it says otherwise, and rejected after the rollout's end.
@@ -463,7 +482,9 @@ macro_rules! into_action {
 
 into_action!(
     ClusterAction => Cluster,
+    ServerAction => Server,
     TokenAction => Token,
+    IdentityAction => Identity,
     RepositoryAction => Repository,
     PipelineAction => Pipeline,
     BuildAction => Build,

@@ -46,7 +46,9 @@ pub struct Event {
 impl Event {
     /// Whether the audit lists it: what people did, changes of tokens, and denials. Stores keep an index of these.
     pub fn is_audited(&self) -> bool {
-        self.principal.role.is_person() || matches!(self.subject, Subject::Token(_)) || self.kind == EventKind::AccessDenied
+        self.principal.role.is_person()
+            || matches!(self.subject, Subject::Token(_))
+            || matches!(self.kind, EventKind::AccessDenied | EventKind::ServerJoined)
     }
 
     /// The chain's hash over everything up to and including this event: SHA-256 of its MessagePack, which holds the hash before.

@@ -64,10 +64,33 @@ names! {
     ClusterEpochBegun => "cluster.epoch-begun",
     /// Agents and gateways obey the cluster again although its state went back.
     ClusterGenerationBegun => "cluster.generation-begun",
+    ClusterSealKeyExported => "cluster.seal-key-exported",
+    BackupStarted => "backup.started",
+    /// All of a backup was written; `manifest` identifies it.
+    BackupCreated => "backup.created",
     /// The leader's wall clock was adopted although it was ahead by more than is plausible.
     ClusterTimeConfirmed => "cluster.time-confirmed",
+    ClusterContentLevelChanged => "cluster.content-level-changed",
+    /// Programs that lack the new level can no longer be servers.
+    ClusterFeatureLevelRaised => "cluster.feature-level-raised",
+    /// A person asked that `server` lead.
+    ClusterTransferRequested => "cluster.transfer-requested",
+    ServerJoined => "server.joined",
+    /// A server has another address or program.
+    ServerEdited => "server.edited",
+    /// A learner has caught up and votes.
+    ServerPromoted => "server.promoted",
+    ServerRemovalRequested => "server.removal-requested",
+    ServerRemoved => "server.removed",
+    /// A server rests until its disk has space.
+    ServerSteppedAside => "server.stepped-aside",
+    ServerReturned => "server.returned",
+    /// A server's chain of events is not that of the others.
+    ServerDiverged => "server.diverged",
     /// Sealed events left the event log; `segment` names where they are.
     ClusterEventsArchived => "cluster.events-archived",
+    /// The first CA was recorded, or another took its place.
+    ClusterCaCreated => "cluster.ca-created",
     TokenCreated => "token.created",
     /// The token got another expiry; its secret stays.
     TokenRenewed => "token.renewed",
@@ -207,14 +230,18 @@ names! {
     ExitCode => "exit_code",
     ExpiresAt => "expires_at",
     Failed => "failed",
+    Forced => "forced",
     Returned => "returned",
     Gate => "gate",
     Healthy => "healthy",
     Holder => "holder",
     Labels => "labels",
+    /// The uses of a join token, and what joiners may claim.
+    Terms => "terms",
     LeftOut => "left_out",
     Lost => "lost",
     MaxFailures => "max_failures",
+    Manifest => "manifest",
     Phase => "phase",
     Pipeline => "pipeline",
     Purpose => "purpose",

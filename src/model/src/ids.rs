@@ -38,6 +38,11 @@ fn is_name(text: &str) -> bool {
 #[serde(transparent)]
 pub struct AgentId(pub String);
 
+/// Id of a gateway: 32 random hexadecimal digits, made once and saved with its table.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct GatewayId(pub String);
+
 macro_rules! names {
     ($($(#[$doc:meta])* $name:ident, $expected:literal;)*) => {$(
         $(#[$doc])*
@@ -85,6 +90,8 @@ names! {
     ServiceName, "a service's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a target.
     TargetName, "a target's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
+    /// Name of a server.
+    ServerName, "a server's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a runner.
     RunnerName, "a runner's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a receiver of notifications.
@@ -153,6 +160,17 @@ impl TokenId {
     /// The id of the token whose secret has this hash.
     pub fn of(hash: &Digest) -> Self {
         Self(hash.0[..6].iter().fold(0, |id, byte| (id << 8) | u64::from(*byte)))
+    }
+
+    /// A serial number for a certificate of the key with this id: the byte 1, the id, and `random`.
+    pub fn serial(self, random: u64) -> Vec<u8> {
+        [&[1_u8][..], &self.0.to_be_bytes()[2..], &random.to_be_bytes()[..]].concat()
+    }
+
+    /// The id in a serial number as openssl prints it, with or without colons.
+    pub fn of_serial(text: &str) -> Option<Self> {
+        let digits = text.replace(':', "");
+        format!("t{}", digits.strip_prefix("01").filter(|rest| rest.len() == 28)?.get(..12)?).parse().ok()
     }
 }
 

@@ -109,6 +109,10 @@ pub struct LinkClosed;
 
 /// Serves the sessions that `http` accepts. The connection is closed when the session has ended.
 pub trait SessionSink: Send + Sync {
+    /// False once this server has not reached the majority for longer than elections take. Sessions and streams must end then, so that
+    /// their clients look for another server.
+    fn is_in_touch(&self) -> bool;
+
     /// Serves an agent's session until it ends.
     fn agent<'s>(&'s self, link: &'s mut Link<AgentToServer, ServerToAgent>) -> BoxFuture<'s, ()>;
 

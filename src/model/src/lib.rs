@@ -1,7 +1,7 @@
 //! Entities, commands, events and the rules of Groundswell. Pure: no I/O, no clock, no randomness; time and ids arrive inside commands.
 //!
 //! One folder an entity, each with its state, its part of `apply` and the decisions about it:
-//! - `build`, `rollout`, `fleet`, `pipeline`, `release`, `repository`, `routing`, `token`
+//! - `build`, `rollout`, `fleet`, `pipeline`, `release`, `repository`, `routing`, `server`, `token`, `identity`
 //! - `health`: how a deployment is now, by the last reports of its targets
 //! - `pipeline_file`: the sections and keys of `swell.toml`
 //!
@@ -11,6 +11,7 @@
 //! - `check`: safety checks that the simulation removes
 //! - `lifecycle`: the dependents of what is changed, renamed or removed, and the cleanup after it
 //! - `archive`: records that leave state some time after their end
+//! - `backup`: the content that a backup holds, and the record of backups
 //! - `notification`: the events that people are alerted to
 //! - `cluster`, `clock`, `actor_failure`: records of the cluster as a whole
 //! - `interfaces`, `wire`, `service_logs`: traits between crates, and messages between processes
@@ -18,18 +19,21 @@
 pub mod actor_failure;
 pub mod apply;
 pub mod archive;
+pub mod backup;
 pub mod build;
 pub mod change;
 mod check;
 pub mod clock;
 pub mod cluster;
 pub mod command;
+pub mod content;
 pub mod digest;
 pub mod event;
 mod event_kind;
 mod event_seq;
 pub mod fleet;
 pub mod health;
+pub mod identity;
 pub mod ids;
 pub mod interfaces;
 pub mod lifecycle;
@@ -42,6 +46,7 @@ pub mod release;
 pub mod repository;
 pub mod rollout;
 pub mod routing;
+pub mod server;
 pub mod service_logs;
 mod subject;
 pub mod tables;

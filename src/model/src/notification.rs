@@ -33,14 +33,23 @@ pub enum Topic {
     /// A service on a target crashed, fails its probes or does not start.
     FailedInstance,
     LostTarget,
+    /// A server stepped aside for a full disk, or has other events than the rest; or the content store passed a water mark.
+    FailedServer,
     /// A rollout waits until a person promotes or aborts it.
     Approval,
 }
 
 impl Topic {
     /// All topics, in the order of their definition.
-    pub const ALL: [Self; 6] =
-        [Self::FailedBuild, Self::Rollback, Self::Restart, Self::FailedInstance, Self::LostTarget, Self::Approval];
+    pub const ALL: [Self; 7] = [
+        Self::FailedBuild,
+        Self::Rollback,
+        Self::Restart,
+        Self::FailedInstance,
+        Self::LostTarget,
+        Self::FailedServer,
+        Self::Approval,
+    ];
 
     fn of(event: &Event) -> Option<Self> {
         let says = |key, wanted: &str| event.data.get(&key).is_some_and(|value| value == wanted);
@@ -54,6 +63,9 @@ impl Topic {
             EventKind::InstanceFailed => Some(Self::FailedInstance),
             EventKind::FleetInstancesChanged if counts(DataKey::Failed) => Some(Self::FailedInstance),
             EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => Some(Self::LostTarget),
+            EventKind::ServerSteppedAside | EventKind::ServerDiverged | EventKind::ClusterContentLevelChanged => {
+                Some(Self::FailedServer)
+            }
             EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => Some(Self::Approval),
             _ => None,
         }

@@ -22,6 +22,8 @@ pub enum Role {
     Gateway,
     /// The role of runners.
     Runner,
+    /// The role in the certificates and join tokens of servers. Allows nothing on the API.
+    Server,
     /// The role of servers and their actors, which has no token.
     System,
 }
@@ -29,6 +31,9 @@ pub enum Role {
 impl Role {
     /// The roles that a token may have.
     pub const WITH_TOKEN: [Role; 6] = [Role::Admin, Role::Developer, Role::Viewer, Role::Agent, Role::Gateway, Role::Runner];
+
+    /// The roles of machines, which join.
+    pub const JOINING: [Role; 4] = [Role::Server, Role::Agent, Role::Gateway, Role::Runner];
 
     /// The stable name.
     pub const fn name(self) -> &'static str {
@@ -39,6 +44,7 @@ impl Role {
             Role::Agent => "agent",
             Role::Gateway => "gateway",
             Role::Runner => "runner",
+            Role::Server => "server",
             Role::System => "system",
         }
     }

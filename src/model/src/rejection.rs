@@ -10,8 +10,10 @@ use crate::{
     archive::ArchiveRejection,
     clock::CLOCK_CONFIRM_AFTER,
     event::Subject,
+    identity::IdentityRejection,
     ids::{EnvironmentName, Epoch, PipelineName, PortName, ReleaseId, RepositoryName, RolloutId, ServiceName, TargetName},
     lifecycle::Blocker,
+    server::ServerRejection,
     tables::{SCAN_RECORDS_MAX, TablesError},
 };
 
@@ -30,6 +32,18 @@ pub enum RuleError {
 
 impl From<ArchiveRejection> for RuleError {
     fn from(rejection: ArchiveRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<IdentityRejection> for RuleError {
+    fn from(rejection: IdentityRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<ServerRejection> for RuleError {
+    fn from(rejection: ServerRejection) -> Self {
         Self::Rejected(rejection.into())
     }
 }
@@ -91,9 +105,15 @@ pub enum Rejection {
     /// A revoked token never becomes valid again, and changes no other token.
     #[error("{0} was revoked")]
     TokenRevoked(Subject),
+    /// A join, a renewal or a new CA is refused.
+    #[error(transparent)]
+    Identity(#[from] IdentityRejection),
     /// The command is of a leader that was deposed.
     #[error("sent in epoch {sent:?}, but epoch {now:?} has begun")]
     StaleEpoch { sent: Epoch, now: Epoch },
+    /// A change of the servers is not possible, or not safe.
+    #[error(transparent)]
+    Server(#[from] ServerRejection),
     /// The command is of an attempt that is not, or no longer, the live one.
     #[error("{0}'s attempt {1} is not the live one")]
     StaleAttempt(Subject, u32),
@@ -234,8 +254,10 @@ impl Rejection {
             Rejection::Exists(_) => "exists",
             Rejection::Invalid { .. } => "invalid",
             Rejection::Illegal { .. } => "illegal_transition",
+            Rejection::Identity(rejection) => rejection.code(),
             Rejection::TokenRevoked(_) => "token_revoked",
             Rejection::StaleEpoch { .. } => "stale_epoch",
+            Rejection::Server(rejection) => rejection.code(),
             Rejection::StaleAttempt(..) => "stale_attempt",
             Rejection::RevisionChanged { .. } => "revision_changed",
             Rejection::IdempotencyKeyReused => "idempotency_key_reused",
@@ -281,6 +303,7 @@ impl Rejection {
                 "`swell pipeline ls` lists them; `swell pipeline create` registers one".into()
             }
             Rejection::NotFound(Subject::Token(_)) => "`swell token ls` lists them".into(),
+            Rejection::Identity(rejection) => rejection.hint(),
             Rejection::TokenRevoked(_) => "an administrator makes a new one with `swell token create`".into(),
             Rejection::NotFound(Subject::Environment(_)) => "`swell env ls` lists them; `swell env create` makes one".into(),
             Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
@@ -290,6 +313,7 @@ impl Rejection {
             Rejection::Archive(_) => "nothing: the leader's archiver tries again".into(),
             Rejection::Illegal { subject, .. } => format!("`swell status {}` shows where it is", id_of(subject)),
             Rejection::StaleEpoch { .. } | Rejection::StaleAttempt(..) => "nothing: whoever took over goes on".into(),
+            Rejection::Server(rejection) => rejection.hint(),
             Rejection::RevisionChanged { .. } => "look again, then repeat the command if it still applies".into(),
             Rejection::IdempotencyKeyReused => "a key is for one request and its retries: choose a new one, such as a UUID".into(),
             Rejection::RefMoved { .. } => "fetch, merge or rebase, and push again".into(),

@@ -19,12 +19,16 @@ pub use memory::MemoryTables;
 pub enum Table {
     /// The record of the cluster as a whole.
     Cluster,
+    /// The record of all servers.
+    Servers,
     /// Tokens, by id.
     Tokens,
     /// Ids of tokens, by the name of their holder.
     TokensByName,
     /// Ids of the tokens of machines and of people, by expiry.
     TokensByExpiry,
+    /// The cluster's certificate authority.
+    Authority,
     Repositories,
     /// Refs of hosted repositories.
     Refs,
@@ -85,6 +89,7 @@ pub enum Table {
     /// Sets of targets by their last reports on a pipeline, by chunk of targets.
     ObservedTargets,
     Runners,
+    Gateways,
     /// Actors that keep failing, by subject.
     ActorFailures,
     /// Positions of receivers of notifications in the event log.
@@ -113,6 +118,8 @@ pub enum Table {
     ArchiveEntries,
     /// Segments of the archive.
     ArchiveSegments,
+    /// The record of backups and exports of the seal key.
+    BackupStatus,
     /// Builds, by pipeline.
     BuildsByPipeline,
     /// Artifacts, by pipeline.
@@ -125,11 +132,13 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 55] = [
+    pub const ALL: [Table; 59] = [
         Table::Cluster,
+        Table::Servers,
         Table::Tokens,
         Table::TokensByName,
         Table::TokensByExpiry,
+        Table::Authority,
         Table::Repositories,
         Table::Refs,
         Table::Bundles,
@@ -163,6 +172,7 @@ impl Table {
         Table::TargetAttributes,
         Table::ObservedTargets,
         Table::Runners,
+        Table::Gateways,
         Table::ActorFailures,
         Table::NotificationCursors,
         Table::IdempotencyKeys,
@@ -177,6 +187,7 @@ impl Table {
         Table::ArtifactExpiries,
         Table::ArchiveEntries,
         Table::ArchiveSegments,
+        Table::BackupStatus,
         Table::BuildsByPipeline,
         Table::ArtifactsByPipeline,
         Table::BuildCounts,
@@ -187,9 +198,11 @@ impl Table {
     pub const fn name(self) -> &'static str {
         match self {
             Table::Cluster => "cluster",
+            Table::Servers => "servers",
             Table::Tokens => "tokens",
             Table::TokensByName => "tokens_by_name",
             Table::TokensByExpiry => "tokens_by_expiry",
+            Table::Authority => "authority",
             Table::Repositories => "repositories",
             Table::Refs => "refs",
             Table::Bundles => "bundles",
@@ -223,6 +236,7 @@ impl Table {
             Table::TargetAttributes => "target_attributes",
             Table::ObservedTargets => "observed_targets",
             Table::Runners => "runners",
+            Table::Gateways => "gateways",
             Table::ActorFailures => "actor_failures",
             Table::NotificationCursors => "notification_cursors",
             Table::IdempotencyKeys => "idempotency_keys",
@@ -237,6 +251,7 @@ impl Table {
             Table::ArtifactExpiries => "artifact_expiries",
             Table::ArchiveEntries => "archive_entries",
             Table::ArchiveSegments => "archive_segments",
+            Table::BackupStatus => "backup_status",
             Table::BuildsByPipeline => "builds_by_pipeline",
             Table::ArtifactsByPipeline => "artifacts_by_pipeline",
             Table::BuildCounts => "build_counts",

@@ -69,6 +69,11 @@ impl Presence {
         &self.connected
     }
 
+    /// The connected targets of each server that has some.
+    pub fn by_server(&self) -> &BTreeMap<u64, RoaringBitmap> {
+        &self.servers
+    }
+
     /// The targets that the leader declared lost and that have not connected since.
     pub fn lost(&self) -> &RoaringBitmap {
         &self.lost

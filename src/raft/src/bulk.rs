@@ -4,8 +4,9 @@
 use std::path::Path;
 
 use super::{
+    error::Error,
+    folder::{EVENTS, LOG, SNAPSHOTS, STATE},
     format::{first_vote, sole_voter},
-    node::{EVENTS, Error, LOG, SNAPSHOTS, STATE},
 };
 use swell_model::{
     apply::apply,

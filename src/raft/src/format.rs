@@ -10,20 +10,20 @@ use std::{
 use openraft::{BasicNode, EntryPayload, impls::leader_id_std::LeaderId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::types::{Commands, Entry, LogId, Membership, Vote};
+use super::types::{Commands, Entry, LogId, Membership, Ticket, Vote};
 use swell_model::command::Command;
 use swell_storage::codec;
 
 /// A log id.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct IdRecord {
+pub struct IdRecord {
     term: u64,
     index: u64,
 }
 
 /// The vote of this server.
 #[derive(Debug, Serialize, Deserialize)]
-struct VoteRecord {
+pub struct VoteRecord {
     term: u64,
     node: u64,
     /// Whether a majority voted for the same.
@@ -46,10 +46,17 @@ enum PayloadRecord<'a> {
     Members(MembersRecord),
 }
 
+/// An entry of the log.
 #[derive(Debug, Serialize, Deserialize)]
-struct EntryRecord<'a> {
+pub struct EntryRecord<'a> {
     id: IdRecord,
     payload: PayloadRecord<'a>,
+    #[serde(default, skip_serializing_if = "is_unset")]
+    ticket: Ticket,
+}
+
+fn is_unset(ticket: &Ticket) -> bool {
+    *ticket == Ticket::default()
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -76,28 +83,42 @@ pub fn decode_id(bytes: &[u8]) -> io::Result<LogId> {
 }
 
 pub fn encode_vote(vote: &Vote) -> io::Result<Vec<u8>> {
-    encode(&VoteRecord { term: vote.leader_id.term, node: vote.leader_id.voted_for, elected: vote.committed })
+    encode(&vote_record(vote))
 }
 
 pub fn decode_vote(bytes: &[u8]) -> io::Result<Vote> {
-    let VoteRecord { term, node, elected } = decode(bytes)?;
-    Ok(Vote { leader_id: LeaderId { term, voted_for: node }, committed: elected })
+    decode(bytes).map(vote_of)
+}
+
+pub fn vote_record(vote: &Vote) -> VoteRecord {
+    VoteRecord { term: vote.leader_id.term, node: vote.leader_id.voted_for, elected: vote.committed }
+}
+
+pub fn vote_of(VoteRecord { term, node, elected }: VoteRecord) -> Vote {
+    Vote { leader_id: LeaderId { term, voted_for: node }, committed: elected }
 }
 
 pub fn encode_entry(entry: &Entry) -> io::Result<Vec<u8>> {
-    let payload = match &entry.payload {
-        EntryPayload::Blank => PayloadRecord::Blank,
-        EntryPayload::Normal(Commands(commands)) => PayloadRecord::Commands(Cow::Borrowed(commands)),
-        EntryPayload::Membership(members) => PayloadRecord::Members(members_record(members)),
-    };
-    encode(&EntryRecord { id: id_record(entry.log_id), payload })
+    encode(&entry_record(entry))
 }
 
 pub fn decode_entry(bytes: &[u8]) -> io::Result<Entry> {
-    let EntryRecord { id, payload } = decode(bytes)?;
+    entry_of(decode(bytes)?)
+}
+
+pub fn entry_record(entry: &Entry) -> EntryRecord<'_> {
+    let (payload, ticket) = match &entry.payload {
+        EntryPayload::Blank => (PayloadRecord::Blank, Ticket::default()),
+        EntryPayload::Normal(group) => (PayloadRecord::Commands(Cow::Borrowed(group.commands.as_slice())), group.ticket),
+        EntryPayload::Membership(members) => (PayloadRecord::Members(members_record(members)), Ticket::default()),
+    };
+    EntryRecord { id: id_record(entry.log_id), payload, ticket }
+}
+
+pub fn entry_of(EntryRecord { id, payload, ticket }: EntryRecord<'_>) -> io::Result<Entry> {
     let payload = match payload {
         PayloadRecord::Blank => EntryPayload::Blank,
-        PayloadRecord::Commands(commands) => EntryPayload::Normal(Commands(commands.into_owned().into())),
+        PayloadRecord::Commands(commands) => EntryPayload::Normal(Commands { ticket, commands: commands.into_owned().into() }),
         PayloadRecord::Members(members) => EntryPayload::Membership(members_of(members)?),
     };
     Ok(Entry { log_id: id_of(id), payload })
@@ -140,11 +161,11 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     codec::decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-fn id_record(id: LogId) -> IdRecord {
+pub fn id_record(id: LogId) -> IdRecord {
     IdRecord { term: id.leader_id.term, index: id.index }
 }
 
-fn id_of(record: IdRecord) -> LogId {
+pub fn id_of(record: IdRecord) -> LogId {
     LogId::new_term_index(record.term, record.index)
 }
 
@@ -203,8 +224,13 @@ mod tests {
             membership: Membership::new(Some(LogId::new_term_index(1, 0)), members()),
         };
         let vote = Vote { leader_id: LeaderId { term: 2, voted_for: 3 }, committed: true };
-        let entries =
-            [EntryPayload::Blank, EntryPayload::Normal(Commands([command()].into())), EntryPayload::Membership(members())];
+        let commands = |ticket| EntryPayload::Normal(Commands { ticket, commands: vec![command()].into() });
+        let entries = [
+            EntryPayload::Blank,
+            commands(Ticket::default()),
+            EntryPayload::Membership(members()),
+            commands(Ticket { run: 1, number: 2 }),
+        ];
         let mut written = vec![
             ("id", encode_id(LogId::new_term_index(2, 9)).unwrap()),
             ("vote", encode_vote(&vote).unwrap()),

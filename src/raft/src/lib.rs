@@ -1,36 +1,61 @@
 //! Consensus: openraft over storage, the network between servers, and the node as everyone else sees it. Nothing outside knows openraft.
 //!
 //! - `node`: the node as everyone else sees it: propose, read, follow
-//! - `options`, `status`, `health`: how it is tuned, whether it leads, and why it stopped
+//! - `options`, `status`, `health`, `error`: how it is tuned, whether it leads, and why it stopped
 //! - `proposer`: groups waiting commands into log entries
+//! - `writes`, `progress`, `clocks`: gets an entry into the log once, whoever leads, with the time of the majority
+//! - `reads`: linearizable reads on any server
+//! - `members`: who takes part, and who leads
+//! - `consensus`: the running instance of openraft, which those share
+//! - `folder`: opens the databases
 //! - `machine`: applies entries, takes and installs snapshots
 //! - `feed`: applied changes, for projections and actors
 //! - `log_store`, `recent`: openraft's log storage, and its newest entries in memory
-//! - `network`: messages between servers
+//! - `messages`, `network`, `replica`, `elections`: Raft between servers, its sender, and who answers
+//! - `snapshot_files`, `event_backfill`: state and events for a server that was away for long
 //! - `types`, `format`: openraft with our types, and what is kept of it on disk
+//! - `survey`: asks the servers how they are
 //! - `threads`: threads that consensus shares with nobody
+//! - `offline`: changes the folder of a node that does not run, for a restore or recovery
 //! - `bulk`: fills a folder with a long history, for benchmarks
 
 pub mod bulk;
+mod clocks;
+mod consensus;
+mod elections;
+mod error;
+mod event_backfill;
 mod feed;
+mod folder;
 mod format;
 mod health;
 mod log_store;
 mod machine;
+mod members;
+mod messages;
 mod network;
 mod node;
+pub mod offline;
 mod options;
+mod progress;
 mod proposer;
+mod reads;
 mod recent;
+mod replica;
+mod snapshot_files;
 mod status;
+mod survey;
 mod threads;
 mod types;
+mod writes;
 
 #[cfg(test)]
 mod tests;
 
+pub use error::Error;
 pub use feed::{ChangeFeed, FeedItem};
-pub use node::{Error, Node};
+pub use members::{Member, Members, MembersChange, MembersError};
+pub use node::Node;
 pub use options::Options;
 pub use status::{Leadership, Status};
 pub use swell_storage::{EventStore, EventsError, View};

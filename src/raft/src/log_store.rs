@@ -7,6 +7,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use futures::{Stream, TryStreamExt as _, stream};
 use openraft::{
     OptionalSend, RaftLogReader,
     entry::RaftEntry,
@@ -21,8 +22,8 @@ use super::{
 };
 use swell_storage::{EventStore, StateStore, log::RaftLog};
 
-/// Most bytes of entries in one replication message; a larger entry goes alone.
-const READ_BYTES_MAX: usize = 4 << 20;
+/// Most bytes of entries that are read at once, to be sent or applied; a larger entry goes alone.
+const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The log, and the databases that must be on disk before entries are purged.
 #[derive(Clone)]
@@ -70,6 +71,20 @@ impl RaftLogReader<Types> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.read(start..end, READ_BYTES_MAX).await
+    }
+
+    /// In pieces: a server that catches up may have its whole log to apply.
+    async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    where
+        R: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let store = &*self;
+        let pieces = stream::try_unfold(half_open(&range), move |left| async move {
+            let piece = if left.is_empty() { Vec::new() } else { store.read(left.clone(), READ_BYTES_MAX).await? };
+            let rest = piece.last().map(|last| last.log_id.index + 1..left.end);
+            io::Result::Ok(rest.map(|rest| (stream::iter(piece.into_iter().map(io::Result::Ok)), rest)))
+        });
+        Box::pin(pieces.try_flatten())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

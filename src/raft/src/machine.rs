@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend,
     entry::RaftEntry,
-    storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine},
+    storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine},
 };
 use tokio::{sync::watch, task::spawn_blocking};
 
@@ -21,7 +21,8 @@ use super::{
     feed::Publisher,
     format::{Position, decode_position, encode_position},
     health::Health,
-    types::{Answers, Commands, Entry, LogId, Membership, Snapshot, SnapshotMeta, Types},
+    progress::Progress,
+    types::{Answers, Commands, Entry, LogId, Membership, Snapshot, SnapshotMeta, Ticket, Types},
 };
 use swell_model::{
     apply::apply,
@@ -41,7 +42,8 @@ use swell_storage::{
 /// Most entries of one transaction: it is in memory until it is committed.
 const BATCH_ENTRIES_MAX: usize = 64;
 
-fn position(db: &StateDb) -> io::Result<Position> {
+/// How far `db` has come.
+pub(super) fn position(db: &StateDb) -> io::Result<Position> {
     position_of(&db.applied()?.unwrap_or_default())
 }
 
@@ -60,15 +62,13 @@ pub struct Machine {
     flushed: FlushedLog,
     pub last_event: watch::Sender<EventSeq>,
     pub feed: Publisher,
+    pub progress: Arc<Progress>,
     /// The thread that removes forgotten events: a day of them takes longer than applying may wait.
     forgetter: Arc<Mutex<Option<JoinHandle<()>>>>,
     pub health: Arc<Health>,
 }
 
 pub type Raft = openraft::Raft<Types, Machine>;
-
-/// The responder of an entry's proposer (`None` on a follower) and the answers for it.
-type Answered = (Option<ApplyResponder<Types>>, Answers);
 
 impl Machine {
     pub fn new(
@@ -81,7 +81,7 @@ impl Machine {
     ) -> io::Result<Self> {
         let last_event = watch::Sender::new(EventSeq::default());
         let (feed, forgetter) = (Publisher::new(feed_bytes_max), Arc::default());
-        let machine = Self { state, snapshots, events, flushed, last_event, feed, forgetter, health };
+        let machine = Self { state, snapshots, events, flushed, last_event, feed, progress: Arc::default(), forgetter, health };
         machine.announce()?;
         Ok(machine)
     }
@@ -92,6 +92,7 @@ impl Machine {
         self.events.show_up_to(last);
         self.forget_events(events_archived_to)?;
         self.last_event.send_if_modified(|seen| std::mem::replace(seen, last) != last);
+        self.progress.skipped(position(&self.state.current())?.last);
         Ok(())
     }
 
@@ -135,10 +136,11 @@ impl Machine {
         let db = self.state.current();
         let mut tx = db.transaction();
         let before: Cluster = tx.get(&Key::all()).map_err(io::Error::other)?.unwrap_or_default();
-        let mut answered: Vec<Answered> = Vec::with_capacity(batch.len());
+        let (mut answers, mut responders) = (Vec::new(), Vec::new());
         let mut applied = AppliedBatch::default();
         for (entry, responder) in batch {
-            answered.push((responder, apply_entry(&mut tx, &mut position, &mut applied, entry)?));
+            answers.extend(apply_entry(&mut tx, &mut position, &mut applied, entry)?);
+            responders.extend(responder);
         }
         applied.index = position.last.map_or(0, |last| last.index);
         // Before state: whoever dies in between applies the batch again, and writes the same events.
@@ -157,11 +159,8 @@ impl Machine {
             });
         }
         // From this thread: whoever proposed need not wait until openraft's task runs again.
-        for (responder, answers) in answered {
-            if let Some(responder) = responder {
-                responder.send(answers);
-            }
-        }
+        self.progress.applied(position.last, answers);
+        responders.into_iter().for_each(|responder| responder.send(()));
         let forgotten = applied.changes.iter().rev().find_map(|change| match change {
             Change::Cluster(cluster) => Some(cluster.events_archived_to),
             _ => None,
@@ -195,16 +194,21 @@ impl Machine {
 }
 
 /// Applies one entry: each of its commands, or none of what a rejected one had begun to write.
-fn apply_entry(tx: &mut StateTx<'_>, position: &mut Position, batch: &mut AppliedBatch, entry: Entry) -> io::Result<Answers> {
+pub(super) fn apply_entry(
+    tx: &mut StateTx<'_>,
+    position: &mut Position,
+    batch: &mut AppliedBatch,
+    entry: Entry,
+) -> io::Result<Option<(Ticket, Answers)>> {
     let id = entry.log_id();
     position.last = Some(id);
-    let commands = match entry.payload {
-        EntryPayload::Blank => return Ok(Answers::default()),
+    let Commands { ticket, commands } = match entry.payload {
+        EntryPayload::Blank => return Ok(None),
         EntryPayload::Membership(membership) => {
             position.membership = Membership::new(Some(id), membership);
-            return Ok(Answers::default());
+            return Ok(None);
         }
-        EntryPayload::Normal(Commands(commands)) => commands,
+        EntryPayload::Normal(commands) => commands,
     };
     let mut next = EventSeq { index: id.index, ordinal: 0 };
     let mut answers = Vec::with_capacity(commands.len());
@@ -225,11 +229,11 @@ fn apply_entry(tx: &mut StateTx<'_>, position: &mut Position, batch: &mut Applie
             Err(RuleError::Tables(error)) => return Err(io::Error::other(error)),
         }
     }
-    Ok(Answers(answers))
+    Ok(Some((ticket, answers)))
 }
 
 /// A snapshot with what openraft wants to know of it, read from the snapshot itself.
-fn describe(dir: SnapshotDir) -> io::Result<Snapshot> {
+pub fn describe(dir: SnapshotDir) -> io::Result<Snapshot> {
     let position = position_of(&dir.applied()?)?;
     let meta = SnapshotMeta { last_log_id: position.last, last_membership: position.membership };
     Ok(Snapshot { meta, snapshot: dir })

@@ -1,62 +1,263 @@
-//! The network between servers, as openraft sees it. For now a cluster has one voter and nobody to talk to.
+//! openraft's network over the peer port: the side that sends. `replica` and `elections` answer.
 
-use std::io;
-
-use openraft::{
-    AnyError, BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
-    errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::RPCOption,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
+use std::{
+    collections::BTreeSet,
+    io,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::{Duration, Instant},
 };
 
-use super::types::{Snapshot, Types, Vote};
+use bytes::Bytes;
+use futures::{
+    Stream, StreamExt as _, TryFutureExt as _,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
+use openraft::{
+    BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    alias::WatchReceiverOf,
+    async_runtime::watch::WatchReceiver as _,
+    errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::RPCOption,
+    raft::{
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    },
+};
+use swell_peers::Peers;
 use swell_storage::checkpoint::SnapshotDir;
+use tokio::sync::mpsc;
 
-/// A network without peers.
-pub struct NoPeers;
+use crate::{
+    consensus::since_majority,
+    format::{entry_record, id_of, id_record, vote_of},
+    messages::{
+        APPEND, Append, Appended, Candidacy, Replication, SNAPSHOT, SnapshotOffer, TRANSFER, Transfer, VOTE, frame, frames,
+    },
+    snapshot_files,
+    types::{Metrics, Snapshot, Types, Vote},
+};
 
-impl RaftNetworkFactory<Types> for NoPeers {
-    type Network = NoPeers;
+/// Most appends that a follower has not answered. Entries that come meanwhile go together in the next.
+const APPENDS_IN_FLIGHT_MAX: usize = 4;
+/// Time for a follower to answer an append.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(20);
+/// Election time-outs without an answer from a majority after which a leader says so.
+const MAJORITY_TIMEOUTS: u32 = 4;
+/// Pause after a server could not store a snapshot, as with a full disk.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(2);
 
-    async fn new_client(&mut self, _: u64, _: &BasicNode) -> NoPeers {
-        NoPeers
+type Request = AppendEntriesRequest<Types>;
+type Responses<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+
+/// The ways to all other servers. Cheap to clone.
+#[derive(Clone)]
+pub struct Network {
+    peers: Option<Peers>,
+    election_timeout: Duration,
+    /// Set once openraft runs.
+    pub metrics: Arc<OnceLock<WatchReceiverOf<Types, Metrics>>>,
+    /// Servers whose failure was logged, and that have not answered since.
+    failing: Arc<Mutex<BTreeSet<u64>>>,
+}
+
+impl Network {
+    pub fn new(peers: Option<Peers>, election_timeout: Duration) -> Self {
+        Self { peers, election_timeout, metrics: Arc::default(), failing: Arc::default() }
     }
 }
 
-/// openraft's error for a peer that cannot be reached.
-pub fn unreachable(why: &str) -> Unreachable<Types> {
-    Unreachable::new(&AnyError::new(&io::Error::other(why.to_owned())))
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Link;
+
+    async fn new_client(&mut self, to: u64, _: &BasicNode) -> Link {
+        Link { network: self.clone(), to, made: Instant::now() }
+    }
 }
 
-const NO_PEERS: &str = "this server has no way to other servers yet";
+/// The way to one server. A leader makes new ones when it is elected.
+pub struct Link {
+    network: Network,
+    to: u64,
+    made: Instant,
+}
 
-impl RaftNetworkV2<Types> for NoPeers {
+impl Link {
+    fn peers(&self) -> io::Result<&Peers> {
+        self.network.peers.as_ref().ok_or_else(|| io::Error::other("this node runs without a network"))
+    }
+
+    fn metrics<T>(&self, read: impl FnOnce(&Metrics) -> Option<T>) -> Option<T> {
+        read(&self.network.metrics.get()?.borrow_watched())
+    }
+
+    /// Logs the first failure and the first answer after it, and returns openraft's kind of error.
+    fn noted<T>(&self, result: io::Result<T>) -> Result<T, Unreachable<Types>> {
+        let mut failing = self.network.failing.lock().unwrap_or_else(PoisonError::into_inner);
+        match &result {
+            Ok(_) if failing.remove(&self.to) => tracing::info!(server = self.to, "server answers again"),
+            Err(error) if failing.insert(self.to) => tracing::warn!(server = self.to, %error, "server does not answer"),
+            _ => {}
+        }
+        result.map_err(|error| Unreachable::new(&error))
+    }
+
+    fn replication(&self, vote: &Vote) -> Replication {
+        let term = vote.leader_id.term;
+        let acknowledged = self.metrics(|metrics| {
+            let matched = metrics.replication.as_ref().filter(|_| metrics.current_term == term)?.get(&self.to)?;
+            // Nobody becomes a voter before it has an entry.
+            let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == self.to);
+            matched.map(|id| id.index).or(is_voter.then_some(0))
+        });
+        Replication { term, acknowledged }
+    }
+
+    fn encode(&self, request: &Request) -> io::Result<Bytes> {
+        let without_majority = self.metrics(since_majority).unwrap_or_else(|| self.made.elapsed());
+        frame(&Append {
+            previous: request.prev_log_id.map(id_record),
+            committed: request.leader_commit.map(id_record),
+            entries: request.entries.iter().map(entry_record).collect(),
+            has_majority: without_majority < self.network.election_timeout * MAJORITY_TIMEOUTS,
+        })
+    }
+
+    /// Begins a stream of appends with `first`.
+    fn pipeline<S>(&self, first: &Request, requests: S) -> Pipeline<'_, S> {
+        let (outgoing, mut queued) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
+        let bytes = stream::iter([self.encode(first)]).chain(stream::poll_fn(move |context| queued.poll_recv(context))).boxed();
+        let replication = self.replication(&first.vote);
+        let opened = async move {
+            let (accepted, bytes) =
+                self.peers()?.stream(self.to, &APPEND, &replication, bytes).await.map_err(io::Error::other)?;
+            accepted.map(|()| frames::<Appended>(bytes)).map_err(io::Error::other)
+        };
+        Pipeline { link: self, requests, outgoing: Some(outgoing), answers: opened.try_flatten_stream().boxed(), in_flight: 1 }
+    }
+
+    async fn ask_for_vote(&self, request: VoteRequest<Types>, is_pre_vote: bool) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let (term, last) = (request.vote.leader_id.term, request.last_log_id.map(id_record));
+        let candidacy = Candidacy { term, last, is_pre_vote, is_transfer: request.leadership_transfer };
+        let asked = async { self.peers()?.call(self.to, &VOTE, &candidacy).await.map_err(io::Error::other) };
+        let ballot = self.noted(asked.await)?.ok_or_else(|| Unreachable::<Types>::new(&io::Error::other("it abstains")))?;
+        Ok(VoteResponse::new(vote_of(ballot.vote), ballot.last.map(id_of), ballot.granted))
+    }
+
+    async fn send_snapshot(&self, vote: Vote, snapshot: SnapshotDir) -> io::Result<Vote> {
+        let offer = SnapshotOffer { replication: self.replication(&vote), manifest: snapshot.manifest().clone() };
+        let bytes = snapshot_files::read(&snapshot).await?;
+        let (installed, _) = self.peers()?.stream(self.to, &SNAPSHOT, &offer, bytes).await.map_err(io::Error::other)?;
+        if installed.is_err() {
+            tokio::time::sleep(SNAPSHOT_RETRY).await;
+        }
+        installed.map(vote_of).map_err(io::Error::other)
+    }
+}
+
+/// Appends that leave before earlier ones are answered. It takes openraft's requests itself instead of handing them to the connection:
+/// their stream holds a lock that must be free as soon as openraft drops the answers.
+struct Pipeline<'s, S> {
+    link: &'s Link,
+    requests: S,
+    /// `None` after the last request.
+    outgoing: Option<mpsc::Sender<io::Result<Bytes>>>,
+    answers: BoxStream<'s, io::Result<Appended>>,
+    in_flight: usize,
+}
+
+impl<S: Stream<Item = Request> + Unpin> Pipeline<'_, S> {
+    /// Sends what may go until the next answer comes. `None` when all requests are answered.
+    async fn next_answer(&mut self) -> io::Result<Option<StreamAppendResult<Types>>> {
+        loop {
+            let is_open = self.outgoing.is_some();
+            let answer = tokio::select! {
+                biased;
+                request = self.requests.next(), if is_open && self.in_flight < APPENDS_IN_FLIGHT_MAX => {
+                    self.send(request);
+                    continue;
+                }
+                answer = self.answers.next() => answer.transpose()?,
+                () = tokio::time::sleep(APPEND_TIMEOUT), if self.in_flight > 0 || !is_open => {
+                    return Err(io::ErrorKind::TimedOut.into());
+                }
+            };
+            let answer = match answer {
+                None if self.in_flight == 0 && !is_open => return Ok(None),
+                Some(answer) if self.in_flight > 0 => answer,
+                _ => return Err(io::Error::other("it stopped taking entries")),
+            };
+            self.in_flight -= 1;
+            return Ok(Some(match answer {
+                Appended::Matched(last) => Ok(last.map(id_of)),
+                Appended::Conflict(missing) => Err(StreamAppendError::Conflict(id_of(missing))),
+                Appended::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_of(vote))),
+            }));
+        }
+    }
+
+    fn send(&mut self, request: Option<Request>) {
+        self.in_flight += usize::from(request.is_some());
+        // Where the connection takes no more, the answers that are still to come say why.
+        self.outgoing.take_if(|outgoing| request.is_none_or(|request| outgoing.try_send(self.link.encode(&request)).is_err()));
+    }
+}
+
+impl RaftNetworkV2<Types> for Link {
     type SnapshotData = SnapshotDir;
 
-    async fn append_entries(
-        &mut self,
-        _: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Err(unreachable(NO_PEERS).into())
+    async fn append_entries(&mut self, request: Request, _: RPCOption) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let answer = self.pipeline(&request, stream::empty::<Request>()).next_answer().await;
+        Ok(self.noted(answer.and_then(|answer| answer.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())))?.into())
     }
 
-    async fn vote(&mut self, _: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Err(unreachable(NO_PEERS).into())
+    fn stream_append<'s, S>(&'s mut self, mut requests: S, _: RPCOption) -> BoxFuture<'s, Result<Responses<'s>, RPCError<Types>>>
+    where
+        S: Stream<Item = Request> + OptionalSend + Unpin + 'static,
+    {
+        let link: &'s Self = self;
+        Box::pin(async move {
+            // After a failure, openraft pauses before it gives the first request.
+            let Some(first) = requests.next().await else { return Ok(stream::empty().boxed()) };
+            let responses = stream::try_unfold(link.pipeline(&first, requests), move |mut pipeline| async move {
+                let answer = link.noted(pipeline.next_answer().await)?;
+                Ok::<_, RPCError<Types>>(answer.map(|answer| (answer, pipeline)))
+            });
+            Ok(responses.boxed())
+        })
+    }
+
+    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask_for_vote(request, false).await
     }
 
     /// Without this every request would be granted unasked.
-    async fn pre_vote(&mut self, _: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Err(unreachable(NO_PEERS).into())
+    async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask_for_vote(request, true).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let (term, last) = (request.from_leader().leader_id.term, request.last_log_id().copied().map(id_record));
+        let transfer = Transfer { term, to: *request.to_node_id(), last };
+        let told = async { self.peers()?.call(self.to, &TRANSFER, &transfer).await.map_err(io::Error::other) };
+        self.noted(told.await)?;
+        Ok(Ok(()))
     }
 
     async fn full_snapshot(
         &mut self,
-        _: Vote,
-        _: Snapshot,
-        _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        Err(unreachable(NO_PEERS).into())
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            sent = self.send_snapshot(vote, snapshot.snapshot) => Ok(SnapshotResponse::new(self.noted(sent)?)),
+        }
     }
 }

@@ -1,77 +1,56 @@
 //! The node as everyone else sees it: propose, read, follow. A cheap handle; openraft's task owns the rest.
 
 use std::{
-    cell::Cell,
     collections::BTreeMap,
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-    thread::{self, JoinHandle},
-    time::{Duration, Instant},
+    sync::{Arc, Mutex, PoisonError, Weak},
+    thread::JoinHandle,
+    time::Duration,
 };
 
 use futures::future::BoxFuture;
-use openraft::{
-    BasicNode, Config, RaftNetworkFactory, ReadPolicy, ServerState, SnapshotPolicy, async_runtime::watch::WatchReceiver,
-    errors::RaftError, network::NetSnapshot,
-};
+use openraft::{BasicNode, Config, SnapshotPolicy};
 use tokio::sync::watch;
 
 use super::{
     ChangeFeed, Leadership, Options, Status,
-    format::decode_id,
+    clocks::Clocks,
+    consensus::Consensus,
+    elections::Elections,
+    error::Error,
+    event_backfill,
+    folder::{self, EVENTS, LOG, Opened, SNAPSHOTS, STATE, verify_in_background},
     health::Health,
     log_store::LogStore,
-    machine::{LogBounds, Machine, Raft, reconcile, recover_events},
-    network::NoPeers,
+    machine::{Machine, Raft},
+    members::{self, Members, MembersChange, MembersError},
+    network::Network,
     proposer::Queue,
+    reads::Reads,
+    replica,
     threads::ConsensusThreads,
-    types::{LogId, Types},
 };
 use swell_model::{
     command::Outcome,
     event::EventSeq,
     interfaces::{Proposal, ProposeError, Proposer},
+    server::{Servers, feature_level::check_action},
+    units::Timestamp,
 };
-use swell_storage::{
-    EventStore, StateStore, StorageError, View,
-    checkpoint::{SnapshotDir, SnapshotStore},
-    log::RaftLog,
-    size_of_dir,
-    state::StateDb,
-};
-
-/// How long sending and installing a snapshot may take.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+use swell_peers::Peers;
+use swell_storage::{EventStore, View, log::RaftLog, size_of_dir};
 
 /// How long [`Node::shutdown`] waits for each of its steps.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) const LOG: &str = "raft";
-pub(super) const STATE: &str = "state";
-pub(super) const EVENTS: &str = "events";
-pub(super) const SNAPSHOTS: &str = "snapshots";
-
-/// Why a node cannot start or continue.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// Its folder cannot be read or written.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    /// Its options contradict each other.
-    #[error("failed to start a node with these options: {0}")]
-    Options(String),
-    /// Consensus does not start, or has stopped.
-    #[error("this server has stopped: {0}")]
-    Stopped(String),
-}
-
 struct Shared {
-    options: Options,
-    raft: Raft,
+    consensus: Arc<Consensus>,
     machine: Machine,
     queue: Queue,
-    health: Arc<Health>,
-    leadership: watch::Receiver<Leadership>,
+    clocks: Arc<Clocks>,
+    reads: Arc<Reads>,
+    elections: Arc<Elections>,
+    /// The events as the backfill and its handler hold them; the shutdown waits until they let go.
+    backfilled: Weak<EventStore>,
     /// `None` after the shutdown, which closes it.
     log: Mutex<Option<RaftLog>>,
     /// Reads all of state once; waited for by the shutdown.
@@ -87,60 +66,85 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts the node on its folder; an empty folder becomes a cluster with this node as its one voter.
+    /// Starts a node without a network; an empty folder becomes a cluster with this node as its one voter.
     ///
     /// # Errors
     /// When the folder cannot be used, with the files that are at fault and the way out.
     pub async fn start(options: Options) -> Result<Node, Error> {
-        let alone = BTreeMap::from([(options.node_id, BasicNode::default())]);
-        Self::start_with(options, NoPeers, Some(alone)).await
+        Self::start_with(options, None, Some(BasicNode::default())).await
     }
 
-    /// Starts the node with a network. An empty folder becomes a cluster of `members`, or waits to be added to one.
-    pub(super) async fn start_with<N>(
-        options: Options,
-        network: N,
-        members: Option<BTreeMap<u64, BasicNode>>,
-    ) -> Result<Node, Error>
-    where
-        N: RaftNetworkFactory<Types>,
-        N::Network: NetSnapshot<Types, SnapshotData = SnapshotDir>,
-    {
+    /// Starts the node of a server. On an empty folder it waits until a leader adds it, and never founds a cluster.
+    ///
+    /// # Errors
+    /// Those of [`Node::start`].
+    pub async fn start_with_peers(options: Options, peers: Peers) -> Result<Node, Error> {
+        Self::start_with(options, Some(peers), None).await
+    }
+
+    /// Makes an empty folder that of a cluster's first server, whose peer port is at `address`. Nothing runs afterwards. A folder that was
+    /// founded before stays as it is.
+    ///
+    /// # Errors
+    /// When the folder cannot be used, or belongs to a cluster with other voters.
+    pub async fn found(options: &Options, address: impl Into<String>) -> Result<(), Error> {
+        let node = Self::start_with(options.clone(), None, Some(BasicNode { addr: address.into() })).await?;
+        let applied = node.linearizable_view().await.map(drop);
+        node.shutdown().await?;
+        applied.map_err(stopped)
+    }
+
+    async fn start_with(options: Options, peers: Option<Peers>, founder: Option<BasicNode>) -> Result<Node, Error> {
         let config = Arc::new(config(&options)?);
         let health = Arc::new(Health::new());
-        let data_dir = options.data_dir.clone();
-        let opened = tokio::task::spawn_blocking(move || open(&data_dir)).await;
-        let Opened { log, state, snapshots, events } = opened.map_err(|error| Error::Stopped(error.to_string()))??;
-        let stopped = |error: &dyn std::fmt::Display| Error::Stopped(error.to_string());
+        let its_options = options.clone();
+        let opened = tokio::task::spawn_blocking(move || folder::open(&its_options)).await;
+        let Opened { log, state, snapshots, events } = opened.map_err(stopped)??;
         let (snapshots, feed_bytes_max) = (Arc::new(snapshots), options.feed_bytes_max);
         let machine = Machine::new(state.clone(), snapshots, events.clone(), log.flushed(), feed_bytes_max, Arc::clone(&health))
-            .map_err(|error| stopped(&error))?;
+            .map_err(stopped)?;
         let verifier = verify_in_background(state.current(), Arc::clone(&health))?;
-        let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(|error| stopped(&error))?;
-        let store = LogStore::new(log.clone(), state, events, Arc::clone(&health), is_sole_voter);
+        let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(stopped)?;
+        let store = LogStore::new(log.clone(), state, events.clone(), Arc::clone(&health), is_sole_voter);
         let threads = ConsensusThreads::start().map_err(|error| Error::Stopped(format!("failed to start threads: {error}")))?;
-        let (its_machine, its_options, its_health) = (machine.clone(), options.clone(), Arc::clone(&health));
+        let (its_machine, flushed, events) = (machine.clone(), log.flushed(), Arc::new(events));
+        let backfilled = Arc::downgrade(&events);
         let starting = async move {
-            let stopped = |error: &dyn std::fmt::Display| Error::Stopped(error.to_string());
-            let (machine, node_id) = (its_machine, its_options.node_id);
-            let raft = Raft::new(node_id, config, network, store, machine.clone()).await.map_err(|error| stopped(&error))?;
-            if let Some(members) = members
-                && !raft.is_initialized().await.map_err(|error| stopped(&error))?
+            let (machine, node_id) = (its_machine, options.node_id);
+            if let Some(peers) = &peers {
+                peers.set_consensus_threads(tokio::runtime::Handle::current());
+            }
+            let network = Network::new(peers.clone(), options.election_timeout_min);
+            let raft = Raft::new(node_id, config, network.clone(), store, machine.clone()).await.map_err(stopped)?;
+            network.metrics.get_or_init(|| raft.metrics());
+            // Once this is answered, the metrics show what the folder holds.
+            if !raft.is_initialized().await.map_err(stopped)?
+                && let Some(founder) = founder
             {
-                raft.initialize(members).await.map_err(|error| stopped(&error))?;
+                raft.initialize(BTreeMap::from([(node_id, founder)])).await.map_err(stopped)?;
             }
-            if machine.is_sole_voter(node_id).map_err(|error| stopped(&error))? {
+            if is_sole_voter {
                 // There is nobody else to wait for: the election need not wait for its timeout after a restart.
-                raft.trigger().elect(true).await.map_err(|error| stopped(&error))?;
+                raft.trigger().elect(true).await.map_err(stopped)?;
             }
-            let leadership = follow_leadership(&raft, Arc::clone(&its_health));
-            let queue = Queue::new(raft.clone(), its_options, its_health);
-            Ok::<_, Error>((raft, leadership, queue))
+            let consensus = Consensus::start(options, raft, peers, health, Arc::clone(&machine.progress));
+            replica::serve(&consensus, flushed, Arc::clone(&machine.snapshots));
+            members::serve(&consensus);
+            consensus.spawn(event_backfill::run(Arc::clone(&consensus), events));
+            let clocks = Clocks::start(&consensus);
+            Ok::<_, Error>((
+                Queue::new(&consensus, Arc::clone(&clocks)),
+                clocks,
+                Reads::start(&consensus),
+                Elections::start(&consensus),
+                consensus,
+            ))
         };
         let started = threads.run(starting).await;
-        let (raft, leadership, queue) = started.ok_or_else(|| stopped(&"consensus panicked at its start"))??;
+        let (queue, clocks, reads, elections, consensus) =
+            started.ok_or_else(|| stopped("consensus panicked at its start"))??;
         let (log, verifier) = (Mutex::new(Some(log)), Mutex::new(Some(verifier)));
-        let shared = Shared { options, raft, machine, queue, health, leadership, log, verifier, _threads: threads };
+        let shared = Shared { consensus, machine, queue, clocks, reads, elections, backfilled, log, verifier, _threads: threads };
         Ok(Node { shared: Arc::new(shared) })
     }
 
@@ -152,12 +156,15 @@ impl Node {
     pub async fn shutdown(&self) -> Result<(), Error> {
         let shared = &self.shared;
         // First, since openraft reports its own end as a failure.
-        let before = shared.health.shut_down();
+        let before = shared.consensus.health.shut_down();
         let log = shared.log.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let stopped = tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.raft.shutdown()).await;
+        let stopped = tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.consensus.raft.shutdown()).await;
         // openraft waits for its core, and not for all of its tasks: they may hold the log and the state a little longer.
         let released = async {
-            while shared.machine.state.holders() > 1 || log.as_ref().is_some_and(|log| log.holders() > 1) {
+            while shared.machine.state.holders() > 1
+                || shared.backfilled.strong_count() > 0
+                || log.as_ref().is_some_and(|log| log.holders() > 1)
+            {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
@@ -184,7 +191,17 @@ impl Node {
     /// Waits until the node has stopped, such as for a full disk, and says why. It does not start again by itself: the process must end,
     /// so that a new one finds out whether the cause is gone.
     pub async fn stopped(&self) -> String {
-        self.shared.health.until_stopped().await
+        self.shared.consensus.health.until_stopped().await
+    }
+
+    /// The wall clock of the majority of servers, so that one clock that jumps neither ends nor revives a token.
+    pub fn now(&self) -> Timestamp {
+        self.shared.clocks.now().0
+    }
+
+    /// The id of this server.
+    pub fn id(&self) -> u64 {
+        self.shared.consensus.options.node_id
     }
 
     /// State as this node has applied it: consistent, possibly behind the leader's.
@@ -192,25 +209,68 @@ impl Node {
         self.shared.machine.state.view()
     }
 
-    /// State that includes everything acknowledged before the call, by whichever server. Asks a majority whether this node still
-    /// leads, and trusts no clock.
+    /// State that includes everything acknowledged before the call, by whichever server. Waits for a leader, which asks a majority whether it
+    /// still leads, and trusts no clock.
     ///
     /// # Errors
-    /// [`ProposeError::NoLeader`] where this node does not lead, [`ProposeError::TimedOut`] or [`ProposeError::Stopped`].
+    /// [`ProposeError::NoLeader`] or [`ProposeError::TimedOut`] after the time-out of proposals, or [`ProposeError::Stopped`].
     pub async fn linearizable_view(&self) -> Result<View, ProposeError> {
-        let shared = &self.shared;
-        if let Some(why) = shared.health.stopped() {
-            return Err(ProposeError::Stopped(why));
-        }
-        let ready = shared.raft.ensure_linearizable(ReadPolicy::ReadIndex);
-        match tokio::time::timeout(shared.options.propose_timeout, ready).await {
-            Err(_) => Err(ProposeError::TimedOut),
-            Ok(Err(RaftError::APIError(_))) => Err(ProposeError::NoLeader),
-            Ok(Err(RaftError::Fatal(fatal))) => {
-                Err(ProposeError::Stopped(shared.health.stopped().unwrap_or_else(|| fatal.to_string())))
-            }
-            Ok(Ok(_)) => Ok(self.view()),
-        }
+        self.shared.consensus.bounded(self.shared.reads.catch_up()).await?;
+        Ok(self.view())
+    }
+
+    /// State that includes the log entry at `index`.
+    ///
+    /// # Errors
+    /// Those of [`Node::linearizable_view`].
+    pub async fn wait_applied(&self, index: u64) -> Result<View, ProposeError> {
+        self.shared.consensus.bounded(self.shared.machine.progress.reached(index)).await?;
+        Ok(self.view())
+    }
+
+    /// The other servers; `None` for a node without a network.
+    pub fn peers(&self) -> Option<&Peers> {
+        self.shared.consensus.peers.as_ref()
+    }
+
+    /// Whether a leader that has a majority, which may be this server, was heard of lately. False until the first; stays true during an
+    /// ordinary election.
+    pub fn in_touch(&self) -> watch::Receiver<bool> {
+        self.shared.consensus.in_touch.subscribe()
+    }
+
+    /// The members as this server's log has them: none before it was added.
+    pub fn local_members(&self) -> Members {
+        self.shared.consensus.metrics(Members::of)
+    }
+
+    /// The members as the leader sees them.
+    ///
+    /// # Errors
+    /// When no leader with a majority answers within a few election time-outs.
+    pub async fn members(&self) -> Result<Members, MembersError> {
+        members::read(&self.shared.consensus).await
+    }
+
+    /// Makes `change` if the membership still has `version`. A change that was made already succeeds.
+    ///
+    /// # Errors
+    /// When the membership is another one, the change does not fit it, or no leader answers.
+    pub async fn change_members(&self, version: u64, change: MembersChange) -> Result<(), MembersError> {
+        members::change(&self.shared.consensus, version, change).await
+    }
+
+    /// Makes the voter `to` the leader. Proposals and reads wait meanwhile, and none fails.
+    ///
+    /// # Errors
+    /// When it is no voter, is not up to date, or does not take over.
+    pub async fn transfer_leadership(&self, to: u64) -> Result<(), MembersError> {
+        members::transfer(&self.shared.consensus, to).await
+    }
+
+    /// Keeps this server from becoming the leader again, since it is about to stop. It still votes.
+    pub fn stop_campaigning(&self) {
+        self.shared.elections.stop_campaigning();
     }
 
     /// Everything that happened, as far as this server has it. Shows no event before a [`Node::view`] shows what it led to.
@@ -230,16 +290,16 @@ impl Node {
 
     /// The present leadership, as this node knows it.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.shared.leadership.clone()
+        self.shared.consensus.leadership.clone()
     }
 
     /// The node's status. Lists files: not for a hot path.
     pub fn status(&self) -> Status {
-        let metrics = self.shared.raft.metrics().borrow_watched().clone();
-        let size = |folder| size_of_dir(&self.shared.options.data_dir.join(folder));
-        let leadership = *self.shared.leadership.borrow();
+        let metrics = self.shared.consensus.metrics(Clone::clone);
+        let size = |folder| size_of_dir(&self.shared.consensus.options.data_dir.join(folder));
+        let leadership = *self.shared.consensus.leadership.borrow();
         Status {
-            node_id: self.shared.options.node_id,
+            node_id: self.shared.consensus.options.node_id,
             term: leadership.term,
             leader: leadership.leader,
             last_log: metrics.last_log_index,
@@ -249,7 +309,7 @@ impl Node {
             state_bytes: size(STATE),
             event_bytes: size(EVENTS),
             snapshot_bytes: size(SNAPSHOTS),
-            stopped: self.shared.health.stopped(),
+            stopped: self.shared.consensus.health.stopped(),
         }
     }
 
@@ -261,35 +321,36 @@ impl Node {
     }
 
     #[cfg(test)]
-    pub(super) fn raft(&self) -> &Raft {
-        &self.shared.raft
-    }
-
-    #[cfg(test)]
     pub(super) fn purged(&self) -> Option<u64> {
-        self.shared.raft.metrics().borrow_watched().purged.map(|id| id.index)
-    }
-
-    #[cfg(test)]
-    pub(super) fn snapshots(&self) -> &SnapshotStore {
-        &self.shared.machine.snapshots
+        self.shared.consensus.metrics(|metrics| metrics.purged).map(|id| id.index)
     }
 }
 
 impl Proposer for Node {
     fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
+        // The level only rises, so state that lags errs on the safe side.
+        if let Err(refusal) = check_action(&proposal.action, || Servers::load(&self.view()).unwrap_or_default().feature_level) {
+            return Box::pin(std::future::ready(Err(ProposeError::Rejected(refusal.into()))));
+        }
         Box::pin(self.shared.queue.propose(proposal))
     }
+}
+
+fn stopped(why: impl ToString) -> Error {
+    Error::Stopped(why.to_string())
 }
 
 fn config(options: &Options) -> Result<Config, Error> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     let config = Config {
         cluster_name: "swell".to_owned(),
-        heartbeat_interval: millis(options.heartbeat),
+        // openraft waits no longer than this for the answer to a heartbeat, so `Elections` sets their pace.
+        heartbeat_interval: millis(options.election_timeout_min * 3 / 5),
+        enable_heartbeat: false,
         election_timeout_min: millis(options.election_timeout_min),
         election_timeout_max: 2 * millis(options.election_timeout_min),
-        install_snapshot_timeout: millis(INSTALL_TIMEOUT),
+        // A server that returns waits no longer than this for its entries.
+        backoff: "20ms ...300ms".to_owned(),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
         max_in_snapshot_log_to_keep: options.keep_entries,
         purge_batch_size: options.keep_entries.max(1),
@@ -299,78 +360,8 @@ fn config(options: &Options) -> Result<Config, Error> {
         enable_pre_vote: Some(true),
         // A leader replicates entries before its own disk has them. Restarted, it must not resume its term without a vote: its log may lack
         // an entry that a follower holds, and it would write another one under the same term and index, which no follower could tell apart.
-        enable_leader_restore: Some(false),
+        enable_leader_restore: Some(swell_system::crash::setting("bug::restore_leader") != 0),
         ..Config::default()
     };
     config.validate().map_err(|error| Error::Options(error.to_string()))
-}
-
-/// What is in a node's folder.
-struct Opened {
-    log: RaftLog,
-    state: StateStore,
-    snapshots: SnapshotStore,
-    events: EventStore,
-}
-
-/// Opens what is in the folder, and makes sure that its parts belong together. The log first: its lock guards the folder.
-fn open(data_dir: &Path) -> Result<Opened, Error> {
-    let log = RaftLog::open(&data_dir.join(LOG))?;
-    let state = StateStore::open(&data_dir.join(STATE))?;
-    let snapshots = SnapshotStore::open(&data_dir.join(SNAPSHOTS))?;
-    let events = EventStore::open(&data_dir.join(EVENTS))?;
-    let (held, purged) = log.bounds();
-    let damaged = |error: std::io::Error| StorageError::Damaged { path: log.path().to_owned(), cause: error.to_string() };
-    let purged: Option<LogId> = purged.as_deref().map(decode_id).transpose().map_err(damaged)?;
-    let purged = purged.map(|id| id.index);
-    let bounds = LogBounds { end: held.last().or(purged), purged };
-    reconcile(bounds, &state, &snapshots, log.path())?;
-    recover_events(bounds, &state, &snapshots, &events)?;
-    Ok(Opened { log, state, snapshots, events })
-}
-
-/// Reads all of state once, on a thread of its own, so that damage is found soon and a start does not wait for it. It takes a fifth of one
-/// processor: agents that come back need the others.
-fn verify_in_background(state: Arc<StateDb>, health: Arc<Health>) -> Result<JoinHandle<()>, Error> {
-    const PAUSE_MAX: Duration = Duration::from_millis(100);
-    let verify = move || {
-        let resumed = Cell::new(Instant::now());
-        let go_on = || {
-            thread::sleep((4 * resumed.get().elapsed()).min(PAUSE_MAX));
-            resumed.set(Instant::now());
-            health.stopped().is_none()
-        };
-        if let Err(error) = state.verify(go_on) {
-            health.stop(&error);
-        }
-    };
-    let thread = thread::Builder::new().name("verify-state".to_owned()).spawn(verify);
-    thread.map_err(|error| Error::Stopped(format!("failed to start a thread: {error}")))
-}
-
-/// Watches openraft's metrics for who leads. Ends with the node.
-fn follow_leadership(raft: &Raft, health: Arc<Health>) -> watch::Receiver<Leadership> {
-    let mut metrics = raft.metrics();
-    let (sender, receiver) = watch::channel(Leadership::default());
-    tokio::spawn(async move {
-        loop {
-            let (now, running) = {
-                let metrics = metrics.borrow_watched();
-                let is_leader = metrics.state == ServerState::Leader;
-                let now = Leadership { term: metrics.current_term, is_leader, leader: metrics.current_leader };
-                (now, metrics.running_state.clone())
-            };
-            if let Err(fatal) = running {
-                health.stop(&fatal);
-                sender.send_replace(Leadership { is_leader: false, leader: None, ..now });
-                return;
-            }
-            sender.send_if_modified(|before| std::mem::replace(before, now) != now);
-            if metrics.changed().await.is_err() {
-                sender.send_replace(Leadership { is_leader: false, leader: None, ..now });
-                return;
-            }
-        }
-    });
-    receiver
 }

@@ -17,10 +17,10 @@ pub struct Options {
     pub group_commands_max: usize,
     /// Most bytes of proposals in one log entry (a larger one goes alone). 1 MiB.
     pub group_bytes_max: usize,
-    /// Interval of a leader's heartbeats. 150 ms.
+    /// Interval of a leader's heartbeats. 100 ms.
     pub heartbeat: Duration,
-    /// Time without a heartbeat after which others elect a new leader: random between this and twice this. 500 ms: with the
-    /// lease that must run out first, a new leader stands within about 2 s (docs/adr/0001-openraft-version.md).
+    /// Time without a heartbeat after which others elect a new leader; sooner where its port refuses connections. An election that fails
+    /// is repeated after once to twice this. 500 ms.
     pub election_timeout_min: Duration,
     /// Log entries between two snapshots. 20,000.
     pub snapshot_every_entries: u64,
@@ -43,7 +43,7 @@ impl Options {
             waiting_max: 4096,
             group_commands_max: 256,
             group_bytes_max: 1 << 20,
-            heartbeat: Duration::from_millis(150),
+            heartbeat: Duration::from_millis(100),
             election_timeout_min: Duration::from_millis(500),
             snapshot_every_entries: 20_000,
             keep_entries: 5_000,

@@ -1,35 +1,25 @@
 //! Groups waiting proposals into log entries, so that throughput is not one disk sync a command; answers each one by itself. A proposal
 //! that finds nobody waiting goes to consensus from its own task: no other task stands between it and its answer.
 
-use std::{
-    hash::{BuildHasher, Hasher, RandomState},
-    io,
-    sync::Arc,
-    time::Instant,
-};
+use std::{io, sync::Arc};
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::{
-    Options,
-    health::Health,
-    machine::Raft,
-    types::{Commands, Types},
+use crate::{
+    clocks::Clocks,
+    consensus::Consensus,
+    writes::{Answer, Writer},
 };
 use swell_model::{
     clock::MonotonicTime,
-    command::{Command, Outcome},
+    command::Command,
     interfaces::{Proposal, ProposeError},
-    units::{Millis, Timestamp},
+    units::Timestamp,
 };
-use swell_system::clock::unix_ms;
 
 /// How many entries are under way at once: while one is synced and applied, the next is gathered and sent.
 const ENTRIES_IN_FLIGHT_MAX: usize = 2;
-
-type Answer = Result<Outcome, ProposeError>;
 
 struct Waiting {
     command: Command,
@@ -41,56 +31,27 @@ struct Waiting {
 pub struct Queue {
     queue: mpsc::Sender<Waiting>,
     entries: Entries,
-    options: Options,
-    clock: RunClock,
-}
-
-/// The monotonic clock of this run.
-struct RunClock {
-    run: u64,
-    began: Instant,
-}
-
-impl RunClock {
-    fn new() -> Self {
-        Self { run: RandomState::new().build_hasher().finish(), began: Instant::now() }
-    }
-
-    fn now(&self) -> MonotonicTime {
-        MonotonicTime { run: self.run, elapsed: Millis(self.began.elapsed().as_millis() as u64) }
-    }
+    consensus: Arc<Consensus>,
 }
 
 impl Queue {
-    pub fn new(raft: Raft, options: Options, health: Arc<Health>) -> Self {
+    pub fn new(consensus: &Arc<Consensus>, clocks: Arc<Clocks>) -> Self {
+        let options = &consensus.options;
         let (queue, waiting) = mpsc::channel(options.waiting_max);
-        let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
-        let entries = Entries { raft, health, in_flight };
+        let entries =
+            Entries { writer: Writer::start(consensus, clocks), in_flight: Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX)) };
         let grouper =
             Grouper { entries: entries.clone(), commands_max: options.group_commands_max, bytes_max: options.group_bytes_max };
         tokio::spawn(grouper.run(waiting));
-        Self { queue, entries, options, clock: RunClock::new() }
+        Self { queue, entries, consensus: Arc::clone(consensus) }
     }
 
     pub async fn propose(&self, proposal: Proposal) -> Answer {
-        if let Some(why) = self.entries.health.stopped() {
-            return Err(ProposeError::Stopped(why));
-        }
         let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } = proposal;
-        let command = Command {
-            action,
-            principal,
-            at: Timestamp(unix_ms()),
-            monotonic: self.clock.now(),
-            idempotency_key,
-            fingerprint,
-            epoch,
-            if_revision,
-        };
-        match tokio::time::timeout(self.options.propose_timeout, self.answer(command)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(self.entries.health.stopped().map_or(ProposeError::TimedOut, ProposeError::Stopped)),
-        }
+        // The leader sets both.
+        let (at, monotonic) = (Timestamp(0), MonotonicTime::default());
+        let command = Command { action, principal, at, monotonic, idempotency_key, fingerprint, epoch, if_revision };
+        self.consensus.bounded(self.answer(command)).await?
     }
 
     async fn answer(&self, command: Command) -> Answer {
@@ -98,7 +59,7 @@ impl Queue {
         let is_alone = self.queue.capacity() == self.queue.max_capacity()
             && self.entries.in_flight.available_permits() == ENTRIES_IN_FLIGHT_MAX;
         if is_alone && let Ok(_permit) = self.entries.in_flight.try_acquire() {
-            let mut answers = self.entries.write(vec![command]).await;
+            let mut answers = Box::pin(self.entries.writer.write(vec![command])).await;
             return answers.pop().unwrap_or_else(|| Err(self.stopped()));
         }
         let bytes = size_of(&command);
@@ -111,7 +72,7 @@ impl Queue {
     }
 
     fn stopped(&self) -> ProposeError {
-        ProposeError::Stopped(self.entries.health.stopped().unwrap_or_else(|| "it was shut down".to_owned()))
+        ProposeError::Stopped(self.consensus.health.stopped().unwrap_or_else(|| "it was shut down".to_owned()))
     }
 }
 
@@ -133,34 +94,11 @@ fn size_of(command: &Command) -> usize {
     count.0
 }
 
-/// The way of entries into the log and back.
+/// The writer, and the bound on entries under way.
 #[derive(Clone)]
 struct Entries {
-    raft: Raft,
-    health: Arc<Health>,
+    writer: Arc<Writer>,
     in_flight: Arc<Semaphore>,
-}
-
-impl Entries {
-    /// Proposes one entry; the answers to its commands, in their order.
-    async fn write(&self, commands: Vec<Command>) -> Vec<Answer> {
-        let count = commands.len();
-        match self.raft.client_write(Commands(commands.into())).await {
-            Ok(written) => written.data.0.into_iter().map(|answer| answer.map_err(ProposeError::from)).collect(),
-            Err(error) => vec![Err(self.refused(error)); count],
-        }
-    }
-
-    fn refused(&self, error: RaftError<Types, ClientWriteError<Types>>) -> ProposeError {
-        match error {
-            // Discarded: another leader came. Whether the entry is agreed on all the same is not known.
-            RaftError::APIError(ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_)) => {
-                ProposeError::NoLeader
-            }
-            RaftError::APIError(other) => ProposeError::Stopped(other.to_string()),
-            RaftError::Fatal(fatal) => ProposeError::Stopped(self.health.stopped().unwrap_or_else(|| fatal.to_string())),
-        }
-    }
 }
 
 struct Grouper {
@@ -225,11 +163,20 @@ impl Grouper {
     async fn write(&self, group: Vec<Waiting>) {
         // Whoever has given up waiting is left out: nothing is known there anyway.
         let group = group.into_iter().filter(|waiting| !waiting.answer.is_closed());
-        let (commands, waiting): (Vec<_>, Vec<_>) = group.map(|waiting| (waiting.command, waiting.answer)).unzip();
+        let (commands, mut waiting): (Vec<_>, Vec<_>) = group.map(|waiting| (waiting.command, waiting.answer)).unzip();
         if commands.is_empty() {
             return;
         }
-        let answers = self.entries.write(commands).await;
+        let abandoned = async {
+            for answer in &mut waiting {
+                answer.closed().await;
+            }
+        };
+        let answers = tokio::select! {
+            biased;
+            answers = self.entries.writer.write(commands) => answers,
+            () = abandoned => return,
+        };
         for (waiting, answer) in waiting.into_iter().zip(answers) {
             // Whoever has given up meanwhile proposes again with the same idempotency key.
             waiting.send(answer).ok();

@@ -11,13 +11,24 @@ use swell_model::{
 };
 use swell_storage::checkpoint::SnapshotDir;
 
+/// Names an entry, so that the server that proposed it knows it again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Ticket {
+    /// A random number for each start of a node.
+    pub run: u64,
+    pub number: u64,
+}
+
 /// What one log entry carries: a group of commands, applied in order, each by itself. Cheap to clone.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct Commands(pub Arc<[Command]>);
+pub struct Commands {
+    pub ticket: Ticket,
+    pub commands: Arc<Vec<Command>>,
+}
 
 impl fmt::Debug for Commands {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} commands", self.0.len())
+        write!(f, "{} commands", self.commands.len())
     }
 }
 
@@ -28,14 +39,13 @@ impl fmt::Display for Commands {
 }
 
 /// The answers to the commands of an entry, in their order.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Answers(pub Vec<Result<Outcome, Rejection>>);
+pub type Answers = Vec<Result<Outcome, Rejection>>;
 
 openraft::declare_raft_types!(
     /// The types that this program gives to openraft.
     pub Types:
         D = Commands,
-        R = Answers,
+        R = (),
         NodeId = u64,
         Node = openraft::BasicNode,
         // One leader a term, as in the paper: so a term is a fencing token by itself.
@@ -43,6 +53,7 @@ openraft::declare_raft_types!(
 );
 
 pub type LogId = alias::LogIdOf<Types>;
+pub type Metrics = openraft::RaftMetrics<Types>;
 pub type Vote = alias::VoteOf<Types>;
 pub type Entry = alias::EntryOf<Types>;
 pub type Membership = alias::StoredMembershipOf<Types>;

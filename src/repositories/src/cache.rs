@@ -1,6 +1,9 @@
 //! What this server knows of a repository's cache on its disk, and who may change it. Knows nothing of git.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool};
+use std::sync::{
+    Arc, Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicBool, AtomicU64},
+};
 
 use tokio::sync::{RwLock, Semaphore};
 
@@ -15,6 +18,8 @@ pub(super) struct Cache {
     pub suspect: Arc<AtomicBool>,
     /// The right to check it, and to rebuild it for what the check found.
     pub checking: Arc<Semaphore>,
+    /// Bundles of pushes that it accepted since it was last compared with state: it has their objects.
+    pub pushed_here: Arc<AtomicU64>,
     refs: Arc<Mutex<Refs>>,
 }
 
@@ -33,7 +38,14 @@ enum Refs {
 impl Cache {
     pub fn new() -> Self {
         let one = || Arc::new(Semaphore::new(1));
-        Self { changing: one(), receiving: Arc::default(), suspect: Arc::default(), checking: one(), refs: Arc::default() }
+        Self {
+            changing: one(),
+            receiving: Arc::default(),
+            suspect: Arc::default(),
+            checking: one(),
+            pushed_here: Arc::default(),
+            refs: Arc::default(),
+        }
     }
 
     /// Whether its refs are those that state had at `revision` of the repository, or newer.

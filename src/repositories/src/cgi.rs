@@ -99,8 +99,7 @@ where
     B::Error: Display + Send,
 {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(GitError::Start)?;
-    drop(command);
+    let mut child = swell_git::command::spawn(command).await?;
     let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let group = ProcessGroup::of(child);
     let (Some(stdin), Some(stdout)) = (stdin, stdout) else {

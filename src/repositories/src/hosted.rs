@@ -3,6 +3,7 @@
 //!
 //! Refs in a cache change in two ways, never at once (`changing`): a push that was accepted, and catching up with state.
 
+mod following;
 mod merging;
 mod rebuilding;
 
@@ -296,6 +297,7 @@ impl HostedRepositories {
             Some((missing, _right)) => self.is_broken(&git_dir, missing).await,
             None => false,
         };
+        self.follow(name, &git_dir, &state).await?;
         self.update_or_rebuild(name, &git_dir, &state, is_broken).await?;
         cache.compared(state.revision);
         Ok(git_dir)

@@ -18,12 +18,14 @@ mod places;
 mod pre_receive;
 mod raft_sink;
 mod sink;
+mod stale_caches;
 
 pub use cgi::GitBody;
 pub use commits::{Commits, FoundCommit, ResolveError};
 pub use hosted::{Access, HostedRepositories};
 pub use raft_sink::RaftPushSink;
 pub use sink::{PushRequest, PushSink, RepositoryState, SinkError, UPDATES_MAX};
+pub use stale_caches::remove_stale_caches;
 
 #[cfg(test)]
 mod tests;

@@ -159,7 +159,10 @@ impl PushSession {
             Ok((push, next_steps)) => {
                 permit = Arc::clone(&self.cache.changing).acquire_owned().await.ok();
                 words = next_steps;
-                self.agree(push).await
+                let bundles = u64::from(push.bundle.is_some());
+                self.agree(push).await.inspect(|()| {
+                    self.cache.pushed_here.fetch_add(bundles, Ordering::Relaxed);
+                })
             }
             Err(why) => Err(why),
         };

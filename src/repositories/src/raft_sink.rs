@@ -148,6 +148,8 @@ impl RaftPushSink {
         file.flush().await.map_err(StoreError::Incoming)?;
         let found = Digest(hasher.finalize().into());
         if found != digest {
+            // The next read then finds another copy.
+            self.content.scrub(digest).await?;
             return Err(StoreError::Mismatch { expected: digest, found, size: stored.size });
         }
         Ok(())
@@ -185,7 +187,8 @@ fn state(tables: &impl ReadTables, name: &RepositoryName) -> Result<Option<Repos
     let Some(repository) = tables.get::<Repository>(&key(name.as_str()))? else { return Ok(None) };
     let mut refs = BTreeMap::new();
     tables.for_each(Scan::prefix(key(name.as_str())), |kept: Ref| drop(refs.insert(kept.name, kept.commit)))?;
-    Ok(Some(RepositoryState { refs, default_branch: repository.default_branch, revision: repository.revision }))
+    let Repository { default_branch, revision, created_at, next_bundle, .. } = repository;
+    Ok(Some(RepositoryState { refs, default_branch, revision, created_at, next_bundle }))
 }
 
 fn bundles(tables: &impl ReadTables, name: &RepositoryName) -> Result<Vec<Bundle>, TablesError> {

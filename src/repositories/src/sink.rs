@@ -12,7 +12,7 @@ use swell_model::{
     principal::Principal,
     rejection::Rejection,
     repository::{Bundle, BundleRange, CommitId, RefUpdate},
-    units::ByteSize,
+    units::{ByteSize, Timestamp},
 };
 
 /// The most refs that one push may change: they are one command of the state machine.
@@ -27,6 +27,10 @@ pub struct RepositoryState {
     pub default_branch: String,
     /// Grows with each push.
     pub revision: u64,
+    /// Tells the repository from an earlier one of the same name.
+    pub created_at: Timestamp,
+    /// The number that the bundle of the next push gets.
+    pub next_bundle: u64,
 }
 
 /// A push that git has received and checked, whose objects are stored, and that waits to be accepted.

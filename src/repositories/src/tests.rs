@@ -35,6 +35,7 @@ mod costs;
 mod leftovers;
 mod merging;
 mod rebuilding;
+mod servers;
 
 pub(crate) use leftovers::until;
 
@@ -96,6 +97,7 @@ impl PushSink for Cluster {
             if let Some((digest, size)) = request.bundle {
                 let mut order = self.order.lock().unwrap();
                 let number = order.last().map_or(0, |last| last.number + 1);
+                state.next_bundle = number + 1;
                 order.push(Bundle { repository: request.repository.clone(), number, digest, size });
             }
             for update in &request.updates {
@@ -175,10 +177,14 @@ impl World {
     }
 
     async fn with(change: impl FnOnce(&mut HostedRepositories)) -> Self {
-        let folder = TempDir::new().unwrap();
         let cluster = Arc::new(Cluster::default());
         let shop = RepositoryState { default_branch: "main".to_owned(), ..RepositoryState::default() };
         cluster.repositories.lock().unwrap().insert("shop".to_owned(), shop);
+        Self::of(cluster, change).await
+    }
+
+    async fn of(cluster: Arc<Cluster>, change: impl FnOnce(&mut HostedRepositories)) -> Self {
+        let folder = TempDir::new().unwrap();
         let mut hosted =
             HostedRepositories::open(folder.path().join("hosted"), Arc::clone(&cluster) as Arc<dyn PushSink>).await.unwrap();
         change(&mut hosted);

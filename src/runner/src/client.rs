@@ -1,16 +1,16 @@
 //! The cluster over the API port: reports, uploads and sources, at the server with which the runner had its last session. Knows nothing
 //! of attempts but their keys.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use futures::future::BoxFuture;
 use reqwest::{Body, StatusCode};
 use serde::Deserialize;
-use tokio::sync::watch;
 
 use super::{
     GitSource,
     cluster::{Cluster, ClusterError},
+    git_relay::GitRelay,
 };
 use swell_artifacts::store::ByteStream;
 use swell_model::{
@@ -21,19 +21,19 @@ use swell_model::{
     digest::Digest,
     pipeline::Source,
 };
+use swell_session::Servers;
 use swell_system::error_chain::chain;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for a server to ask the others how much they have of an upload.
+const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The largest answer that is read, in bytes.
 const PROBLEM_BYTES_MAX: u64 = 2 << 20;
 
-/// A client of the servers' API, with the runner's token.
+/// The runner's client of the servers' API.
 pub(super) struct ApiClient {
-    http: reqwest::Client,
-    pub token: String,
-    /// HOST:PORT. The session sets it before it passes on any assignment.
-    pub server: watch::Sender<String>,
+    pub servers: Servers,
+    relay: GitRelay,
 }
 
 /// The parts of an error answer that decide what to do.
@@ -45,26 +45,26 @@ struct Problem {
 }
 
 impl ApiClient {
-    pub fn new(token: String) -> Result<Self, reqwest::Error> {
-        let http = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy().build()?;
-        Ok(Self { http, token, server: watch::Sender::default() })
+    pub fn new(servers: Servers) -> io::Result<Self> {
+        Ok(Self { relay: GitRelay::start(servers.clone())?, servers })
     }
 
-    fn base(&self) -> String {
-        format!("http://{}", self.server.borrow().trim_start_matches("http://"))
-    }
-
-    /// The way to fetch a pipeline's repository. The token goes to the runner's own server, never to an address that a pipeline names.
+    /// The way to fetch a pipeline's repository. The password goes to the relay, never to an address that a pipeline names.
     pub fn git_source(&self, source: &Source) -> GitSource {
         match source {
-            Source::Hosted(name) => GitSource { url: format!("{}/git/{name}.git", self.base()), token: Some(self.token.clone()) },
+            Source::Hosted(name) => {
+                GitSource { url: format!("{}/git/{name}.git", self.relay.url), token: Some(self.relay.password.clone()) }
+            }
             Source::Remote(url) => GitSource { url: url.clone(), token: None },
         }
     }
 
     async fn post(&self, (build, attempt): AttemptKey, path: String, body: Body) -> Result<(), ClusterError> {
-        let request = self.http.post(format!("{}/v1/attempts/{build}/{attempt}/{path}", self.base()));
-        let sent = request.bearer_auth(&self.token).body(body).send().await;
+        let request = self.servers.http().post(format!("{}/v1/attempts/{build}/{attempt}/{path}", self.servers.present()));
+        let sent = tokio::select! {
+            sent = request.body(body).send() => sent,
+            () = self.servers.moved() => return Err(ClusterError::Unavailable("the runner left that server".to_owned())),
+        };
         let response = sent.map_err(|error| ClusterError::Unavailable(chain(&error)))?;
         let status = response.status();
         if status.is_success() {
@@ -91,13 +91,24 @@ impl Cluster for ApiClient {
         })
     }
 
+    fn upload_offset(&self, (build, attempt): AttemptKey, kind: UploadKind, digest: Digest) -> BoxFuture<'_, Option<u64>> {
+        let url = format!("{}/v1/attempts/{build}/{attempt}/uploads/{}/{digest}", self.servers.present(), kind.name());
+        let request = self.servers.http().get(url).timeout(OFFSET_TIMEOUT);
+        Box::pin(async move {
+            let response = request.send().await.ok()?.error_for_status().ok()?;
+            response.content_length().filter(|length| *length <= PROBLEM_BYTES_MAX)?;
+            response.json().await.ok()
+        })
+    }
+
     fn upload(
         &self,
         attempt: AttemptKey,
         kind: UploadKind,
         digest: Digest,
+        offset: u64,
         content: ByteStream,
     ) -> BoxFuture<'_, Result<(), ClusterError>> {
-        Box::pin(self.post(attempt, format!("uploads/{}/{digest}", kind.name()), Body::wrap_stream(content)))
+        Box::pin(self.post(attempt, format!("uploads/{}/{digest}?offset={offset}", kind.name()), Body::wrap_stream(content)))
     }
 }

@@ -30,12 +30,16 @@ pub trait Cluster: Send + Sync {
     /// Sends a report, and waits until state has it.
     fn report(&self, attempt: AttemptKey, report: AttemptReport) -> BoxFuture<'_, Result<(), ClusterError>>;
 
-    /// Stores `content` durably, if it has this digest.
+    /// Returns the bytes that the cluster has of an interrupted upload, if it says.
+    fn upload_offset(&self, attempt: AttemptKey, kind: UploadKind, digest: Digest) -> BoxFuture<'_, Option<u64>>;
+
+    /// Stores an object durably, if it has this digest. `content` is its bytes from `offset` on.
     fn upload(
         &self,
         attempt: AttemptKey,
         kind: UploadKind,
         digest: Digest,
+        offset: u64,
         content: ByteStream,
     ) -> BoxFuture<'_, Result<(), ClusterError>>;
 }

@@ -166,7 +166,8 @@ mod tests {
         let caps = BuildCaps { total: each.resources, each, inodes: 0, pids: 0 };
         let options = AttemptsOptions { data_dir, shim, isolation: Level::Full, allow_unisolated: true, caps };
         let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap();
-        let client = Arc::new(ApiClient::new(String::new()).unwrap());
+        let servers = swell_session::Servers::local(vec!["127.0.0.1:1".to_owned()], "").unwrap();
+        let client = Arc::new(ApiClient::new(servers).unwrap());
         let attempts = Attempts::open(options, mirrors, client.clone()).await.unwrap();
         std::fs::create_dir(dir.path().join("attempts/b1-1")).unwrap();
         // Deleting it waits for this.

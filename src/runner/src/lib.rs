@@ -2,7 +2,7 @@
 //! Must not know how attempts are assigned, nor of Raft.
 //!
 //! - `service`: the whole runner; `converge`: keeps what runs in step with the assignments
-//! - `session`, `log_readers`, `client`: the way to the servers; `cluster`, `transfer`: all that an attempt knows of it
+//! - `session`, `log_readers`, `client`, `git_relay`: the way to the servers; `cluster`, `transfer`: all that an attempt knows of it
 //! - `folder`: what an attempt leaves on disk
 //! - `run`: the attempt from its beginning, or from where it stood, to its end
 //! - `checkout`, `phase`, `upload`: what it does on the way; `verdict`: what a phase's end means
@@ -30,6 +30,7 @@ mod converge;
 mod disk;
 mod folder;
 mod follow;
+mod git_relay;
 mod host;
 mod log;
 mod log_readers;
@@ -84,7 +85,7 @@ const DISCARD_AGAIN_AFTER: Duration = Duration::from_secs(2);
 pub struct GitSource {
     /// A path or an address that git can fetch from.
     pub url: String,
-    /// The runner's token, for a repository that its server hosts.
+    /// The password of the runner's relay, for a repository that the cluster hosts.
     pub token: Option<String>,
 }
 

@@ -353,7 +353,8 @@ impl Run {
         let written = self.aside(move || write_log(folder, &to)).await;
         let why = match written {
             Ok(Ok(digest)) => {
-                let stored = upload(&*self.inner.cluster, self.key(), UploadKind::Log, digest, || stream_of_file(&path));
+                let stored =
+                    upload(&*self.inner.cluster, self.key(), UploadKind::Log, digest, |offset| stream_of_file(&path, offset));
                 match timeout(STORE_LOG_WITHIN, stored).await {
                     Ok(Ok(())) => return Some(digest),
                     Ok(Err(ClusterError::Fenced)) => return None,

@@ -11,17 +11,14 @@ use tokio_util::{
 use super::{AttemptError, Attempts, AttemptsOptions, client::ApiClient, converge::converge, session::Connection};
 use swell_git::Mirrors;
 use swell_model::build::Resources;
-use swell_session::SessionError;
+use swell_session::{Servers, SessionError};
 
 /// The pause after a panic, before the attempts are adopted again.
 const RESTART_AFTER: Duration = Duration::from_millis(500);
 
 /// A runner's place in the cluster.
 pub struct Membership {
-    /// Addresses of the servers as HOST:PORT, tried in turn.
-    pub servers: Vec<String>,
-    /// Proves the runner's name.
-    pub token: String,
+    pub servers: Servers,
     /// Capacity offered to the scheduler; a build that asks for more is never assigned here.
     pub resources: Resources,
 }
@@ -31,8 +28,8 @@ pub struct Membership {
 pub enum RunnerError {
     #[error(transparent)]
     Attempts(#[from] AttemptError),
-    #[error("failed to set up an HTTP client")]
-    Client(#[from] reqwest::Error),
+    #[error("failed to listen on loopback, where git fetches hosted repositories")]
+    Relay(#[from] std::io::Error),
     /// The token is wrong, revoked or expired. The next start reads its file anew.
     #[error(transparent)]
     Token(SessionError),
@@ -48,15 +45,15 @@ pub async fn run(
     mirrors: Mirrors,
     stop: CancellationToken,
 ) -> Result<(), RunnerError> {
-    let Membership { servers, token, resources } = membership;
-    let client = Arc::new(ApiClient::new(token)?);
+    let Membership { servers, resources } = membership;
+    let client = Arc::new(ApiClient::new(servers)?);
     let attempts = Attempts::open(options, mirrors, client.clone()).await?;
     let (assignments, status) = (watch::Sender::new(None), watch::Sender::new(None));
     let connection = Connection { client, resources, logs: Arc::new(attempts.clone()), assignments, status };
     let tasks = TaskTracker::new();
     let ended = tokio::select! {
         () = stop.cancelled() => Ok(()),
-        ended = connection.keep(&servers) => ended.map_err(RunnerError::Token),
+        ended = connection.keep() => ended.map_err(RunnerError::Token),
         () = keep_converging(&attempts, &connection, &tasks) => Ok(()),
     };
     // They are aborted by now. One that outlived this would take the errors of a runtime that shuts down for the loss of its attempt.

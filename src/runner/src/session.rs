@@ -30,7 +30,7 @@ type RunnerSession = Session<ServerToRunner, RunnerToServer>;
 enum SessionEnd {
     #[error(transparent)]
     Session(#[from] SessionError),
-    #[error("the server refused this runner: another one of its name is connected; give each runner a token of its own")]
+    #[error("the server refused this runner: another one of its name is connected; give each runner a name of its own")]
     NameInUse,
     #[error("the server refused this runner: {}", refusal_text(&Refusal::Version { server: *.0 }, "runner"))]
     Version(u16),
@@ -48,30 +48,29 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Keeps a session with one of `servers`, trying them in turn. Fails when one refuses the token.
-    pub async fn keep(&self, servers: &[String]) -> Result<(), SessionError> {
+    /// Keeps a session with one of the servers. Fails when one refuses the token.
+    pub async fn keep(&self) -> Result<(), SessionError> {
         let mut pause = RETRY_AFTER.0;
-        for server in servers.iter().cycle() {
+        loop {
             let began = Instant::now();
-            let Err(error) = self.converse(server).await;
+            let Err(error) = self.converse().await;
             if let SessionEnd::Session(error @ SessionError::Token { .. }) = error {
                 return Err(error);
             }
             pause = if began.elapsed() > RETRY_AFTER.1 { RETRY_AFTER.0 } else { (pause * 2).min(RETRY_AFTER.1) };
             let wait = pause.mul_f64(0.5 + fastrand::f64() / 2.0);
-            tracing::warn!(%server, %error, retry_in_ms = wait.as_millis() as u64, "no session, keeping builds running");
+            tracing::warn!(%error, retry_in_ms = wait.as_millis() as u64, "no session, keeping builds running");
             sleep(wait).await;
         }
-        Ok(())
     }
 
-    async fn converse(&self, server: &str) -> Result<Infallible, SessionEnd> {
-        let mut session = self.open(server).await?;
+    async fn converse(&self) -> Result<Infallible, SessionEnd> {
+        let mut session = self.open().await?;
         let (mut status, mut readers) = (self.status.subscribe(), LogReaders::default());
         let mut heartbeat_at = Instant::now();
         loop {
             tokio::select! {
-                frame = session.receive() => self.handle(server, session.decode(&frame?)?, &mut readers)?,
+                frame = session.receive() => self.handle(session.server(), session.decode(&frame?)?, &mut readers)?,
                 Some((reader, chunks)) = readers.next() => {
                     session.send(&RunnerToServer::Log { reader, chunks }).await?;
                 }
@@ -86,10 +85,11 @@ impl Connection {
     }
 
     /// Opens a session and passes its first assignments on.
-    async fn open(&self, server: &str) -> Result<RunnerSession, SessionEnd> {
-        let mut session = RunnerSession::connect(&Client::RUNNER, server, &self.client.token).await?;
+    async fn open(&self) -> Result<RunnerSession, SessionEnd> {
+        let mut session: RunnerSession = self.client.servers.connect(&Client::RUNNER).await?;
         session.send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, resources: self.resources }).await?;
         let frame = session.receive().await?;
+        let server = session.server();
         let assigned = match session.decode(&frame)? {
             ServerToRunner::Assignments(assigned) => assigned,
             ServerToRunner::Refused(RunnerRefusal::NameInUse) => return Err(SessionEnd::NameInUse),
@@ -97,7 +97,6 @@ impl Connection {
             _ => return Err(unexpected(server, "the session does not begin with assignments")),
         };
         tracing::info!(%server, attempts = assigned.len(), "runner is ready");
-        self.client.server.send_replace(server.to_owned());
         // At once: a heartbeat without what was assigned in the runner's absence would lose those attempts.
         self.assignments.send_modify(|assignments| {
             *assignments = Some(assigned);

@@ -3,7 +3,7 @@
 
 use std::{
     fs::File,
-    io::{self, Read as _},
+    io::{self, Read as _, Seek as _, SeekFrom},
     path::Path,
     time::Duration,
 };
@@ -31,24 +31,25 @@ const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration:
 /// How long fetching from a server is repeated. Little is lost with an attempt that has not begun.
 const FETCH_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Uploads what `open` yields, until it is stored or refused. The caller bounds the time.
+/// Uploads what `open` yields from a given byte on, until it is stored or refused. The caller bounds the time.
 pub(super) async fn upload(
     cluster: &dyn Cluster,
     attempt: AttemptKey,
     kind: UploadKind,
     digest: Digest,
-    open: impl Fn() -> io::Result<ByteStream>,
+    open: impl Fn(u64) -> io::Result<ByteStream>,
 ) -> Result<(), ClusterError> {
-    let mut pause = RETRY_AFTER.0;
+    let (mut pause, mut offset) = (RETRY_AFTER.0, 0);
     loop {
-        let content = open().map_err(|error| ClusterError::Refused(format!("failed to open it on the runner: {error}")))?;
-        match cluster.upload(attempt, kind, digest, content).await {
+        let content = open(offset).map_err(|error| ClusterError::Refused(format!("failed to open it on the runner: {error}")))?;
+        match cluster.upload(attempt, kind, digest, offset, content).await {
             Err(ClusterError::Unavailable(error)) => {
                 tracing::warn!(build = %attempt.0, kind = kind.name(), error, "failed to upload, trying again");
             }
             done => return done,
         }
         back_off(&mut pause).await;
+        offset = cluster.upload_offset(attempt, kind, digest).await.unwrap_or(0);
     }
 }
 
@@ -75,9 +76,11 @@ async fn back_off(pause: &mut Duration) {
     *pause = (*pause * 2).min(RETRY_AFTER.1);
 }
 
-/// Opens a file as a stream.
-pub(super) fn stream_of_file(path: &Path) -> io::Result<ByteStream> {
-    Ok(ReaderStream::with_capacity(tokio::fs::File::from_std(File::open(path)?), READ_BYTES).boxed())
+/// Opens a file as a stream of its bytes from `offset` on.
+pub(super) fn stream_of_file(path: &Path, offset: u64) -> io::Result<ByteStream> {
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(offset))?;
+    Ok(ReaderStream::with_capacity(tokio::fs::File::from_std(file), READ_BYTES).boxed())
 }
 
 /// Hashes a whole file. Blocking.

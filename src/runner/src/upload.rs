@@ -57,7 +57,7 @@ impl Run {
         }
     }
 
-    async fn store(&self, kind: UploadKind, digest: Digest, open: impl Fn() -> io::Result<ByteStream>) -> Result<(), Stop> {
+    async fn store(&self, kind: UploadKind, digest: Digest, open: impl Fn(u64) -> io::Result<ByteStream>) -> Result<(), Stop> {
         self.unless_stopped(upload(&*self.inner.cluster, self.key(), kind, digest, open)).await?.map_err(|error| match error {
             ClusterError::Fenced => Stop::Fenced,
             error => lost(format!("the {} could not be stored: {error}", kind.name())),
@@ -77,7 +77,7 @@ impl Run {
         let files = if packed.files == 1 { "1 file".to_owned() } else { format!("{} files", packed.files) };
         self.line(Phase::Upload, &format!("packed {files}, {}, {}", ByteSize(packed.size), packed.digest))?;
         let archive = self.folder.part("artifact");
-        self.store(UploadKind::Artifact, packed.digest, || stream_of_file(&archive)).await?;
+        self.store(UploadKind::Artifact, packed.digest, |offset| stream_of_file(&archive, offset)).await?;
         swell_system::crash::point("attempt::artifact_stored");
         let (digest, size, unpacked_size) = (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
         let manifest = self.store_manifest(packed, file, begun.started_at).await?;
@@ -118,7 +118,10 @@ impl Run {
         };
         let bytes = Manifest::new(packed, origin).to_bytes();
         let digest = Digest::of(&bytes);
-        self.store(UploadKind::Manifest, digest, || Ok(stream_of(bytes.clone()))).await?;
+        self.store(UploadKind::Manifest, digest, |offset| {
+            Ok(stream_of(bytes.get(offset as usize..).unwrap_or_default().to_vec()))
+        })
+        .await?;
         Ok(digest)
     }
 }

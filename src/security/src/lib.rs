@@ -1,5 +1,27 @@
-//! API tokens, and the address of the server that runs on a data folder, to which that folder's token may be sent. Knows nothing of how
-//! they arrive.
+//! Proofs of identity: API tokens, the cluster's CA, the keys and certificates of machines, and TLS with them. Knows nothing of what
+//! they allow.
 
+mod authority;
+pub mod bundle;
+pub mod certificate;
+mod error;
+mod identity;
+mod identity_files;
+mod join_token;
+pub mod protocols;
 pub mod running_server;
+mod seal;
+mod server_identity;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+pub mod tls;
 pub mod tokens;
+
+pub use self::{
+    error::IdentityError,
+    identity::{Identity, MachineKey},
+    join_token::JoinToken,
+    seal::SealKey,
+    server_identity::ServerIdentity,
+};

@@ -1,5 +1,8 @@
 //! Why a session ended or never began, with the way out.
 
+use std::{error::Error, io};
+
+use serde::Deserialize;
 use tokio_tungstenite::tungstenite::{
     self,
     http::{HeaderMap, StatusCode, header::RETRY_AFTER},
@@ -10,6 +13,7 @@ use swell_model::{
     units::Millis,
     wire::{PROTOCOL_VERSION, Refusal},
 };
+use swell_system::error_chain::chain;
 
 /// Why a session could not be opened, or ended.
 #[derive(Debug, thiserror::Error)]
@@ -17,11 +21,30 @@ pub enum SessionError {
     /// The address or the token cannot be used.
     #[error("failed to ask server {server} for a session: {reason}; correct --server or the token")]
     Configured { server: String, reason: String },
+    /// Neither the configuration nor the identity names a server.
+    #[error("no server is known; name one with --server, such as 10.0.0.1:7400")]
+    NoServers,
+    /// A token would be sent to another machine.
+    #[error(
+        "{server} is not on loopback, and the token of a machine works only there; join with --join in its place (`swell cluster token` prints a join token)"
+    )]
+    NotLocal { server: String },
     /// The server does not accept the token.
     #[error(
         "server {server} refused the token ({status}); it may have expired or be revoked (`swell audit` says which); renew it, or give this {role} its own: `swell token create NAME --role {role}`"
     )]
     Token { server: String, status: StatusCode, role: Role },
+    /// The server does not accept the key of a machine that joined, or its join token.
+    #[error("server {server} refused this machine: {reason}")]
+    Refused { server: String, reason: String },
+    /// The certificate of the server is not from this machine's cluster.
+    #[error(
+        "{server} has no certificate of this machine's cluster, so it belongs to another cluster; check the address and the join token"
+    )]
+    Foreign { server: String },
+    /// A request beside the session had no answer, or may succeed later.
+    #[error("server {server} is unavailable: {reason}")]
+    Unavailable { server: String, reason: String },
     /// Something else answers there.
     #[error("server {server} answered {status} in place of a session; check that it is a server of the cluster")]
     Status { server: String, status: StatusCode },
@@ -60,13 +83,48 @@ impl SessionError {
         Self::Broken { server: server.to_owned(), source: Box::new(source) }
     }
 
-    /// What became of asking `server` for a WebSocket.
-    pub(crate) fn connecting(server: &str, role: Role, error: tungstenite::Error) -> Self {
+    pub(crate) fn of_handshake(server: &str, error: io::Error) -> Self {
+        if is_foreign(&error) { Self::Foreign { server: server.to_owned() } } else { Self::broken(server, error.into()) }
+    }
+
+    pub(crate) fn of_request(server: &str, error: reqwest::Error) -> Self {
+        let server = server.to_owned();
+        if is_foreign(&error) {
+            Self::Foreign { server }
+        } else {
+            Self::Unavailable { server, reason: chain(&error.without_url()) }
+        }
+    }
+
+    /// The error in an answer to a machine that showed its key.
+    pub(crate) fn of_answer(server: &str, status: StatusCode, body: &[u8]) -> Self {
+        let (server, problem) = (server.to_owned(), serde_json::from_slice::<Problem>(body).ok());
+        let may_pass = status.is_server_error() || problem.as_ref().is_some_and(|problem| problem.retryable);
+        let reason =
+            problem.map_or_else(|| status.to_string(), |Problem { code, detail, hint, .. }| format!("{detail} ({code}); {hint}"));
+        if may_pass { Self::Unavailable { server, reason } } else { Self::Refused { server, reason } }
+    }
+
+    /// The more telling of the errors of two servers: the cluster's own answer, then its silence, then a stranger at a former address.
+    pub(crate) fn or(self, earlier: Option<Self>) -> Self {
+        let rank = |error: &Self| match error {
+            Self::Busy { .. } => 3,
+            Self::Token { .. } | Self::Refused { .. } => 2,
+            error => u8::from(!error.needs_change()),
+        };
+        earlier.filter(|earlier| rank(earlier) > rank(&self)).unwrap_or(self)
+    }
+
+    /// The outcome of asking `server` for a WebSocket, with a token of `token_role` or else with a key.
+    pub(crate) fn connecting(server: &str, token_role: Option<Role>, error: tungstenite::Error) -> Self {
         let tungstenite::Error::Http(response) = &error else { return Self::broken(server, error) };
         let (status, asked) = (response.status(), retry_after(response.headers()));
         let server = server.to_owned();
         match status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Self::Token { server, status, role },
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => match token_role {
+                Some(role) => Self::Token { server, status, role },
+                None => Self::of_answer(&server, status, response.body().as_deref().unwrap_or_default()),
+            },
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS if let Some(retry_after) = asked => {
                 Self::Busy { server, retry_after }
             }
@@ -78,7 +136,28 @@ impl SessionError {
 
     /// Whether a person must change something before another try can succeed.
     pub fn needs_change(&self) -> bool {
-        matches!(self, Self::Configured { .. } | Self::Token { .. } | Self::Status { .. })
+        matches!(
+            self,
+            Self::Configured { .. } | Self::Token { .. } | Self::Refused { .. } | Self::Foreign { .. } | Self::Status { .. }
+        )
+    }
+}
+
+#[derive(Deserialize)]
+struct Problem {
+    code: String,
+    detail: String,
+    hint: String,
+    retryable: bool,
+}
+
+fn is_foreign(error: &(dyn Error + 'static)) -> bool {
+    // The source of an `io::Error` is that of the error in it.
+    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(inner) => is_foreign(inner),
+        None => {
+            matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))) || error.source().is_some_and(is_foreign)
+        }
     }
 }
 
@@ -97,7 +176,7 @@ pub fn refusal_text(refusal: &Refusal, client: &str) -> String {
         ),
         Refusal::AheadOfCluster { following, cluster } => format!(
             "its state goes to {cluster} and this {client} follows {following}, so the cluster was restored from a backup or founded anew, \
-             or is another one; if it is the right one, run `swell cluster new-generation`"
+             or is another one; if it is the right one, run `swell cluster recover` there"
         ),
         Refusal::Rejected { code, reason } => format!("{reason} ({code}); correct the {client}'s configuration and restart it"),
     }

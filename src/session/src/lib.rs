@@ -1,184 +1,25 @@
-//! The client's side of a session with a server, for agents, gateways, runners and their simulations: connects, shows the token, and carries messages
-//! within their time-outs. Must not know what they say, nor when to try again.
+//! The side of agents, gateways, runners and their simulations toward the servers. Must not know what their messages say, nor how long to
+//! wait when no server answers.
 //!
-//! The protocol: a WebSocket with a bearer token, each of whose binary frames is one message in MessagePack.
+//! - `enrollment`: joining a cluster, and renewing the certificate
+//! - `credential`: a machine's proof of who it is, and connections that show it
+//! - `servers`: the servers that a machine knows, and the one that it asks next
+//! - `addresses`: lists of servers as text, and their order
+//! - `session`: one session with one server
 
+mod addresses;
+mod credential;
+mod enrollment;
 mod error;
+mod servers;
+mod session;
 #[cfg(test)]
 mod tests;
 
-use std::{marker::PhantomData, time::Duration};
-
-use bytes::Bytes;
-use futures::{SinkExt as _, StreamExt as _};
-use serde::{Serialize, de::DeserializeOwned};
-use tokio::{
-    net::TcpStream,
-    time::{Instant, timeout, timeout_at},
+pub use self::{
+    credential::Credential,
+    enrollment::{JoinError, join},
+    error::{SessionError, refusal_text},
+    servers::Servers,
+    session::{Client, Session},
 };
-use tokio_tungstenite::{
-    WebSocketStream, client_async_with_config,
-    tungstenite::{
-        Message,
-        client::IntoClientRequest as _,
-        http::{HeaderValue, header::AUTHORIZATION},
-        protocol::WebSocketConfig,
-    },
-};
-
-pub use error::{SessionError, refusal_text};
-
-use swell_model::{
-    principal::Role,
-    wire::{FRAME_BYTES_MAX, ROUTES_BYTES_MAX, SILENCE_MAX},
-};
-
-/// Who opens sessions, and with what limits.
-#[derive(Debug, Clone, Copy)]
-pub struct Client {
-    /// Role whose token it shows.
-    pub role: Role,
-    /// Endpoint of the server.
-    pub path: &'static str,
-    /// The largest message that it accepts, in bytes.
-    pub message_bytes_max: usize,
-    /// Time for connecting, and for each message to be taken by the network.
-    pub step_timeout: Duration,
-    /// Bytes that are buffered for each direction before there is a message. None for the library's choice.
-    pub buffer_bytes: Option<usize>,
-}
-
-impl Client {
-    /// Frames with what a target should run are small.
-    pub const AGENT: Self = Self {
-        role: Role::Agent,
-        path: "/v1/agents/session",
-        message_bytes_max: FRAME_BYTES_MAX,
-        step_timeout: Duration::from_secs(5),
-        buffer_bytes: None,
-    };
-
-    /// Gateways accept routes of a whole fleet at once.
-    pub const GATEWAY: Self =
-        Self { role: Role::Gateway, path: "/v1/gateways/session", message_bytes_max: ROUTES_BYTES_MAX, ..Self::AGENT };
-
-    /// Runners get their assignments, which are small.
-    pub const RUNNER: Self = Self { role: Role::Runner, path: "/v1/runners/session", ..Self::AGENT };
-
-    fn config(&self) -> WebSocketConfig {
-        let config = WebSocketConfig::default()
-            .max_message_size(Some(self.message_bytes_max))
-            .max_frame_size(Some(self.message_bytes_max));
-        match self.buffer_bytes {
-            Some(bytes) => config.read_buffer_size(bytes).write_buffer_size(0),
-            None => config,
-        }
-    }
-}
-
-/// An open session that sends `Out` and receives `In`.
-pub struct Session<In, Out> {
-    server: String,
-    socket: WebSocketStream<TcpStream>,
-    step_timeout: Duration,
-    /// When the server has been silent for too long.
-    silent_at: Instant,
-    messages: PhantomData<fn(Out) -> In>,
-}
-
-impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
-    /// Opens a session with `server`, a HOST:PORT.
-    ///
-    /// # Errors
-    /// When the server cannot be reached in time, or does not open one.
-    pub async fn connect(client: &Client, server: &str, token: &str) -> Result<Self, SessionError> {
-        let address = server.strip_prefix("http://").unwrap_or(server);
-        let connected = timeout(client.step_timeout, TcpStream::connect(address)).await;
-        let stream = connected.map_err(|_| SessionError::timed_out(server, "connecting"))?;
-        let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-        Self::over(client, server, stream.map_err(|error| SessionError::broken(server, error.into()))?, token).await
-    }
-
-    /// The same over a connection that is open already.
-    ///
-    /// # Errors
-    /// When the server does not open a session in time.
-    pub async fn over(client: &Client, server: &str, stream: TcpStream, token: &str) -> Result<Self, SessionError> {
-        let configured = |reason: String| SessionError::Configured { server: server.to_owned(), reason };
-        let address = server.strip_prefix("http://").unwrap_or(server);
-        let request = format!("ws://{address}{}", client.path).into_client_request();
-        let mut request = request.map_err(|error| configured(error.to_string()))?;
-        let bearer = HeaderValue::try_from(format!("Bearer {token}"));
-        let mut bearer = bearer.map_err(|_| configured("the token has characters that cannot be in a header".to_owned()))?;
-        bearer.set_sensitive(true);
-        request.headers_mut().insert(AUTHORIZATION, bearer);
-        let opened = timeout(client.step_timeout, client_async_with_config(request, stream, Some(client.config()))).await;
-        let opened = opened.map_err(|_| SessionError::timed_out(server, "opening the session"))?;
-        let (socket, _) = opened.map_err(|error| SessionError::connecting(server, client.role, error))?;
-        Ok(Self {
-            server: server.to_owned(),
-            socket,
-            step_timeout: client.step_timeout,
-            silent_at: Instant::now() + SILENCE_MAX.as_duration(),
-            messages: PhantomData,
-        })
-    }
-
-    /// Sends a message and returns its size in bytes.
-    ///
-    /// # Errors
-    /// When the network does not take it in time.
-    pub async fn send(&mut self, message: &Out) -> Result<usize, SessionError> {
-        let frame = rmp_serde::to_vec_named(message).map_err(|error| SessionError::message(&self.server, error.to_string()))?;
-        let bytes = frame.len();
-        match timeout(self.step_timeout, self.socket.send(Message::binary(frame))).await {
-            Ok(Ok(())) => Ok(bytes),
-            Ok(Err(error)) => Err(SessionError::broken(&self.server, error)),
-            Err(_) => Err(SessionError::timed_out(&self.server, "sending")),
-        }
-    }
-
-    /// Waits for the next message and returns its bytes, for [`decode`](Self::decode). Cancel safe.
-    ///
-    /// # Errors
-    /// When the session has ended, or the server was silent for [`SILENCE_MAX`].
-    pub async fn receive(&mut self) -> Result<Bytes, SessionError> {
-        loop {
-            let frame = timeout_at(self.silent_at, self.socket.next()).await;
-            let frame = frame.map_err(|_| SessionError::timed_out(&self.server, "waiting for a message"))?;
-            self.silent_at = Instant::now() + SILENCE_MAX.as_duration();
-            match frame {
-                Some(Ok(Message::Binary(bytes))) => return Ok(bytes),
-                Some(Ok(Message::Close(_))) | None => return Err(SessionError::Closed { server: self.server.clone() }),
-                // Pings are answered by the library when it next reads or writes.
-                Some(Ok(_)) => {}
-                Some(Err(error)) => return Err(SessionError::broken(&self.server, error)),
-            }
-        }
-    }
-
-    /// The message that `frame` is.
-    ///
-    /// # Errors
-    /// When it is of another protocol.
-    pub fn decode(&self, frame: &[u8]) -> Result<In, SessionError> {
-        decode(&self.server, frame)
-    }
-
-    /// The same for a large message, whose decoding would keep this thread from other work for milliseconds.
-    ///
-    /// # Errors
-    /// When it is of another protocol.
-    pub async fn decode_aside(&self, frame: Bytes) -> Result<In, SessionError>
-    where
-        In: Send + 'static,
-    {
-        let server = self.server.clone();
-        let decoded = tokio::task::spawn_blocking(move || decode(&server, &frame)).await;
-        decoded.map_err(|error| SessionError::message(&self.server, error.to_string()))?
-    }
-}
-
-fn decode<In: DeserializeOwned>(server: &str, frame: &[u8]) -> Result<In, SessionError> {
-    rmp_serde::from_slice(frame).map_err(|error| SessionError::message(server, error.to_string()))
-}

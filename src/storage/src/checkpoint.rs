@@ -72,6 +72,28 @@ impl SnapshotDir {
         }
     }
 
+    /// Begins a snapshot in `path` whose files come from elsewhere: the caller writes and syncs each.
+    ///
+    /// # Errors
+    /// When the folder cannot be written, or [`SnapshotDir::open`] refuses the manifest.
+    pub fn create(path: &Path, manifest: &Manifest) -> Result<Self, StorageError> {
+        files::create_dir(&path.join(DATABASE))?;
+        let file = path.join(MANIFEST);
+        let text = serde_json::to_vec_pretty(manifest).map_err(|error| StorageError::io("write", &file, &error.into()))?;
+        fs::write(&file, text).map_err(|error| StorageError::io("write", &file, &error))?;
+        files::sync(&file)?;
+        Self::open(path)
+    }
+
+    /// Makes the names of its files survive a power loss.
+    ///
+    /// # Errors
+    /// When the disk refuses.
+    pub fn sync_folders(&self) -> Result<(), StorageError> {
+        files::sync(&self.path.join(DATABASE))?;
+        files::sync(&self.path)
+    }
+
     /// Returns the snapshot's folder.
     pub fn path(&self) -> &Path {
         &self.path
@@ -158,7 +180,8 @@ impl SnapshotDir {
     ///
     /// # Errors
     /// When a file cannot be copied.
-    pub fn copy(&self, to: &Path) -> Result<(), StorageError> {
+    #[cfg(test)]
+    pub(crate) fn copy(&self, to: &Path) -> Result<(), StorageError> {
         files::create_dir(&to.join(DATABASE))?;
         for record in &self.manifest.files {
             files::copy(&self.file(&record.name), &to.join(DATABASE).join(&record.name))?;
@@ -240,13 +263,7 @@ impl SnapshotStore {
             files::sync(&path)?;
             records.push(FileRecord { name, size, sha256 });
         }
-        let manifest = Manifest { format: FORMAT, applied, files: records };
-        let file = unfinished.join(MANIFEST);
-        let text = serde_json::to_vec_pretty(&manifest).map_err(|error| StorageError::io("write", &file, &error.into()))?;
-        fs::write(&file, text).map_err(|error| StorageError::io("write", &file, &error))?;
-        files::sync(&file)?;
-        files::sync(&database)?;
-        files::sync(unfinished)?;
+        SnapshotDir::create(unfinished, &Manifest { format: FORMAT, applied, files: records })?.sync_folders()?;
         self.publish(unfinished, applied)
     }
 

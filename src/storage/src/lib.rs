@@ -6,6 +6,7 @@
 //! - `tx`, `view`: a transaction on state, and consistent reads of it
 //! - `records`: how both read records from the database
 //! - `checkpoint`: snapshots of state as folders
+//! - `dump`: tables as runs of records, for backups
 //! - `codec`: keys and values as bytes
 //! - `rocks`, `open_database`: what the databases share of RocksDB, and how they are closed
 //! - `files`, `error`: files and folders, and errors with the way out
@@ -14,6 +15,7 @@
 pub mod checkpoint;
 pub mod codec;
 pub mod counting;
+pub mod dump;
 mod error;
 pub mod events;
 mod files;

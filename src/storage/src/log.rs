@@ -152,10 +152,13 @@ impl RaftLog {
     ///
     /// # Errors
     /// When there would be a hole, or the writer has ended.
-    pub async fn append(&self, entries: Vec<(u64, Vec<u8>)>, done: Done) -> Result<(), StorageError> {
+    pub async fn append(&self, entries: Vec<(u64, Vec<u8>)>, mut done: Done) -> Result<(), StorageError> {
         let permit = self.reserve().await?;
         let mut state = self.shared().state();
         let change = self.shared().appended(&mut state, entries)?;
+        if swell_system::crash::setting("bug::acknowledge_before_sync") != 0 {
+            std::mem::replace(&mut done, Box::new(drop))(Ok(()));
+        }
         // Queued under the lock: the order in the queue is the order in the log.
         state.queued += 1;
         permit.send(Request { change, done });

@@ -47,6 +47,10 @@ impl View {
         *self.inner.applied.get_or_init(|| self.inner.db.applied_in(&self.inner.snapshot))
     }
 
+    pub(super) fn snapshot(&self) -> (&StateDb, &Snapshot<'_>) {
+        (&self.inner.db, &self.inner.snapshot)
+    }
+
     fn read_options(&self) -> Result<ReadOptions, TablesError> {
         if self.reader.as_ref().is_some_and(|reader| reader.strong_count() == 0) {
             return Err(TablesError::Abandoned);

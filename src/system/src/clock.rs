@@ -4,5 +4,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Milliseconds since 1970 in UTC; 0 before.
 pub fn unix_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    now.saturating_add_signed(crate::crash::setting("clock::offset_ms"))
 }

@@ -5,6 +5,7 @@
 //! - `SWELL_PANIC_AT=name:n[,name:n…]`: panic at the n-th passing of the actor's point `name`; a name may be given several times.
 //! - `SWELL_CRASH_DIR=DIR`: die or panic at the point `name` if the file `DIR/name` can be removed by it; so that a test can arm a
 //!   point at any moment, in whichever process passes it first, and whoever is started again with the same environment lives.
+//!   A file there may also hold a [`setting`]: the offset of the clock, the delay of a disk, a planted bug.
 
 /// Passes the point `name`; dies there when the environment says so. `name` is `module::step`, unique in the program.
 #[cfg(debug_assertions)]
@@ -30,6 +31,28 @@ pub fn panic_point(name: &str) {
 #[cfg(not(debug_assertions))]
 #[inline(always)]
 pub fn panic_point(_name: &str) {}
+
+/// The number that a test has put into the file `name`; 0 without one.
+#[cfg(debug_assertions)]
+pub fn setting(name: &str) -> i64 {
+    imp::setting(name).unwrap_or_default()
+}
+
+/// Always 0 in a build without debug assertions.
+#[cfg(not(debug_assertions))]
+#[inline(always)]
+pub fn setting(_name: &str) -> i64 {
+    0
+}
+
+/// Blocks this thread for as many milliseconds as the [`setting`] `name` says, which may change meanwhile.
+pub fn delay(name: &str) {
+    let mut waited_ms = 0;
+    while waited_ms < setting(name) {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        waited_ms += 10;
+    }
+}
 
 /// The variables that must be handed to a child process for its crash points to work; empty outside debug builds.
 pub fn inherited_env() -> Vec<(String, String)> {
@@ -95,6 +118,10 @@ mod imp {
 
     fn is_armed(name: &str) -> bool {
         ARMED.as_ref().is_some_and(|folder| std::fs::remove_file(folder.join(name)).is_ok())
+    }
+
+    pub(super) fn setting(name: &str) -> Option<i64> {
+        std::fs::read_to_string(ARMED.as_ref()?.join(name)).ok()?.parse().ok()
     }
 
     pub(super) fn point(name: &str) {

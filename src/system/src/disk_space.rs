@@ -58,6 +58,11 @@ pub struct DiskSpace {
     pub available: u64,
 }
 
+/// The bytes that are kept free on a file system of `capacity` bytes.
+pub fn reserve(capacity: u64) -> u64 {
+    (capacity / 20).min(RESERVE_BYTES_MAX)
+}
+
 /// Returns the space of the file system of `path`, which must exist.
 pub fn of(path: &Path) -> io::Result<DiskSpace> {
     let stat = statvfs(path)?;
@@ -65,8 +70,7 @@ pub fn of(path: &Path) -> io::Result<DiskSpace> {
     #[allow(clippy::unnecessary_cast)]
     let (unit, blocks, free) = (stat.fragment_size() as u64, stat.blocks() as u64, stat.blocks_available() as u64);
     let (capacity, free) = (blocks.saturating_mul(unit), free.saturating_mul(unit));
-    let reserve = (capacity / 20).min(RESERVE_BYTES_MAX);
-    Ok(DiskSpace { capacity, free, available: free.saturating_sub(reserve) })
+    Ok(DiskSpace { capacity, free, available: free.saturating_sub(reserve(capacity)) })
 }
 
 /// Whether `needed` bytes can be written below `path`, which must exist, leaving the reserve.

@@ -1,7 +1,7 @@
 //! What becomes of a connection before HTTP is spoken on it: its options, and a bounded look at which version of HTTP it begins with.
 //! Knows nothing of what is served.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{io, net::{IpAddr, SocketAddr}, time::Duration};
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
@@ -30,6 +30,11 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
+}
+
+/// Whether `host`, as a URL has it, names this machine's loopback.
+pub fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 /// Without delay, and given up when the other side is gone or has taken nothing for `stuck`.

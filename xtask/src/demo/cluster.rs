@@ -20,6 +20,8 @@ pub struct Cluster {
     program: PathBuf,
     pub folder: PathBuf,
     pub api: SocketAddr,
+    /// The API of each server.
+    pub servers: Vec<SocketAddr>,
     pub gateway: SocketAddr,
     /// Token of the developer who pushes.
     pub developer_token: String,
@@ -28,13 +30,13 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts it in `folder`, which is emptied first. The gateway has the port 80 above the API's.
-    pub fn start(program: &Path, folder: &Path, port: u16, agents: u16) -> Result<Self> {
+    pub fn start(program: &Path, folder: &Path, port: u16, servers: u16, agents: u16) -> Result<Self> {
         let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let (api, gateway, admin) = (at(port), at(port + 80), at(port + 81));
-        for address in [api, gateway, admin] {
+        for address in (port..port + 2 * servers).map(at).chain([gateway, admin]) {
             if TcpListener::bind(address).is_err() {
                 bail!(
-                    "port {} is taken by another program: stop it (`ss -ltnp 'sport = :{}'` names it), or choose others: `cargo xtask demo --port N` uses N, N+80 and N+81",
+                    "port {} is taken by another program: stop it (`ss -ltnp 'sport = :{}'` names it), or choose others: `cargo xtask demo --port N` uses N to N+5, N+80 and N+81",
                     address.port(),
                     address.port()
                 );
@@ -47,7 +49,7 @@ impl Cluster {
         let log = File::create(folder.join("swell-dev.log")).context("cannot write the log")?;
         let child = Command::new(program)
             .args(["dev", "--agents", &agents.to_string(), "--listen", &api.to_string(), "--gateway", &gateway.to_string()])
-            .args(["--gateway-admin", &admin.to_string()])
+            .args(["--gateway-admin", &admin.to_string(), "--servers", &servers.to_string()])
             .args(["--data".as_ref(), folder.join("data").as_os_str()])
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -58,6 +60,7 @@ impl Cluster {
             program: program.to_owned(),
             folder: folder.to_owned(),
             api,
+            servers: (0..servers).map(|place| at(port + 2 * place)).collect(),
             gateway,
             developer_token: String::new(),
             child: Some(child),
@@ -128,6 +131,25 @@ impl Cluster {
             ensure!(Instant::now() < deadline, "waited {PATIENCE:?} until {what}; the last of the log:\n{}", self.log_tail());
             std::thread::sleep(Duration::from_millis(200));
         }
+    }
+
+    /// Sends SIGKILL to the server that leads, which `swell dev` starts again. Requests go to another one from now on.
+    pub fn kill_leader(&mut self) -> Result<()> {
+        let status = self.json(&["cluster", "status"])?;
+        let leader = status["servers"].as_array().into_iter().flatten().find(|server| server["id"] == status["leader"]);
+        let address: SocketAddr = leader.and_then(|leader| leader["api_address"].as_str()).context("no server leads")?.parse()?;
+        let parent = format!("PPid:\t{}\n", self.child.as_ref().context("`swell dev` does not run")?.id());
+        let says = |process: &Path, file, words: &str| {
+            std::fs::read_to_string(process.join(file)).is_ok_and(|text| text.contains(words))
+        };
+        let process = std::fs::read_dir("/proc")?.flatten().find(|process| {
+            says(&process.path(), "status", &parent) && says(&process.path(), "cmdline", &format!("--listen\0{address}\0"))
+        });
+        let pid = process.context("the leader has no process")?.file_name();
+        println!("    $ kill -9 {}    # server {}, which leads", pid.to_string_lossy(), status["leader"]);
+        ensure!(Command::new("kill").arg("-KILL").arg(pid).status()?.success(), "failed to kill the leader");
+        self.api = *self.servers.iter().find(|other| **other != address).context("there is no other server")?;
+        Ok(())
     }
 
     fn log_tail(&self) -> String {

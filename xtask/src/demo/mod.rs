@@ -27,7 +27,7 @@ use crate::{
 /// What the command line asked for.
 #[derive(Debug, Default, PartialEq)]
 pub struct Options {
-    /// The server's port; the peers' port is the next one. Unset: the product's default.
+    /// The first of the servers' ports. Unset: the product's default.
     pub port: Option<u16>,
     /// Leaves everything running at the end.
     pub keep: bool,
@@ -63,6 +63,9 @@ pub fn run(options: &Options) -> Result<()> {
 /// The port that is used unless another is asked for: the product's own.
 const PORT: u16 = 7400;
 
+/// The fewest of which one may fail.
+const SERVERS: u16 = 3;
+
 /// Six targets in two zones.
 const AGENTS: u16 = 6;
 
@@ -76,8 +79,8 @@ fn show(options: &Options) -> Result<()> {
     let folder = std::env::temp_dir().join(format!("groundswell-demo-{}", nix_uid()));
     let mut story = Story::default();
 
-    let mut cluster = story.scene("a server with a runner, a gateway and six targets in two zones", || {
-        let cluster = Cluster::start(&program, &folder, options.port.unwrap_or(PORT), AGENTS)?;
+    let mut cluster = story.scene("three servers with their runners, a gateway and six targets in two zones", || {
+        let cluster = Cluster::start(&program, &folder, options.port.unwrap_or(PORT), SERVERS, AGENTS)?;
         cluster.ok(&["env", "create", "production"])?;
         cluster.ok(&["repo", "create", "hello"])?;
         cluster.ok(&["pipeline", "create", "hello", "--repo", "hello"])?;
@@ -94,11 +97,11 @@ fn show(options: &Options) -> Result<()> {
     cluster.wait_until("the gateway routes", |cluster| Ok(ask(cluster.gateway, HOST, "/", "")?.0 == 200))?;
 
     let users = Traffic::start(cluster.gateway, HOST, 4);
-    let second = story.scene("a second version, under live traffic", || {
+    let second = story.scene("a second version under live traffic, and the leader dies halfway", || {
         repository.write("VERSION", "2\n")?;
         repository.commit("the second version")?;
         repository.push(&cluster)?;
-        expect(&mut cluster, "deployed", 1)
+        roll_out_without_leader(&mut cluster)
     })?;
     let bad = story.scene("a bad version: its health check fails", || {
         // A version of its own, so that its page would be told from the second's if a user ever met it.
@@ -139,6 +142,24 @@ fn show(options: &Options) -> Result<()> {
         folder.join("swell-dev.log").display()
     );
     Ok(())
+}
+
+/// Kills the leader when the second rollout has changed some targets and not all, and returns that rollout once it is deployed.
+fn roll_out_without_leader(cluster: &mut Cluster) -> Result<Value> {
+    let mut rollout = Value::Null;
+    cluster.wait_until("the first target runs the second version", |cluster| {
+        let rollouts = cluster.get("/v1/rollouts?limit=2")?;
+        rollout = rollouts["items"][0].clone();
+        Ok(!rollouts["items"][1].is_null() && rollout["counts"]["healthy"].as_u64() > Some(0))
+    })?;
+    println!("    rollout {}: {}{}", text(&rollout, "id"), text(&rollout, "state"), wave(&rollout));
+    ensure!(rollout["ended"] == false, "the rollout ended before the leader could be killed");
+    cluster.kill_leader()?;
+    let deployed = expect(cluster, "deployed", 1)?;
+    cluster
+        .wait_until("the killed server is back", |cluster| Ok(cluster.get("/v1/cluster/servers")?["failure_tolerance"] == 1))?;
+    println!("{}", indent(&cluster.ok(&["cluster", "status"])?, 4));
+    Ok(deployed)
 }
 
 /// Lets the instance on one target fail its health check, and mends it as the person on call would.
@@ -239,11 +260,14 @@ fn isolation(cluster: &Cluster) -> Vec<String> {
     lines
 }
 
-/// How many bytes of artifacts the server has given out.
-fn bytes_served(cluster: &Cluster) -> Result<String> {
-    let metrics = cluster.get("/metrics")?;
-    let lines = metrics.as_str().unwrap_or_default().lines();
-    Ok(lines.filter(|line| line.starts_with("swell_artifact_bytes_served_total")).collect())
+/// How many bytes of artifacts each server has given out.
+fn bytes_served(cluster: &Cluster) -> Result<Vec<String>> {
+    let of_server = |server| {
+        let (status, metrics) = ask(server, "localhost", "/metrics", &cluster.admin_token())?;
+        ensure!(status == 200, "GET /metrics: {status} {metrics}");
+        Ok(metrics.lines().filter(|line| line.starts_with("swell_artifact_bytes_served_total")).collect::<String>())
+    };
+    cluster.servers.iter().copied().map(of_server).collect()
 }
 
 fn indent(text: &str, spaces: usize) -> String {

@@ -1,46 +1,44 @@
-//! The gateways that a server knew when it ended, in a small file: a server that starts again waits for these too, since they route on by
-//! the last table that it sent. Blocking; knows nothing of routes.
+//! The gateways that state knows. Every server waits for these, since they route on by the last table that any server sent. Knows nothing
+//! of routes.
 
-use std::path::PathBuf;
+use crate::disconnect_reason::DisconnectReason;
+use swell_model::{
+    cluster::Cluster,
+    command::FleetAction,
+    fleet::RegisteredGateway,
+    interfaces::{Proposal, Proposer as _},
+    principal::{Principal, Role},
+    routing::messages::GatewayHello,
+    tables::{ReadTables as _, Scan, TablesError, key},
+};
+use swell_raft::{Node, View};
 
-use swell_model::routing::messages::GatewayId;
-use swell_system::checksummed_file::{self, Magic};
-
-const MAGIC: &Magic = b"SWELLGW1";
-
-/// A gateway by its id, with the name that it says in logs.
-pub type KnownGateway = (GatewayId, String);
-
-/// Keeps the list on disk.
-#[derive(Debug)]
-pub struct KnownGateways {
-    path: PathBuf,
-    saved: Vec<KnownGateway>,
+/// Reads all registered gateways. Blocking.
+pub fn registered(view: &View) -> Result<Vec<RegisteredGateway>, TablesError> {
+    let mut gateways = Vec::new();
+    view.for_each(Scan::all(), |gateway: RegisteredGateway| gateways.push(gateway))?;
+    Ok(gateways)
 }
 
-impl KnownGateways {
-    /// Reads what was saved last. A file that cannot be read is none: departures then wait for no gateway that is still away.
-    pub fn load(path: PathBuf) -> Self {
-        let saved = checksummed_file::load(&path, MAGIC).unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to read which gateways there were, waiting for none of them");
-            None
-        });
-        Self { path, saved: saved.unwrap_or_default() }
-    }
+/// Makes sure that a gateway is registered before it is sent routes, and returns the least log index of those: departures up to there may
+/// not have waited for it, so older routes may lead to instances that are gone.
+pub async fn admit(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectReason> {
+    let view = node.linearizable_view().await.map_err(failed)?;
+    if is_registered(&view, hello)? { Ok(Cluster::load(&view).map_err(failed)?.revision) } else { register(node, hello).await }
+}
 
-    /// The gateways that were saved last.
-    pub fn gateways(&self) -> &[KnownGateway] {
-        &self.saved
-    }
+/// Whether state has the gateway of `hello`.
+pub fn is_registered(view: &View, hello: &GatewayHello) -> Result<bool, DisconnectReason> {
+    Ok(view.get::<RegisteredGateway>(&key(hello.gateway.0.as_str())).map_err(failed)?.is_some())
+}
 
-    /// Saves `now` where it differs from what is saved. Tried again at the next call where that fails.
-    pub fn save(&mut self, now: Vec<KnownGateway>) {
-        if now == self.saved {
-            return;
-        }
-        match checksummed_file::save(&self.path, MAGIC, &now) {
-            Ok(()) => self.saved = now,
-            Err(error) => tracing::warn!(%error, "failed to save which gateways there are, trying again"),
-        }
-    }
+/// Has every server wait for a gateway, with a new grace. Returns the log index from which they do.
+pub async fn register(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectReason> {
+    let action = FleetAction::RegisterGateway { id: hello.gateway.clone(), name: hello.name.clone() };
+    Ok(node.propose(Proposal::new(action, Principal::new(Role::Gateway, hello.name.as_str()))).await.map_err(failed)?.index)
+}
+
+fn failed(error: impl std::error::Error) -> DisconnectReason {
+    tracing::warn!(%error, "failed to register a gateway");
+    DisconnectReason::NotRegistered
 }

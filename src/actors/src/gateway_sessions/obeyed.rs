@@ -1,13 +1,14 @@
-//! Which routes the gateways obey, connected or lost, and which of them no longer count. Pure; knows nothing of sessions.
+//! Which routes the gateways of all servers obey, connected or lost, and which of them no longer count. Pure; knows nothing of how
+//! sessions are served.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::known::KnownGateway;
 use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
 
 /// How long a gateway counts that does not confirm what it was sent, or whose session ended: it may still route by the table before.
@@ -20,11 +21,25 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 /// The most lost gateways that are remembered. Beyond it those lost first no longer are.
 const LOST_MAX: usize = 4096;
 
+/// The session of a gateway, as its server tells the others.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GatewayStatus {
+    session: u64,
+    id: GatewayId,
+    name: String,
+    obeyed: Option<StateVersion>,
+    is_confirmed: bool,
+    /// Whether it owes a confirmation, so that its grace runs.
+    is_awaited: bool,
+}
+
 #[derive(Debug)]
 pub struct ObeyedRoutes {
     grace: Duration,
     next_session: u64,
     connected: BTreeMap<u64, Gateway>,
+    /// For each other server, the numbers in `connected` of its sessions.
+    mirrored: BTreeMap<u64, BTreeMap<(u64, GatewayId), u64>>,
     /// With the end of their last session, in that order.
     lost: VecDeque<(Instant, Gateway)>,
     /// The newest state, and the one with which routes changed last.
@@ -48,6 +63,8 @@ struct Gateway {
     alive_beside: u64,
     /// Whether it was lost while another gateway had the same id, as copies of one machine do. Who connects with that id may be the other.
     is_copy: bool,
+    /// Whether its session is with another server.
+    is_mirrored: bool,
 }
 
 impl ObeyedRoutes {
@@ -57,37 +74,64 @@ impl ObeyedRoutes {
             grace,
             next_session: 0,
             connected: BTreeMap::new(),
+            mirrored: BTreeMap::new(),
             lost: VecDeque::new(),
             newest: StateVersion::default(),
             changed: StateVersion::default(),
         }
     }
 
-    /// Counts gateways as lost now that a server before this one knew. What they route by is not known: it may be any older table.
-    pub fn remember(&mut self, gateways: &[KnownGateway], now: Instant) {
-        let lost = gateways.iter().take(LOST_MAX).map(|(id, name)| Gateway {
-            id: id.clone(),
-            name: name.clone(),
-            obeyed: Some(StateVersion::default()),
-            unconfirmed_since: Some(now),
-            is_confirmed: false,
-            is_excluded: false,
-            alive_beside: 0,
-            is_copy: false,
-        });
-        self.lost.extend(lost.map(|gateway| (now, gateway)));
+    /// Counts a registered gateway as lost from now on, unless it has a session. It may route by any older table.
+    pub fn remember(&mut self, id: &GatewayId, name: &str, now: Instant) {
+        if self.connected.values().all(|gateway| gateway.id != *id) {
+            let session = self.connect(id, name, None);
+            self.found_ahead(session);
+            self.disconnect(session, now);
+        }
     }
 
-    /// The gateways that count, connected or lost, in the order of their ids.
-    pub fn known(&self) -> Vec<KnownGateway> {
-        let gateways = self.connected.values().chain(self.lost.iter().map(|(_, gateway)| gateway));
-        let counted = gateways.filter(|gateway| !gateway.is_excluded);
-        counted.map(|gateway| (gateway.id.clone(), gateway.name.clone())).collect::<BTreeMap<_, _>>().into_iter().collect()
+    /// The gateways that have a session, or had one within the grace.
+    pub fn known(&self, now: Instant) -> BTreeSet<GatewayId> {
+        let lately = self.lost.iter().filter(|(since, _)| now.saturating_duration_since(*since) < self.grace);
+        self.connected.values().chain(lately.map(|(_, gateway)| gateway)).map(|gateway| gateway.id.clone()).collect()
     }
 
-    /// How many sessions there are.
+    /// Lets the grace of lost gateways begin anew, unless it is over.
+    pub fn renew_grace(&mut self, now: Instant) {
+        for (since, gateway) in &mut self.lost {
+            (*since, gateway.unconfirmed_since) = (now, Some(now));
+        }
+    }
+
+    /// How many sessions this server has.
     pub fn connected(&self) -> usize {
-        self.connected.len()
+        self.connected.values().filter(|gateway| !gateway.is_mirrored).count()
+    }
+
+    /// The sessions of this server.
+    pub fn status(&self) -> Vec<GatewayStatus> {
+        let status = |(session, gateway): (&u64, &Gateway)| {
+            let Gateway { id, name, obeyed, is_confirmed, unconfirmed_since, .. } = gateway.clone();
+            GatewayStatus { session: *session, id, name, obeyed, is_confirmed, is_awaited: unconfirmed_since.is_some() }
+        };
+        self.connected.iter().filter(|(_, gateway)| !gateway.is_mirrored).map(status).collect()
+    }
+
+    /// Counts the sessions in the [`status`](Self::status) of another server as if they were here. Those that it no longer lists have ended.
+    pub fn mirror(&mut self, server: u64, sessions: Vec<GatewayStatus>, now: Instant) {
+        let mut before = self.mirrored.remove(&server).unwrap_or_default();
+        for GatewayStatus { session, id, name, obeyed, is_confirmed, is_awaited } in sessions {
+            let there = (session, id);
+            let here = before.remove(&there).unwrap_or_else(|| self.connect(&there.1, &name, obeyed));
+            self.connected.entry(here).and_modify(|gateway| gateway.is_mirrored = true);
+            self.mirrored.entry(server).or_default().insert(there, here);
+            match obeyed {
+                Some(obeyed) if is_awaited => self.advanced(here, obeyed, now),
+                Some(obeyed) if is_confirmed => self.confirmed(here, obeyed),
+                _ => {}
+            }
+        }
+        before.into_values().for_each(|ended| self.disconnect(ended, now));
     }
 
     /// Counts a gateway that holds the table of state version `held`, if any, and returns the number of its session.
@@ -102,7 +146,17 @@ impl ObeyedRoutes {
         self.next_session += 1;
         let (id, name, alive_beside) = (id.clone(), name.to_owned(), self.next_session);
         let (is_confirmed, is_copy) = (false, false);
-        let gateway = Gateway { id, name, obeyed: held, unconfirmed_since, is_confirmed, is_excluded, alive_beside, is_copy };
+        let gateway = Gateway {
+            id,
+            name,
+            obeyed: held,
+            unconfirmed_since,
+            is_confirmed,
+            is_excluded,
+            alive_beside,
+            is_copy,
+            is_mirrored: false,
+        };
         self.connected.insert(self.next_session, gateway);
         self.next_session
     }
@@ -172,6 +226,8 @@ impl ObeyedRoutes {
         let Some(mut gateway) = self.connected.remove(&session) else { return };
         // A gateway that connects again says nothing more in its session before: who does is a copy of it.
         let is_copy = |number: u64, other: &Gateway| match number > session {
+            // News of other servers comes in any order.
+            _ if gateway.is_mirrored => false,
             true => gateway.alive_beside >= number,
             false => other.alive_beside >= session,
         };
@@ -214,197 +270,4 @@ impl Gateway {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    fn at(index: u64) -> StateVersion {
-        StateVersion { cluster: 1, index }
-    }
-
-    fn gateways() -> ObeyedRoutes {
-        ObeyedRoutes::new(GATEWAY_GRACE)
-    }
-
-    #[test]
-    fn lost_gateway_counts_until_its_grace_is_over_or_it_is_back() {
-        let (start, mut gateways) = (Instant::now(), gateways());
-        let (slow, fast) = (GatewayId("slow".into()), GatewayId("fast".into()));
-        assert_eq!(gateways.lowest(start), None);
-        let (first, second) = (gateways.connect(&slow, "edge", Some(at(5))), gateways.connect(&fast, "edge", Some(at(9))));
-        gateways.confirmed(second, at(10));
-        assert_eq!(gateways.lowest(start), Some(at(5)));
-
-        gateways.disconnect(first, start);
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE - SECOND), Some(at(5)));
-        let back = gateways.connect(&slow, "edge", Some(at(7)));
-        assert_eq!(gateways.lowest(start), Some(at(7)));
-        gateways.disconnect(back, start);
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE), Some(at(10)));
-    }
-
-    #[test]
-    fn gateway_that_reconnects_without_confirming_counts_for_one_grace_in_all() {
-        let (start, mut gateways) = (Instant::now(), gateways());
-        let id = GatewayId("edge".into());
-        let mut now = start;
-        while now < start + 3 * GATEWAY_GRACE {
-            let session = gateways.connect(&id, "edge", Some(at(5)));
-            gateways.sent(session, at(5), now);
-            let counts = now < start + GATEWAY_GRACE;
-            assert_eq!(gateways.lowest(now), counts.then_some(at(5)), "{:?}", now - start);
-            now += 7 * SECOND;
-            gateways.disconnect(session, now);
-        }
-        let session = gateways.connect(&id, "edge", Some(at(5)));
-        gateways.sent(session, at(5), now);
-        gateways.confirmed(session, at(8));
-        assert_eq!(gateways.lowest(now), Some(at(8)), "it counts again once it confirmed");
-        gateways.sent(session, at(8), now);
-        assert_eq!(gateways.lowest(now + GATEWAY_GRACE - SECOND), Some(at(8)), "its next grace begins with what it was sent");
-    }
-
-    #[test]
-    fn connected_gateway_that_never_confirms_counts_for_its_grace() {
-        let (start, mut gateways) = (Instant::now(), gateways());
-        let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
-        for second in 0..60 {
-            // It asks for the whole table again and again.
-            gateways.sent(session, at(5), start + second * SECOND);
-        }
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE - SECOND), Some(at(5)));
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE), None);
-    }
-
-    #[test]
-    fn gateway_that_only_lacks_the_last_table_on_its_disk_counts_for_its_grace() {
-        let (start, mut gateways) = (Instant::now(), gateways());
-        // This server was started again, and sends nothing: the table in force is the newest.
-        let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
-        for second in 0..60 {
-            gateways.advanced(session, at(5), start + second * SECOND);
-        }
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE - SECOND), Some(at(5)));
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE), None);
-        gateways.confirmed(session, at(9));
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE), Some(at(9)), "it has room on its disk again");
-    }
-
-    #[test]
-    fn gateway_obeys_later_states_until_routes_change() {
-        let (now, mut gateways) = (Instant::now(), gateways());
-        gateways.published(at(5), true);
-        let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
-        gateways.published(at(6), false);
-        assert_eq!(gateways.lowest(now), Some(at(5)), "its table may be of a state that was lost");
-        gateways.confirmed(session, at(5));
-        assert_eq!(gateways.lowest(now), Some(at(6)));
-        gateways.published(at(7), false);
-        assert_eq!(gateways.lowest(now), Some(at(7)));
-        gateways.published(at(8), true);
-        gateways.published(at(9), false);
-        // It was compared before routes changed.
-        gateways.confirmed(session, at(7));
-        assert_eq!(gateways.lowest(now), Some(at(7)));
-        gateways.sent(session, at(7), now);
-        gateways.published(at(10), false);
-        assert_eq!(gateways.lowest(now), Some(at(7)));
-        gateways.confirmed(session, at(8));
-        assert_eq!(gateways.lowest(now), Some(at(10)));
-        gateways.published(at(11), true);
-        gateways.sent(session, at(8), now);
-        assert_eq!(gateways.lowest(now), Some(at(10)), "it was compared last at 8");
-    }
-
-    #[test]
-    fn slow_gateway_that_confirms_always_counts() {
-        let (start, mut gateways) = (Instant::now(), gateways());
-        let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(1)));
-        let mut now = start;
-        for index in 1..100 {
-            gateways.sent(session, at(index), now);
-            now += GATEWAY_GRACE - SECOND;
-            assert_eq!(gateways.lowest(now), Some(at(index)));
-            gateways.confirmed(session, at(index + 1));
-        }
-    }
-
-    #[test]
-    fn gateway_that_shows_a_newer_table_when_it_reconnects_begins_a_new_grace() {
-        let (start, mut gateways) = (Instant::now(), gateways());
-        let id = GatewayId("edge".into());
-        let first = gateways.connect(&id, "edge", Some(at(5)));
-        gateways.sent(first, at(5), start);
-        let later = start + GATEWAY_GRACE - SECOND;
-        gateways.disconnect(first, later);
-        let second = gateways.connect(&id, "edge", Some(at(6)));
-        gateways.sent(second, at(6), later);
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE), Some(at(6)));
-    }
-
-    #[test]
-    fn gateway_that_a_former_server_knew_counts_until_it_is_back_or_its_grace_is_over() {
-        let (start, mut before) = (Instant::now(), gateways());
-        let id = GatewayId("edge".into());
-        before.connect(&id, "edge", Some(at(5)));
-        let mut gateways = gateways();
-        gateways.remember(&before.known(), start);
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE - SECOND), Some(StateVersion::default()));
-        assert_eq!(gateways.known(), before.known());
-        let session = gateways.connect(&id, "edge", Some(at(5)));
-        assert_eq!(gateways.lowest(start + SECOND), Some(at(5)));
-        gateways.disconnect(session, start + SECOND);
-
-        let mut gateways = ObeyedRoutes::new(GATEWAY_GRACE);
-        gateways.remember(&before.known(), start);
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE), None);
-        assert_eq!(gateways.known(), []);
-    }
-
-    #[test]
-    fn gateway_without_a_table_counts_from_its_first_one() {
-        let (now, mut gateways) = (Instant::now(), gateways());
-        let session = gateways.connect(&GatewayId("new".into()), "edge", None);
-        assert_eq!(gateways.lowest(now), None, "it routes nothing");
-        gateways.sent(session, at(7), now);
-        assert_eq!(gateways.lowest(now), Some(at(7)));
-    }
-
-    #[test]
-    fn gateway_with_a_newer_session_is_not_lost() {
-        let (now, mut gateways) = (Instant::now(), gateways());
-        let id = GatewayId("edge".into());
-        let (old, _new) = (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
-        gateways.disconnect(old, now);
-        assert_eq!(gateways.lowest(now), Some(at(9)));
-        assert_eq!(gateways.connected(), 1);
-    }
-
-    #[test]
-    fn lost_gateway_counts_though_a_copy_of_its_machine_is_connected() {
-        let (start, mut gateways) = (Instant::now(), gateways());
-        let id = GatewayId("copied".into());
-        let (first, copy) = (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
-        gateways.note_alive(first);
-        gateways.disconnect(first, start);
-        assert_eq!(gateways.lowest(start), Some(at(5)));
-        gateways.disconnect(copy, start);
-        gateways.connect(&id, "edge", Some(at(10)));
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE - SECOND), Some(at(5)), "it may be the copy that is back");
-        assert_eq!(gateways.lowest(start + GATEWAY_GRACE), Some(at(10)));
-    }
-
-    #[test]
-    fn lost_gateways_are_bounded() {
-        let (now, mut gateways) = (Instant::now(), gateways());
-        for number in 0..2 * LOST_MAX as u64 {
-            let session = gateways.connect(&GatewayId(number.to_string()), "edge", Some(at(number)));
-            gateways.disconnect(session, now);
-        }
-        assert_eq!(gateways.lost.len(), LOST_MAX);
-        assert_eq!(gateways.lowest(now), Some(at(LOST_MAX as u64)));
-        gateways.lowest(now + REMEMBERED_FOR);
-        assert_eq!(gateways.lost.len(), 0);
-    }
-}
+mod tests;

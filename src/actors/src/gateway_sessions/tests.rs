@@ -4,7 +4,7 @@ use futures::channel::mpsc;
 
 use super::*;
 use swell_model::{
-    command::{ClusterAction, EnvironmentAction},
+    command::{ClusterAction, EnvironmentAction, FleetAction},
     interfaces::{LinkClosed, Proposal, Proposer as _},
     principal::{Principal, Role},
     routing::{
@@ -65,10 +65,11 @@ async fn gateway_obeys_what_it_acknowledged_and_what_does_not_concern_it() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
     timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
-    let sessions = GatewaySessions::new(GATEWAY_GRACE, dir.path().join("gateways"));
+    let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
     let mut obeyed = sessions.obeyed();
-    assert_eq!(*obeyed.borrow(), None);
+    create_environment(&node, "test").await;
+    timeout(PATIENCE, obeyed.wait_for(Option::is_none)).await.unwrap().unwrap();
 
     let mut gateway = Gateway::connect(&sessions, &node, hello(StateVersion::default(), RoutesHash::default()));
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else { panic!("no routes") };
@@ -95,19 +96,20 @@ async fn gateway_obeys_what_it_acknowledged_and_what_does_not_concern_it() {
     assert!(before.is_some_and(|before| before < later), "a lost gateway counts for a while");
     let again = Gateway::connect(&sessions, &node, hello(table.state_version, table.hash()));
     timeout(PATIENCE, obeyed.wait_for(obeys(later))).await.unwrap().unwrap();
-    drop(again);
+    drop(again.sending);
+    timeout(PATIENCE, again.served).await.unwrap().unwrap();
     // A server that starts again waits for the gateway, which may still route by any table.
-    let file = dir.path().join("gateways");
-    let is_saved = || !KnownGateways::load(file.clone()).gateways().is_empty();
-    timeout(PATIENCE, async {
-        while !is_saved() {
-            tokio::time::sleep(Duration::from_millis(20)).await
-        }
-    })
-    .await
-    .unwrap();
-    assert_eq!(*GatewaySessions::new(GATEWAY_GRACE, file.clone()).obeyed().borrow(), Some(0));
-    assert_eq!(*GatewaySessions::new(Duration::ZERO, file).obeyed().borrow(), None, "its grace is over");
+    let restarted = |grace| {
+        let sessions = GatewaySessions::new(grace, None);
+        assert_eq!((*sessions.obeyed().borrow(), sessions.departed(&node.view()).unwrap()), (Some(0), Vec::new()));
+        sessions.0.follow(FeedItem::StartOver(node.view()), &node.view()).unwrap();
+        (*sessions.obeyed().borrow(), sessions.departed(&node.view()).unwrap())
+    };
+    assert_eq!(restarted(GATEWAY_GRACE), (Some(0), Vec::new()));
+    let gateways = vec![GatewayId("edge-1".into())];
+    assert_eq!(restarted(Duration::ZERO), (None, gateways.clone()), "its grace is over");
+    node.propose(Proposal::new(FleetAction::ForgetGateways { gateways }, Principal::system("leader"))).await.unwrap();
+    assert_eq!(restarted(GATEWAY_GRACE), (None, Vec::new()));
     publishing.abort();
     node.shutdown().await.unwrap();
 }
@@ -117,7 +119,7 @@ async fn gateway_that_keeps_routes_on_disk_obeys_them_when_they_are_saved() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
     timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
-    let sessions = GatewaySessions::new(GATEWAY_GRACE, dir.path().join("gateways"));
+    let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
     create_environment(&node, "production").await;
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
     // A gateway that comes before the first routes is ahead of them, and obeys nothing.
@@ -145,7 +147,7 @@ async fn gateway_that_cannot_save_the_newest_routes_delays_departures_for_its_gr
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
     timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
-    let sessions = GatewaySessions::new(Duration::ZERO, dir.path().join("gateways"));
+    let sessions = GatewaySessions::new(Duration::ZERO, None);
     // Without it, routes may be published before anything is applied, and not again.
     create_environment(&node, "production").await;
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
@@ -167,8 +169,9 @@ async fn first_routes_of_a_gateway_are_not_older_than_what_was_applied_before_it
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
     timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
-    let sessions = GatewaySessions::new(GATEWAY_GRACE, dir.path().join("gateways"));
+    let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
     let update_routes = || sessions.0.follow(FeedItem::StartOver(node.view()), &node.view()).unwrap();
+    known::register(&node, &hello(StateVersion::default(), RoutesHash::default())).await.unwrap();
     let routed = create_environment(&node, "production").await;
     update_routes();
     let applied = create_environment(&node, "staging").await;
@@ -185,13 +188,13 @@ async fn first_routes_of_a_gateway_are_not_older_than_what_was_applied_before_it
 async fn gateway_of_another_version_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
-    let sessions = GatewaySessions::new(GATEWAY_GRACE, dir.path().join("gateways"));
+    let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
     let old = GatewayHello { version: PROTOCOL_VERSION + 1, ..hello(StateVersion::default(), RoutesHash::default()) };
     let mut gateway = Gateway::connect(&sessions, &node, old);
     assert_eq!(gateway.receive().await, Some(ServerToGateway::Refused(Refusal::Version { server: PROTOCOL_VERSION })));
     assert_eq!(gateway.receive().await, None);
     timeout(PATIENCE, gateway.served).await.unwrap().unwrap();
-    assert_eq!(*sessions.obeyed().borrow(), None);
+    assert!(sessions.0.gateways().known(Instant::now()).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -200,7 +203,7 @@ async fn gateway_with_later_routes_than_the_cluster_had_obeys_nothing_and_is_ref
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
     timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     // No grace: what a lost gateway routes by counts for no time.
-    let sessions = GatewaySessions::new(Duration::ZERO, dir.path().join("gateways"));
+    let sessions = GatewaySessions::new(Duration::ZERO, None);
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
     let mut obeyed = sessions.obeyed();
     let mut published = sessions.0.published.subscribe();
@@ -214,7 +217,7 @@ async fn gateway_with_later_routes_than_the_cluster_had_obeys_nothing_and_is_ref
     assert!(matches!(gateway.receive().await, Some(ServerToGateway::Refused(Refusal::AheadOfCluster { .. }))));
     assert_eq!(gateway.receive().await, None);
 
-    let begin = Proposal::new(ClusterAction::BeginGeneration, Principal::new(Role::Admin, "ada"));
+    let begin = Proposal::new(ClusterAction::BeginGeneration { generation: 2 }, Principal::new(Role::Admin, "ada"));
     node.propose(begin).await.unwrap();
     timeout(PATIENCE, published.wait_for(|published| published.cluster == 2)).await.unwrap().unwrap();
     let mut gateway = Gateway::connect(&sessions, &node, ahead);

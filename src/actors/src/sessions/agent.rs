@@ -1,6 +1,6 @@
 //! One agent's session: lets it in, sends what changes and receives what it reports. The two directions do not wait for each other.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{
     SinkExt as _, StreamExt as _,
@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     disconnect_reason::DisconnectReason,
+    lease::Lease,
     restored_state,
     session_bounds::{bound_reports, check_text},
 };
@@ -54,6 +55,7 @@ struct Session<'s> {
     target: u32,
     /// The name that the agent joined with. A target may be renamed before its presence is recorded.
     name: TargetName,
+    agent: AgentId,
     number: u64,
     outbox: Arc<Outbox>,
     /// What the agent follows, as far as this server knows.
@@ -111,12 +113,12 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Server
     // The newest is sent away, so that those who are here are served.
     let busy = ServerToAgent::Busy { retry_after: BUSY_FOR };
     let opening = async {
-        shared.view.shows(1).await;
+        Box::pin(until_current(shared)).await;
         shared.opening.acquire().await
     };
     let Ok(Ok(_opening)) = timeout(OPENED_WITHIN, opening).await else { return Err(busy) };
     // Only now: the server may have lost touch while the agent waited, and has sent the others away.
-    if shared.reports.is_overloaded() || !*shared.is_in_touch.borrow() {
+    if shared.reports.is_overloaded() || *shared.lease.borrow() == Lease::Expired {
         return Err(busy);
     }
     let is_behind = shared.view.read().assignments.state_version() < following;
@@ -124,18 +126,19 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Server
         return Err(ServerToAgent::Refused(refusal));
     }
     let (name, address) = (info.name.clone(), info.address);
-    let target = join(shared, info, &agent).await?;
+    let target = Box::pin(join(shared, info, &agent)).await?;
     let outbox = Arc::new(Outbox::new(shared.sessions.now()));
     let reports_known = shared.view.read().observations.hash(target) == reports_hash;
     let awaited = if reports_hash == ReportsHash::default() { 0 } else { reports_sequence };
     let returning = await_reports(shared, target, &outbox, (!reports_known).then(|| ReturningAgent::new(awaited)));
-    let opened = shared.sessions.open(target, agent, address, Arc::clone(&outbox));
+    let opened = shared.sessions.open(target, agent.clone(), address, Arc::clone(&outbox));
     let number = opened.map_err(|by| ServerToAgent::Refused(Refusal::NameInUse { by }))?;
     outbox.desired_changed();
     let session = Session {
         shared,
         target,
         name,
+        agent,
         number,
         outbox,
         following,
@@ -145,6 +148,14 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Server
         is_behind: false,
     };
     Ok((session, ServerToAgent::Welcome { reports_known }, returning))
+}
+
+/// Waits until sessions see state as of the lease. A server that is catching up would send releases that were rolled back long ago.
+async fn until_current(shared: &Shared) {
+    let lease = shared.lease.clone().wait_for(|lease| *lease != Lease::Requested).await.map(|lease| *lease);
+    if let Ok(Lease::Held { revision }) = lease {
+        shared.view.shows(revision).await;
+    }
 }
 
 /// Lets the target count as connected once the reports of its agent are applied that say how it is now. Returns the agent while it has not
@@ -170,7 +181,10 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
         projections.targets.named(&name).cloned()
     };
     if let Some(target) = known {
-        let other: Option<IpAddr> = shared.sessions.other_agent(target.index, agent);
+        let other = match shared.sessions.other_agent(target.index, agent) {
+            None => shared.others.other_agent(shared.others.mesh.servers(), target.index, agent).await,
+            here => here,
+        };
         if let Some(by) = other {
             return refused(Refusal::NameInUse { by });
         }
@@ -257,6 +271,13 @@ impl Session<'_> {
                 send(outgoing, vec![ServerToAgent::Refused(refusal)]).await;
                 return DisconnectReason::AheadOfCluster;
             }
+            if heartbeat
+                && let Some(servers) = self.preceding_servers()
+                && let Some(by) = Box::pin(self.shared.others.other_agent(servers, self.target, &self.agent)).await
+            {
+                send(outgoing, vec![ServerToAgent::Refused(Refusal::NameInUse { by })]).await;
+                return DisconnectReason::NameInUse;
+            }
             let acknowledged = acknowledged.map(|sequence| ServerToAgent::Acknowledged { sequence });
             let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
             let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
@@ -275,6 +296,16 @@ impl Session<'_> {
             send(outgoing, vec![last]).await;
             return reason;
         }
+    }
+
+    /// The servers with lower ids that have the target too, if any. Two agents may have got in at two servers at once, or while those were
+    /// cut apart: the one at the lower id stays.
+    fn preceding_servers(&self) -> Option<Vec<u64>> {
+        let projections = self.shared.view.read();
+        let preceding = projections.presence.by_server().range(..self.shared.server);
+        let servers: Vec<u64> =
+            preceding.filter(|(_, targets)| targets.contains(self.target)).map(|(server, _)| *server).collect();
+        (!servers.is_empty()).then_some(servers)
     }
 
     /// Whether the agent serves the target that it joined as. Else it must join again, and may be refused.

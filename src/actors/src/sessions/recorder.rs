@@ -1,17 +1,10 @@
-//! Records which agents this server is connected to, once a second at most; and ends all sessions while it cannot record anything, so that
-//! agents look for a server that can.
+//! Records which agents this server is connected to, once a second at most, and turns the wheel of their heartbeats.
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::{
-    sync::watch,
-    time::{MissedTickBehavior, interval, timeout},
-};
+use tokio::time::{MissedTickBehavior, interval};
 
-use super::{
-    outbox::End,
-    table::{SessionTable, TICK},
-};
+use super::table::{SessionTable, TICK};
 use crate::supervise::blocking;
 use swell_model::{
     command::FleetAction,
@@ -19,18 +12,11 @@ use swell_model::{
     interfaces::{Proposal, ProposeError, Proposer},
     principal::Principal,
     tables::TablesError,
-    units::Millis,
 };
 use swell_raft::Node;
 
 /// At most one command in this time.
 const PRESENCE_EVERY: Duration = Duration::from_secs(1);
-
-/// How long this server may know no leader before its sessions end.
-const LEASE: Duration = Duration::from_secs(10);
-
-/// How long agents stay away from a server that lost touch with the majority.
-const AWAY: Millis = Millis::from_secs(5);
 
 /// Why it is not recorded which agents are connected.
 #[derive(Debug, thiserror::Error)]
@@ -83,32 +69,5 @@ pub(super) async fn turn_wheel(sessions: Arc<SessionTable>) -> Result<(), Propos
     loop {
         ticks.tick().await;
         sessions.turn();
-    }
-}
-
-/// Ends all sessions when this server knew no leader for [`LEASE`]; `is_in_touch` says whether new ones may open.
-pub(super) async fn hold_lease(
-    node: Node,
-    sessions: Arc<SessionTable>,
-    is_in_touch: Arc<watch::Sender<bool>>,
-) -> Result<(), ProposeError> {
-    let mut leadership = node.leadership();
-    loop {
-        if leadership.wait_for(|now| now.leader.is_none()).await.is_err() {
-            return Ok(());
-        }
-        let Ok(found) = timeout(LEASE, leadership.wait_for(|now| now.leader.is_some())).await.map(|found| found.is_ok()) else {
-            tracing::warn!(sessions = sessions.len(), "no leader known, sending agents to other servers");
-            is_in_touch.send_replace(false);
-            sessions.for_each(|outbox| outbox.end(End::Busy { retry_after: AWAY }));
-            if leadership.wait_for(|now| now.leader.is_some()).await.is_err() {
-                return Ok(());
-            }
-            is_in_touch.send_replace(true);
-            continue;
-        };
-        if !found {
-            return Ok(());
-        }
     }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::{Semaphore, watch};
 
-use super::{reports::ReportsInbox, table::SessionTable, view::FleetView};
+use super::{other_servers::OtherServers, reports::ReportsInbox, table::SessionTable, view::FleetView};
+use crate::lease::Lease;
 use swell_raft::Node;
 
 /// The server, as a session sees it.
@@ -15,6 +16,8 @@ pub(super) struct Shared {
     pub reports: ReportsInbox,
     /// Sessions that may be opened at once.
     pub opening: Semaphore,
-    /// Whether this server knows a leader.
-    pub is_in_touch: watch::Receiver<bool>,
+    /// The id of this server.
+    pub server: u64,
+    pub lease: watch::Receiver<Lease>,
+    pub others: Arc<OtherServers>,
 }

@@ -5,7 +5,7 @@ use std::{
     net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -64,7 +64,6 @@ struct Shard {
 pub(super) struct SessionTable {
     shards: [Mutex<Shard>; SHARDS],
     next_number: AtomicU64,
-    sessions: AtomicUsize,
     now: AtomicU32,
     /// Sessions that have yet to look at a change of the desired state.
     unseen: TaskTracker,
@@ -74,22 +73,12 @@ impl SessionTable {
     pub fn new() -> Self {
         let unseen = TaskTracker::new();
         unseen.close();
-        Self {
-            shards: std::array::from_fn(|_| Mutex::default()),
-            next_number: AtomicU64::new(1),
-            sessions: AtomicUsize::new(0),
-            now: AtomicU32::new(0),
-            unseen,
-        }
+        Self { shards: std::array::from_fn(|_| Mutex::default()), next_number: AtomicU64::new(1), now: AtomicU32::new(0), unseen }
     }
 
     /// Ticks since the start.
     pub fn now(&self) -> u32 {
         self.now.load(Ordering::Relaxed)
-    }
-
-    pub fn len(&self) -> usize {
-        self.sessions.load(Ordering::Relaxed)
     }
 
     /// Where another agent is that serves the target, or did so within the grace of a lost target.
@@ -111,7 +100,6 @@ impl SessionTable {
             Some(before) => before.outbox.end(End::Replaced),
             None => {
                 shard.connected.insert(target);
-                self.sessions.fetch_add(1, Ordering::Relaxed);
             }
         }
         Ok(number)
@@ -127,7 +115,6 @@ impl SessionTable {
         if let Some(Session { agent, address, .. }) = sessions.remove(&target) {
             shard.connected.remove(target);
             shard.returning.remove(target);
-            self.sessions.fetch_sub(1, Ordering::Relaxed);
             shard.departed.insert(target, Departed { agent, address, at: Instant::now() });
         }
     }
@@ -242,7 +229,7 @@ mod tests {
         table.close(9, number);
         assert_eq!(table.connected(), RoaringBitmap::from([9]), "the session that was replaced is not the target's any more");
         table.close(9, again);
-        assert_eq!((table.len(), table.connected()), (0, RoaringBitmap::new()));
+        assert!(table.outbox(9).is_none() && table.connected().is_empty());
         assert_eq!(table.other_agent(9, &agent("b")), Some(address(1)), "the grace of a lost target is not over");
         assert_eq!(table.other_agent(9, &agent("a")), None);
     }

@@ -53,7 +53,7 @@ impl Server {
         let node = Node::start(Options::new(dir.path().join("node"), 1)).await.unwrap();
         timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
         let content = Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap();
-        let gateways = GatewaySessions::new(gateway_grace, dir.path().join("gateways"));
+        let gateways = GatewaySessions::new(gateway_grace, None);
         let threads = Threads::start("actors", 1).unwrap();
         let (sessions, tasks) = Sessions::start_with(node.clone(), 1, Arc::new(content), gateways, &threads);
         Self { node, sessions, tasks, _threads: threads, _dir: dir }
@@ -287,7 +287,7 @@ async fn agent_that_follows_a_later_state_than_the_cluster_had_is_refused_until_
         other => panic!("not refused: {other:?}"),
     }
     assert_eq!(server.targets().len(), 0, "nothing is recorded of an agent that is refused");
-    let begin = Proposal::new(ClusterAction::BeginGeneration, Principal::new(Role::Admin, "ada"));
+    let begin = Proposal::new(ClusterAction::BeginGeneration { generation: 2 }, Principal::new(Role::Admin, "ada"));
     let began = server.node.propose(begin).await.unwrap();
     server.sessions.agents.view.shows(began.last_event.index).await;
     let mut agent = server.connect(ahead);

@@ -78,8 +78,8 @@ impl Fixture {
     }
 
     async fn fetch(&self, server: &Server, options: &FetchOptions) -> Result<Fetched> {
-        let (client, base_url) = (reqwest::Client::new(), format!("{}/content/", server.url));
-        let source = Source { client: &client, base_url: &base_url, token: Some("secret") };
+        let (client, base_url) = (with_token(), format!("{}/content/", server.url));
+        let source = Source { client: &client, base_url: &base_url };
         fetch(source, &self.manifest, &self.dest(), options, &|| 0.5, &|_| ()).await
     }
 
@@ -117,13 +117,18 @@ fn corrupt(response: Response<ContentBody>) -> Response<ContentBody> {
     })
 }
 
+fn with_token() -> reqwest::Client {
+    let headers = [(header::AUTHORIZATION, header::HeaderValue::from_static("Bearer secret"))].into_iter().collect();
+    reqwest::Client::builder().default_headers(headers).build().unwrap()
+}
+
 #[tokio::test]
 async fn artifact_is_fetched_over_one_connection() {
     let fixture = Fixture::new().await;
     let server = fixture.server(|_, response| response).await;
     let seen = Mutex::new(Vec::new());
-    let (client, base_url) = (reqwest::Client::new(), format!("{}/content", server.url));
-    let source = Source { client: &client, base_url: &base_url, token: Some("secret") };
+    let (client, base_url) = (with_token(), format!("{}/content", server.url));
+    let source = Source { client: &client, base_url: &base_url };
     let progress = |progress: Progress| seen.lock().unwrap().push((progress.pieces_done, progress.bytes_done));
     let fetched = fetch(source, &fixture.manifest, &fixture.dest(), &OPTIONS, &|| 0.5, &progress).await.unwrap();
     assert_eq!(fetched, Fetched { fetched_bytes: SIZE as u64, resumed_bytes: 0 });
@@ -157,7 +162,7 @@ async fn fetch_resumes_after_server_died() {
     drop(dying);
 
     let client = reqwest::Client::new();
-    let source = Source { client: &client, base_url: &url, token: None };
+    let source = Source { client: &client, base_url: &url };
     let gone = fetch(source, &fixture.manifest, &fixture.dest(), &OPTIONS, &|| 0.5, &|_| ()).await.unwrap_err();
     assert!(matches!(gone, FetchError::Connection { .. }), "{gone}");
 
@@ -255,8 +260,8 @@ async fn full_disk_is_reported_with_figures() {
     let Some((_disk, path)) = testing::small_disk(2 << 20) else { return };
     let fixture = Fixture::new().await;
     let server = fixture.server(|_, response| response).await;
-    let (client, base_url) = (reqwest::Client::new(), format!("{}/content", server.url));
-    let source = Source { client: &client, base_url: &base_url, token: Some("secret") };
+    let (client, base_url) = (with_token(), format!("{}/content", server.url));
+    let source = Source { client: &client, base_url: &base_url };
     let error = fetch(source, &fixture.manifest, &path.join("artifact"), &OPTIONS, &|| 0.5, &|_| ()).await.unwrap_err();
     let FetchError::NoSpace(error) = error else { panic!("{error}") };
     assert_eq!(error.needed, Some(SIZE as u64));

@@ -4,7 +4,7 @@ use std::{
     fs::File,
     io::{self, ErrorKind, Read as _, Seek as _, SeekFrom},
     ops::Range,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering},
@@ -16,8 +16,8 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 
 use super::{
-    ByteStream, ContentStore, EmbeddedOptions, Result, Scrubbed, StoreError, Stored, UploadId, Usage,
-    layout::{Hashed, Layout, hash_file, io_error, remove_if_there},
+    ByteStream, ContentStore, EmbeddedOptions, Result, Scrubbed, StoreError, Stored, UploadId, Usage, check_range,
+    layout::{Layout, io_error},
     read_threads::ReadThreads,
     uploads::{Sending, Sink, aside, drain},
 };
@@ -33,7 +33,7 @@ pub struct Embedded {
     reads: Arc<ReadThreads>,
     sending: Arc<Sending>,
     next_put: Arc<AtomicU64>,
-    stall: Millis,
+    pub(super) options: EmbeddedOptions,
 }
 
 impl Embedded {
@@ -47,7 +47,7 @@ impl Embedded {
         // Its own thread, since a runtime would wait for it when it ends.
         let spawned = thread::Builder::new().name("content-count".to_owned()).spawn(move || count(&counted));
         spawned.map_err(io_error("start a thread for", layout.dir()))?;
-        Ok(Self { layout, reads, sending, next_put, stall: options.stall })
+        Ok(Self { layout, reads, sending, next_put, options })
     }
 
     /// Folder of the store.
@@ -58,7 +58,87 @@ impl Embedded {
     /// Removes idle uploads, and deleted objects that can no longer be restored. Call it periodically. Returns the number of files
     /// removed.
     pub async fn sweep(&self) -> Result<usize> {
-        self.on_disk(|layout| layout.sweep()).await
+        self.sweep_deleted(self.options.tombstone).await
+    }
+
+    /// Like [`Self::sweep`], keeping deleted objects only for `kept`.
+    pub(super) async fn sweep_deleted(&self, kept: Millis) -> Result<usize> {
+        self.on_disk(move |layout| layout.sweep(kept)).await
+    }
+
+    /// Answers as [`ContentStore::delete_unused`] would, and deletes nothing.
+    pub(super) async fn may_delete(&self, digest: Digest, unused_for: Millis) -> Result<bool> {
+        self.on_disk(move |layout| layout.may_delete(digest, unused_for)).await
+    }
+
+    /// Removes an object for good, leased or not.
+    pub(super) async fn discard(&self, digest: Digest) -> Result<()> {
+        let aside = self.layout.put_file(self.next_put.fetch_add(1, Ordering::Relaxed));
+        self.on_disk(move |layout| layout.discard(digest, &aside)).await
+    }
+
+    /// See [`Layout::incarnation`] for its meaning.
+    pub(super) fn incarnation(&self) -> u64 {
+        self.layout.incarnation()
+    }
+
+    /// Says of each object whether it is stored.
+    pub(super) async fn has_each(&self, digests: Vec<Digest>) -> Result<Vec<bool>> {
+        self.on_disk(move |layout| digests.into_iter().map(|digest| Ok(layout.stat(digest)?.is_some())).collect()).await
+    }
+
+    /// Reads from an unfinished upload of `digest`.
+    pub(super) async fn read_upload(&self, upload: &UploadId, digest: Digest, range: Range<u64>) -> Result<ByteStream> {
+        self.read(self.layout.upload(&upload.0), digest, range).await
+    }
+
+    fn read(&self, path: PathBuf, digest: Digest, range: Range<u64>) -> BoxFuture<'_, Result<ByteStream>> {
+        let open = move || {
+            let mut file = match File::open(&path) {
+                Ok(file) => file,
+                Err(error) if error.kind() == ErrorKind::NotFound => return Err(StoreError::NotFound(digest)),
+                Err(error) => return Err(io_error("open", &path)(error)),
+            };
+            let size = file.metadata().map_err(io_error("stat", &path))?.len();
+            check_range(Stored { digest, size }, &range)?;
+            file.seek(SeekFrom::Start(range.start)).map_err(io_error("seek in", &path))?;
+            Ok(Reading { file, left: range.end - range.start })
+        };
+        async move {
+            let reading = self.reads.run(open).await?;
+            let reads = Arc::clone(&self.reads);
+            let pieces = futures::stream::try_unfold(reading, move |reading| {
+                let reads = Arc::clone(&reads);
+                async move {
+                    if reading.left == 0 {
+                        return Ok(None);
+                    }
+                    reads.run(move || Ok(reading.next())).await.map_err(io::Error::other)?.map(Some)
+                }
+            });
+            Ok(pieces.boxed())
+        }
+        .boxed()
+    }
+
+    /// Adds `content` to `sink`, and makes it an object.
+    async fn finish(&self, sink: Sink, content: ByteStream, expected: Option<Digest>) -> Result<Stored> {
+        let sink = drain(sink, content, self.options.stall).await?;
+        self.on_disk(move |layout| {
+            let (found, size) = (sink.digest(), sink.size());
+            if let Some(expected) = expected
+                && expected != found
+            {
+                return Err(sink.give_up(StoreError::Mismatch { expected, found, size }));
+            }
+            if let Err(error) = sink.sync() {
+                return Err(sink.give_up(error));
+            }
+            let stored = layout.publish(sink.path(), found, size)?;
+            sink.keep();
+            Ok(stored)
+        })
+        .await
     }
 
     fn on_disk<T: Send + 'static>(
@@ -104,22 +184,7 @@ impl ContentStore for Embedded {
         async move {
             let path = self.layout.put_file(self.next_put.fetch_add(1, Ordering::Relaxed));
             let sink = aside(move || Sink::create(path)).await?;
-            let mut sink = drain(sink, content, self.stall).await?;
-            self.on_disk(move |layout| {
-                let size = sink.size();
-                sink.sync()?;
-                // A created sink is always hashed.
-                let found = sink.digest().unwrap_or(Digest([0; 32]));
-                if let Some(expected) = expected
-                    && expected != found
-                {
-                    return Err(StoreError::Mismatch { expected, found, size });
-                }
-                let stored = layout.publish(sink.path(), found, size)?;
-                sink.keep();
-                Ok(stored)
-            })
-            .await
+            self.finish(sink, content, expected).await
         }
         .boxed()
     }
@@ -128,9 +193,9 @@ impl ContentStore for Embedded {
         async move {
             let path = self.layout.put_file(self.next_put.fetch_add(1, Ordering::Relaxed));
             let sink = aside(move || Sink::create(path)).await?;
-            let mut sink = drain(sink, content, self.stall).await?;
+            let sink = drain(sink, content, self.options.stall).await?;
             self.on_disk(move |layout| {
-                let (size, digest) = (sink.size(), sink.digest().unwrap_or(Digest([0; 32])));
+                let (size, digest) = (sink.size(), sink.digest());
                 // What is there may be synced, and somebody may depend on it: it stays.
                 if !layout.lease(digest)? {
                     layout.appear(sink.path(), digest, size)?;
@@ -144,36 +209,7 @@ impl ContentStore for Embedded {
     }
 
     fn get_range(&self, digest: Digest, range: Range<u64>) -> BoxFuture<'_, Result<ByteStream>> {
-        let layout = Arc::clone(&self.layout);
-        let open = move || {
-            let path = layout.object(digest);
-            let mut file = match File::open(&path) {
-                Ok(file) => file,
-                Err(error) if error.kind() == ErrorKind::NotFound => return Err(StoreError::NotFound(digest)),
-                Err(error) => return Err(io_error("open", &path)(error)),
-            };
-            let size = file.metadata().map_err(io_error("stat", &path))?.len();
-            if range.start > range.end || range.end > size {
-                return Err(StoreError::Range { digest, size, start: range.start, end: range.end });
-            }
-            file.seek(SeekFrom::Start(range.start)).map_err(io_error("seek in", &path))?;
-            Ok(Reading { file, left: range.end - range.start })
-        };
-        async move {
-            let reading = self.reads.run(open).await?;
-            let reads = Arc::clone(&self.reads);
-            let pieces = futures::stream::try_unfold(reading, move |reading| {
-                let reads = Arc::clone(&reads);
-                async move {
-                    if reading.left == 0 {
-                        return Ok(None);
-                    }
-                    reads.run(move || Ok(reading.next())).await.map_err(io::Error::other)?.map(Some)
-                }
-            });
-            Ok(pieces.boxed())
-        }
-        .boxed()
+        self.read(self.layout.object(digest), digest, range)
     }
 
     fn stat(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Stored>>> {
@@ -216,52 +252,12 @@ impl ContentStore for Embedded {
         })
     }
 
-    fn upload_append(&self, upload: UploadId, offset: u64, content: ByteStream) -> BoxFuture<'_, Result<u64>> {
+    fn put_resumable(&self, upload: UploadId, offset: u64, rest: ByteStream, expected: Digest) -> BoxFuture<'_, Result<Stored>> {
         async move {
-            let claim = self.sending.claim(&upload)?;
-            let path = self.layout.upload(&upload.0);
-            let sink = aside(move || {
-                let sink = Sink::append(path, claim)?;
-                let have = sink.size();
-                if have == offset { Ok(sink) } else { Err(StoreError::Offset { upload, have, given: offset }) }
-            })
-            .await?;
-            let sink = drain(sink, content, self.stall).await?;
-            aside(move || {
-                sink.sync()?;
-                Ok(sink.size())
-            })
-            .await
+            let (claim, path) = (self.sending.claim(&upload)?, self.layout.upload(&upload.0));
+            let sink = aside(move || Sink::resume(path, claim, offset)).await?;
+            self.finish(sink, rest, Some(expected)).await
         }
         .boxed()
-    }
-
-    fn upload_finish(&self, upload: UploadId, expected: Digest) -> BoxFuture<'_, Result<Stored>> {
-        let claim = self.sending.claim(&upload);
-        self.on_disk(move |layout| {
-            let _claim = claim?;
-            let path = layout.upload(&upload.0);
-            let Some(Hashed { digest: found, size, .. }) = hash_file(&path)? else {
-                // It may have been finished before, with the answer lost.
-                return match layout.lease(expected)?.then(|| layout.stat(expected)).transpose()?.flatten() {
-                    Some(stored) => Ok(stored),
-                    None => Err(StoreError::UnknownUpload(upload)),
-                };
-            };
-            if found != expected {
-                remove_if_there(&path)?;
-                return Err(StoreError::Mismatch { expected, found, size });
-            }
-            std::fs::File::open(&path).and_then(|file| file.sync_all()).map_err(io_error("sync", &path))?;
-            layout.publish(&path, found, size)
-        })
-    }
-
-    fn upload_abort(&self, upload: UploadId) -> BoxFuture<'_, Result<()>> {
-        let claim = self.sending.claim(&upload);
-        self.on_disk(move |layout| {
-            let _claim = claim?;
-            remove_if_there(&layout.upload(&upload.0)).map(|_| ())
-        })
     }
 }

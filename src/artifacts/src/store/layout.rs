@@ -8,7 +8,10 @@ use std::{
     io,
     os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant, SystemTime},
 };
 use swell_system::disk_space;
@@ -17,7 +20,7 @@ use super::{EmbeddedOptions, Level, Result, Scrubbed, StoreError, Stored, Usage,
 use crate::hash;
 use swell_model::{
     digest::Digest,
-    units::{BasisPoints, Millis},
+    units::{ByteSize, Millis},
 };
 
 /// Prefix of files in `partial/` that do not outlive their process: those of `put`, and expired tombstones. No upload can have such a name.
@@ -30,6 +33,8 @@ pub(super) struct Layout {
     opened: (SystemTime, Instant),
     /// Held while an object appears or disappears, so that a lease and a deletion see each other. Never over a long operation.
     count: Mutex<Count>,
+    /// Number of damaged objects that were set aside since the store was opened.
+    damaged: AtomicU64,
 }
 
 /// How often a shard that keeps changing is counted anew before nothing may change it meanwhile.
@@ -65,13 +70,13 @@ fn metadata_if_there(path: &Path) -> Result<Option<fs::Metadata>> {
 }
 
 /// Digest and size of a file.
-pub(super) struct Hashed {
-    pub(super) digest: Digest,
-    pub(super) size: u64,
+struct Hashed {
+    digest: Digest,
+    size: u64,
     inode: u64,
 }
 
-pub(super) fn hash_file(path: &Path) -> Result<Option<Hashed>> {
+fn hash_file(path: &Path) -> Result<Option<Hashed>> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -85,7 +90,7 @@ pub(super) fn hash_file(path: &Path) -> Result<Option<Hashed>> {
 impl Layout {
     pub(super) fn open(dir: &Path, options: EmbeddedOptions) -> Result<Self> {
         let opened = (SystemTime::now(), Instant::now());
-        let layout = Self { dir: dir.to_owned(), options, opened, count: Mutex::default() };
+        let layout = Self { dir: dir.to_owned(), options, opened, count: Mutex::default(), damaged: AtomicU64::new(0) };
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
         let shards = (0..=255).map(|shard| layout.shard(shard));
@@ -96,7 +101,7 @@ impl Layout {
         sync_folder(&dir.join("objects"))?;
         sync_folder(dir)?;
         layout.remove_where(&dir.join("partial"), |name, _| name.starts_with(PUT_PREFIX))?;
-        layout.sweep()?;
+        layout.sweep(options.tombstone)?;
         Ok(layout)
     }
 
@@ -116,6 +121,12 @@ impl Layout {
 
     pub(super) fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// A number that changes whenever objects may have been lost: with each start, and with each damaged one.
+    pub(super) fn incarnation(&self) -> u64 {
+        let opened = self.opened.0.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        (opened.as_nanos() as u64).wrapping_add(self.damaged.load(Ordering::Relaxed))
     }
 
     /// Now, by the wall clock as it stood when the store was opened: a jump of that clock makes nothing old at once.
@@ -204,16 +215,30 @@ impl Layout {
         Ok(revived)
     }
 
+    /// Answers as [`Layout::delete`] would, and deletes nothing.
+    pub(super) fn may_delete(&self, digest: Digest, unused_for: Millis) -> Result<bool> {
+        let Some(metadata) = metadata_if_there(&self.object(digest))? else { return Ok(false) };
+        self.options.check_unused(digest, self.age(&metadata), unused_for).map(|()| true)
+    }
+
+    /// Removes an object for good, leased or not, by way of the unused path `aside`.
+    pub(super) fn discard(&self, digest: Digest, aside: &Path) -> Result<()> {
+        let object = self.object(digest);
+        {
+            let mut count = self.count();
+            let Some(metadata) = metadata_if_there(&object)? else { return Ok(()) };
+            fs::rename(&object, aside).map_err(io_error("set aside", &object))?;
+            count.change(digest, Some(metadata.len()), None);
+        }
+        remove_if_there(aside).map(drop)
+    }
+
     pub(super) fn delete(&self, digest: Digest, unused_for: Millis) -> Result<bool> {
         let (object, tombstone) = (self.object(digest), self.tombstone(digest));
         {
             let mut count = self.count();
             let Some(metadata) = metadata_if_there(&object)? else { return Ok(false) };
-            let left = self.options.lease.max(unused_for).as_duration().saturating_sub(self.age(&metadata));
-            if !left.is_zero() {
-                let left = Millis(left.as_millis().try_into().unwrap_or(u64::MAX));
-                return Err(StoreError::Leased { digest, left });
-            }
+            self.options.check_unused(digest, self.age(&metadata), unused_for)?;
             self.touch(&object).map_err(io_error("set the time of", &object))?;
             fs::rename(&object, &tombstone).map_err(io_error("set aside", &object))?;
             count.change(digest, Some(metadata.len()), None);
@@ -242,7 +267,7 @@ impl Layout {
     }
 
     pub(super) fn list(&self, after: Option<Digest>, limit: usize) -> Result<Vec<Stored>> {
-        let limit = limit.min(10_000);
+        let limit = limit.min(super::LISTED_MAX);
         let mut page = Vec::new();
         for first in after.map_or(0, |after| after.0[0])..=255 {
             let objects = self.objects_of(first)?;
@@ -257,14 +282,13 @@ impl Layout {
 
     pub(super) fn usage(&self) -> Result<Usage> {
         let disk = disk_space::of(&self.dir).map_err(io_error("read the free space of", &self.dir))?;
-        let used = u128::from(disk.capacity.saturating_sub(disk.free));
-        let at = |mark: BasisPoints| used * u128::from(BasisPoints::ALL.0) >= u128::from(disk.capacity) * u128::from(mark.0);
+        let at = |mark: Option<ByteSize>, default: u64| disk.free < mark.map_or(default, |mark| mark.0);
         let level = match () {
-            () if at(self.options.high_water) => Level::High,
-            () if at(self.options.low_water) => Level::Low,
+            () if at(self.options.high_water, (disk.capacity / 10).min(4 << 30)) => Level::High,
+            () if at(self.options.low_water, (disk.capacity / 5).min(16 << 30)) => Level::Low,
             () => Level::Normal,
         };
-        Ok(Usage { totals: self.count().totals(), free_bytes: disk.free, capacity_bytes: disk.capacity, level })
+        Ok(Usage { totals: self.count().totals(), free_bytes: disk.free, capacity_bytes: disk.capacity, level, debt: Some(0) })
     }
 
     pub(super) fn scrub(&self, digest: Digest) -> Result<Scrubbed> {
@@ -283,6 +307,7 @@ impl Layout {
                 Some(_) => fs::rename(&object, &aside).map_err(io_error("set aside", &object))?,
             }
             count.change(digest, Some(size), None);
+            self.damaged.fetch_add(1, Ordering::Relaxed);
         }
         sync_folder(&self.shard(digest.0[0]))?;
         sync_folder(&self.dir.join("corrupt"))?;
@@ -290,15 +315,15 @@ impl Layout {
         Ok(Scrubbed::Corrupt { found })
     }
 
-    /// Removes idle uploads and expired tombstones. Returns the number of files.
-    pub(super) fn sweep(&self) -> Result<usize> {
+    /// Removes idle uploads and tombstones older than `kept`. Returns the number of files.
+    pub(super) fn sweep(&self, kept: Millis) -> Result<usize> {
         let upload = self.options.upload.as_duration();
         let mut removed = self.remove_where(&self.dir.join("partial"), |_, age| age >= upload)?;
         let deleted = self.dir.join("deleted");
         for entry in fs::read_dir(&deleted).map_err(io_error("list", &deleted))? {
             let tombstone = entry.map_err(io_error("list", &deleted))?.path();
-            if self.is_expired(&tombstone)?
-                && let Some(taken) = self.take_expired(&tombstone)?
+            if self.is_expired(&tombstone, kept)?
+                && let Some(taken) = self.take_expired(&tombstone, kept)?
             {
                 remove_if_there(&taken)?;
                 removed += 1;
@@ -307,16 +332,16 @@ impl Layout {
         Ok(removed)
     }
 
-    fn is_expired(&self, tombstone: &Path) -> Result<bool> {
+    fn is_expired(&self, tombstone: &Path, kept: Millis) -> Result<bool> {
         let metadata = metadata_if_there(tombstone)?;
-        Ok(metadata.is_some_and(|metadata| self.age(&metadata) >= self.options.tombstone.as_duration()))
+        Ok(metadata.is_some_and(|metadata| self.age(&metadata) >= kept.as_duration()))
     }
 
     /// Puts a tombstone where no lease finds it, and returns that place. None where it was restored or made anew since it was listed. Removing
     /// the file is left to the caller: that takes as long as it is large, and nobody should wait for the lock meanwhile.
-    fn take_expired(&self, tombstone: &Path) -> Result<Option<PathBuf>> {
+    fn take_expired(&self, tombstone: &Path, kept: Millis) -> Result<Option<PathBuf>> {
         let _count = self.count();
-        if !self.is_expired(tombstone)? {
+        if !self.is_expired(tombstone, kept)? {
             return Ok(None);
         }
         let name = tombstone.file_name().unwrap_or_default().to_string_lossy();
@@ -370,13 +395,13 @@ mod tests {
         layout.publish(&partial, digest, 8).unwrap();
         let tombstone = layout.tombstone(digest);
 
-        assert!(layout.delete(digest, Millis(0)).unwrap() && layout.is_expired(&tombstone).unwrap());
+        assert!(layout.delete(digest, Millis(0)).unwrap() && layout.is_expired(&tombstone, Millis(0)).unwrap());
         assert!(layout.lease(digest).unwrap());
-        assert_eq!(layout.take_expired(&tombstone).unwrap(), None);
+        assert_eq!(layout.take_expired(&tombstone, Millis(0)).unwrap(), None);
         assert!(layout.stat(digest).unwrap().is_some());
 
         assert!(layout.delete(digest, Millis(0)).unwrap());
-        let taken = layout.take_expired(&tombstone).unwrap().unwrap();
+        let taken = layout.take_expired(&tombstone, Millis(0)).unwrap().unwrap();
         // Others go on before it is removed.
         assert!(!layout.lease(digest).unwrap() && taken.exists());
         drop(Layout::open(dir.path(), options).unwrap());

@@ -1,5 +1,9 @@
 //! The embedded store as its users see it: what was acknowledged is there, nothing half-written ever is.
 
+mod contract;
+mod replicated;
+mod s3;
+
 use std::{
     fs,
     path::Path,
@@ -12,7 +16,7 @@ use proptest::prelude::*;
 
 use super::{scrubbing::scrub_next, *};
 use crate::testing;
-use swell_model::units::BasisPoints;
+use swell_model::units::ByteSize;
 
 async fn store(dir: &Path) -> Embedded {
     Embedded::open(dir, EmbeddedOptions::default()).await.unwrap()
@@ -158,27 +162,19 @@ async fn upload_resumes() {
     let upload: UploadId = digest.hex().parse().unwrap();
     let first = store(dir.path()).await;
     assert_eq!(first.upload_offset(upload.clone()).await.unwrap(), 0);
-    assert!(matches!(first.upload_finish(upload.clone(), digest).await, Err(StoreError::UnknownUpload(_))));
-    assert!(first.upload_append(upload.clone(), 0, broken_after(content[..1_200_000].to_vec())).await.is_err());
+    assert!(first.put_resumable(upload.clone(), 0, broken_after(content[..1_200_000].to_vec()), digest).await.is_err());
     drop(first);
 
     let store = store(dir.path()).await;
     let have = store.upload_offset(upload.clone()).await.unwrap();
     assert_eq!(have, 1_200_000);
-    let error = store.upload_append(upload.clone(), 5, stream_of("x")).await.unwrap_err();
-    assert!(matches!(error, StoreError::Offset { have: 1_200_000, given: 5, .. }));
-    let rest = stream_of(content[have as usize..].to_vec());
-    assert_eq!(store.upload_append(upload.clone(), have, rest).await.unwrap(), 2_500_000);
-    let stored = store.upload_finish(upload.clone(), digest).await.unwrap();
+    let error = store.put_resumable(upload.clone(), have + 5, stream_of("x"), digest).await.unwrap_err();
+    assert!(matches!(error, StoreError::Offset { have: 1_200_000, given: 1_200_005, .. }));
+    let stored = store.put_resumable(upload.clone(), 1_100_000, stream_of(content[1_100_000..].to_vec()), digest).await.unwrap();
     assert_eq!(stored, Stored { digest, size: 2_500_000 });
-    assert_eq!(store.upload_finish(upload.clone(), digest).await.unwrap(), stored, "the answer may have been lost");
     assert_eq!(store.scrub(digest).await.unwrap(), Scrubbed::Intact);
 
-    store.upload_append(upload.clone(), 0, stream_of("wrong")).await.unwrap();
-    assert!(matches!(store.upload_finish(upload.clone(), Digest::of(b"right")).await, Err(StoreError::Mismatch { .. })));
-    assert_eq!(store.upload_offset(upload.clone()).await.unwrap(), 0);
-    store.upload_append(upload.clone(), 0, stream_of("no more")).await.unwrap();
-    store.upload_abort(upload.clone()).await.unwrap();
+    assert!(matches!(store.put_resumable(upload.clone(), 0, stream_of("wrong"), digest).await, Err(StoreError::Mismatch { .. })));
     assert_eq!(store.upload_offset(upload).await.unwrap(), 0);
 }
 
@@ -191,17 +187,15 @@ async fn upload_has_one_sender_at_a_time() {
     let slow = {
         let (store, upload) = (store.clone(), upload.clone());
         let content = tokio_stream::wrappers::ReceiverStream::new(receiver).boxed();
-        tokio::spawn(async move { store.upload_append(upload, 0, content).await })
+        tokio::spawn(async move { store.put_resumable(upload, 0, content, Digest::of(b"ab")).await })
     };
     // Once the first chunk has left the channel, the first sender holds the upload.
     sender.send(Ok(Bytes::from_static(b"a"))).await.unwrap();
     sender.send(Ok(Bytes::from_static(b"b"))).await.unwrap();
-    let second = store.upload_append(upload.clone(), 0, stream_of("x")).await.unwrap_err();
+    let second = store.put_resumable(upload, 0, stream_of("x"), Digest::of(b"x")).await.unwrap_err();
     assert!(matches!(second, StoreError::Busy(_)) && second.retryable());
-    assert!(matches!(store.upload_finish(upload.clone(), Digest::of(b"ab")).await, Err(StoreError::Busy(_))));
     drop(sender);
-    assert_eq!(slow.await.unwrap().unwrap(), 2);
-    store.upload_finish(upload, Digest::of(b"ab")).await.unwrap();
+    assert_eq!(slow.await.unwrap().unwrap().size, 2);
 }
 
 #[test]
@@ -316,9 +310,9 @@ async fn pages_list_each_object_once() {
 #[tokio::test]
 async fn water_marks_are_reported() {
     let dir = tempfile::tempdir().unwrap();
-    for (low, high, expected) in [(10_001, 10_001, Level::Normal), (0, 10_001, Level::Low), (0, 0, Level::High)] {
+    for (low, high, expected) in [(0, 0, Level::Normal), (u64::MAX, 0, Level::Low), (u64::MAX, u64::MAX, Level::High)] {
         let options =
-            EmbeddedOptions { low_water: BasisPoints(low), high_water: BasisPoints(high), ..EmbeddedOptions::default() };
+            EmbeddedOptions { low_water: Some(ByteSize(low)), high_water: Some(ByteSize(high)), ..EmbeddedOptions::default() };
         let usage = Embedded::open(dir.path(), options).await.unwrap().usage().await.unwrap();
         assert_eq!(usage.level, expected);
         assert!(usage.free_bytes <= usage.capacity_bytes);

@@ -3,7 +3,7 @@
 use std::{
     collections::HashSet,
     fs::{File, OpenOptions},
-    io::Write,
+    io::{ErrorKind, Read as _, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -67,24 +67,40 @@ impl Drop for Claim {
 pub(super) struct Sink {
     file: File,
     path: PathBuf,
-    hash: Option<Sha256>,
+    hash: Sha256,
     size: u64,
     remove: bool,
-    _claim: Option<Claim>,
+    /// Held by an upload that can be resumed.
+    claim: Option<Claim>,
 }
 
 impl Sink {
     /// A new file that is hashed while written, and removed unless it is kept.
     pub(super) fn create(path: PathBuf) -> Result<Self> {
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(io_error("create", &path))?;
-        Ok(Self { file, path, hash: Some(Sha256::new()), size: 0, remove: true, _claim: None })
+        Ok(Self { file, path, hash: Sha256::new(), size: 0, remove: true, claim: None })
     }
 
-    /// A file that is appended to, and stays.
-    pub(super) fn append(path: PathBuf, claim: Claim) -> Result<Self> {
-        let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&path).map_err(io_error("open", &path))?;
-        let size = file.metadata().map_err(io_error("stat", &path))?.len();
-        Ok(Self { file, path, hash: None, size, remove: false, _claim: Some(claim) })
+    /// The first `offset` bytes of an upload, to be continued. The file stays, unless it is given up.
+    pub(super) fn resume(path: PathBuf, claim: Claim, offset: u64) -> Result<Self> {
+        let opened = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path);
+        let mut file = opened.map_err(io_error("open", &path))?;
+        let have = file.metadata().map_err(io_error("stat", &path))?.len();
+        if have < offset {
+            return Err(StoreError::Offset { upload: claim.1.clone(), have, given: offset });
+        }
+        file.set_len(offset).map_err(io_error("shorten", &path))?;
+        let (mut hash, mut buffer) = (Sha256::new(), vec![0; offset.min(BATCH_BYTES as u64) as usize]);
+        while let read @ 1.. = file.read(&mut buffer).map_err(io_error("read", &path))? {
+            hash.update(&buffer[..read]);
+        }
+        Ok(Self { file, path, hash, size: offset, remove: false, claim: Some(claim) })
+    }
+
+    /// Removes the file, since resuming it would lead to `error` again. Blocking.
+    pub(super) fn give_up(mut self, error: StoreError) -> StoreError {
+        self.remove = remove_if_there(&self.path).is_err();
+        error
     }
 
     pub(super) fn size(&self) -> u64 {
@@ -103,9 +119,7 @@ impl Sink {
         disk_space::check_space(self.path.parent().unwrap_or(&self.path), needed)?;
         for chunk in batch {
             self.file.write_all(chunk).map_err(io_error("write", &self.path))?;
-            if let Some(hash) = &mut self.hash {
-                hash.update(chunk);
-            }
+            self.hash.update(chunk);
             self.size += chunk.len() as u64;
         }
         Ok(())
@@ -115,9 +129,9 @@ impl Sink {
         self.file.sync_all().map_err(io_error("sync", &self.path))
     }
 
-    /// The digest of what was written, if the file was created.
-    pub(super) fn digest(&mut self) -> Option<Digest> {
-        self.hash.take().map(|hash| Digest(hash.finalize().into()))
+    /// The digest of what was written.
+    pub(super) fn digest(&self) -> Digest {
+        Digest(self.hash.clone().finalize().into())
     }
 
     /// Keeps the file, which was renamed: there is nothing to remove.
@@ -131,8 +145,9 @@ impl Drop for Sink {
         if !self.remove {
             return;
         }
-        let path = std::mem::take(&mut self.path);
+        let (path, claim) = (std::mem::take(&mut self.path), self.claim.take());
         let remove = move || {
+            let _claim = claim;
             if let Err(error) = remove_if_there(&path) {
                 tracing::warn!(%error, "failed to remove an unfinished upload, the next start will");
             }
@@ -156,14 +171,17 @@ pub(super) async fn drain(mut sink: Sink, mut content: ByteStream, stall: Millis
                     batch_len += chunk.len();
                     batch.push(chunk);
                 }
-                Ok(Some(Err(error))) => ended = Some(Err(StoreError::Incoming(error))),
+                Ok(Some(Err(error))) => {
+                    sink.remove |= error.kind() == ErrorKind::FileTooLarge;
+                    ended = Some(Err(StoreError::Incoming(error)));
+                }
                 Ok(None) => ended = Some(Ok(())),
                 Err(_) => ended = Some(Err(StoreError::Stalled(stall))),
             }
         }
-        sink = aside(move || {
-            sink.write(&batch)?;
-            Ok(sink)
+        sink = aside(move || match sink.write(&batch) {
+            Ok(()) => Ok(sink),
+            Err(error) => Err(sink.give_up(error)),
         })
         .await?;
     }

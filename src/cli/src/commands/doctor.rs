@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{choose, health, whoami::Who};
+use super::{backup, choose, health, members, whoami::Who};
 use crate::{
     check::Check,
     client::Client,
@@ -37,7 +37,11 @@ fn is_ok(checks: &[Check], machine: &[Check], is_root: bool) -> bool {
 }
 
 fn line(context: &Context, check: &Check) -> String {
-    let mark = if check.ok { context.output.paint(Tone::Good, "ok  ") } else { context.output.paint(Tone::Bad, "FAIL") };
+    let mark = match (check.ok, &check.hint) {
+        (true, None) => context.output.paint(Tone::Good, "ok  "),
+        (true, Some(_)) => "warn".to_owned(),
+        (false, _) => context.output.paint(Tone::Bad, "FAIL"),
+    };
     let hint =
         check.hint.as_ref().filter(|hint| !hint.is_empty()).map(|hint| format!("\n      hint: {hint}")).unwrap_or_default();
     format!("{mark}  {}: {}{hint}\n", check.name, check.detail)
@@ -65,6 +69,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         && let Ok(cluster) = views::read::<Cluster>(&value)
     {
         checks.push(version(&cluster.version));
+        checks.extend(members::checks(client).await);
         checks.extend(cluster.machine_token_expires_at.map(|at| machine_tokens(at.saturating_sub(context.now_ms()))));
         let (targets, connected) = (cluster.targets, cluster.targets_connected);
         let seen = format!("{connected} of {targets} connected");
@@ -74,6 +79,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
             Check::passed("targets", seen)
         });
         checks.extend(services(client).await);
+        checks.extend(backup::checks(context, client).await);
         let runners = cluster.runners;
         checks.push(if runners == 0 {
             Check::failed("runners", "none registered, so builds stay queued", "start `swell runner`, or a server with --runner")

@@ -25,7 +25,7 @@ pub fn run(context: &Context, args: GitCredentialArgs) -> Result<Exit> {
     let lines = io::stdin().lock().take(REQUEST_BYTES_MAX).lines().map_while(io::Result::ok);
     let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     let addr = context.settings.value("addr").unwrap_or_default();
-    if args.operation == "get" && is_for(&request, addr) {
+    if args.operation == "get" && addr.split(',').any(|addr| is_for(&request, addr)) {
         let missing = || Failure::usage(format!("there is no token for {addr}")).hint("store one with `swell login`");
         let token = credentials::find(&context.settings, &context.var)?.ok_or_else(missing)?;
         context.output.print(&format!("username=token\npassword={token}\n"))?;

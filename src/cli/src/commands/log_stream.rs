@@ -1,10 +1,14 @@
 //! Reads a log from the server and prints it as it arrives, in constant memory, also as JSON. Knows nothing of whose log it is.
 
+use std::time::Duration;
+
 use serde_json::Value;
+use tokio::time::timeout;
 
 use crate::{
     failure::{Exit, Failure, Result},
     output::Output,
+    sse::SILENCE_MAX,
 };
 
 /// The longest line of the API's log stream, in bytes.
@@ -20,12 +24,13 @@ enum Form {
     Object,
 }
 
-/// Prints the log that `response` streams. `text_of` sees each entry first, may change it, and returns its text for people.
+/// Prints the log that `response` streams. `text_of` sees each entry first, may change it, and returns its text for people,
+/// or none to leave it out. A log that is followed ends after a long silence, so that its reader finds out whether the server is still there.
 pub async fn print(
     output: &Output,
     mut response: reqwest::Response,
     is_followed: bool,
-    mut text_of: impl FnMut(&mut Value) -> Result<String>,
+    mut text_of: impl FnMut(&mut Value) -> Result<Option<String>>,
 ) -> Result<()> {
     let form = match (output.json, is_followed) {
         (false, _) => Form::Text,
@@ -36,10 +41,11 @@ pub async fn print(
     output.print(head)?;
     let (mut rest, mut separator) = (Vec::new(), "\n");
     let printed: Result<()> = async {
-        while let Some(entries) = next_entries(&mut response, &mut rest).await? {
+        let patience = if is_followed { SILENCE_MAX } else { Duration::MAX };
+        while let Some(entries) = timeout(patience, next_entries(&mut response, &mut rest)).await.unwrap_or(Ok(None))? {
             let mut out = String::new();
             for mut entry in entries {
-                let text = text_of(&mut entry)?;
+                let Some(text) = text_of(&mut entry)? else { continue };
                 out += &match form {
                     Form::Text => text,
                     Form::Lines => json(&entry)? + "\n",

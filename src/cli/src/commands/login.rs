@@ -1,4 +1,4 @@
-//! `swell login`: stores a token for a server, after checking it with the server.
+//! `swell login`: stores a token and the authorities for the servers of a cluster, after checking both with one of them.
 
 use std::io::{self, IsTerminal as _, Read as _};
 
@@ -11,18 +11,23 @@ use crate::{
     context::Context,
     credentials,
     failure::{Exit, Failure, Result, file_error},
-    views,
+    trust, views,
 };
+use swell_model::digest::Digest;
 
 /// The longest token, in bytes.
 const TOKEN_BYTES_MAX: u64 = 4096;
 
-/// Options of `swell login`, which has only the global ones
+/// Options of `swell login`
 #[derive(Debug, clap::Args)]
-pub struct LoginArgs {}
+pub struct LoginArgs {
+    /// Hash of the cluster's CA, to trust its servers from now on; `swell cluster ca show` prints it
+    #[arg(long, value_name = "HASH")]
+    ca_hash: Option<Digest>,
+}
 
 /// Reads the token from `--token-file`, the terminal or standard input, checks it with the server, and stores it.
-pub async fn run(context: &Context, _: LoginArgs) -> Result<Exit> {
+pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
     let token = match context.settings.value("token_file") {
         Some(path) => std::fs::read_to_string(path).map_err(|error| file_error("read", path.as_ref(), &error))?,
         None => read_token()?,
@@ -31,16 +36,23 @@ pub async fn run(context: &Context, _: LoginArgs) -> Result<Exit> {
     if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
         return Err(Failure::usage("the input is not a token").hint("paste the token, or pipe it in: swell login < FILE"));
     }
-    let client = context.client_with(Some(token.clone()))?;
+    let (servers, addr) = (context.settings.servers(), context.settings.value("addr").unwrap_or_default());
+    let authorities = match args.ca_hash {
+        Some(hash) => Some(trust::fetch(&servers, hash, &token).await?),
+        None => context.authorities()?,
+    };
+    let client = context.client_with(Some(token.clone()), authorities.as_deref())?;
     let value = client.get(&["v1", "whoami"], &[]).await?;
-    let path = credentials::store(client.addr(), &token, &context.var)?;
+    let path = credentials::store(addr, &token, &context.var)?;
+    if let Some(pem) = authorities {
+        trust::store(&servers, &pem, &context.var)?;
+    }
     let who: super::whoami::Who = views::read(&value)?;
     let result = json!({ "addr": client.addr(), "role": who.role, "name": who.name, "file": path });
     context.output.result(&result, || {
         format!("logged in to {} as {}:{}; token stored in {}\n", client.addr(), who.role, who.name, path.display())
     })?;
     if context.settings.get("addr").is_some_and(|addr| matches!(addr.origin, Origin::Flag(_))) {
-        let addr = client.addr();
         context.output.progress(format!(
             "to leave out --addr, run `export SWELL_ADDR={addr}`, or set `addr` in ~/.config/swell/config.toml"
         ));

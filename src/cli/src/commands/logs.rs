@@ -4,7 +4,7 @@ use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::log_stream;
+use super::{log_stream, printed_lines::PrintedLines};
 use crate::{
     client::Client,
     context::Context,
@@ -82,15 +82,40 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
         ("follow", Some(args.follow.to_string())),
     ];
     let query: Vec<_> = query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let response = client.stream(&["v1", "pipelines", pipeline, "logs"], &query, HeaderMap::new()).await?;
+    let path = ["v1", "pipelines", pipeline, "logs"];
     tokio::select! {
-        printed = log_stream::print(&context.output, response, args.follow, |entry| service_text(context, entry)) => printed?,
+        printed = print_services(context, client, &path, query, args.follow) => printed?,
         () = context.interrupt.pressed(), if args.follow => {}
     }
     if args.follow && context.output.json {
         context.output.json_line("result", json!({ "exit": Exit::Done.code() }))?;
     }
     Ok(Exit::Done)
+}
+
+/// A followed log that breaks is asked for again from the time at which it was opened, and printed from where it broke.
+async fn print_services(context: &Context, client: &Client, path: &[&str], mut query: Vec<(&str, String)>, follow: bool) -> Result<()> {
+    let mut response = client.stream(path, &query, HeaderMap::new()).await?;
+    let (opened, mut printed) = (Instant::now(), PrintedLines::default());
+    loop {
+        let text_of = |entry: &mut Value| printed.insert(entry).then(|| service_text(context, entry)).transpose();
+        let ended = log_stream::print(&context.output, response, follow, text_of).await;
+        if !follow || ended.as_ref().is_err_and(|failure| failure.exit() != Exit::Unreachable) {
+            return ended;
+        }
+        context.output.progress("lost the server, reconnecting");
+        printed.rewind();
+        let lost = Instant::now();
+        response = loop {
+            tokio::time::sleep(context.pace.retry_every).await;
+            query.retain(|(name, _)| !matches!(*name, "tail" | "since_ms"));
+            query.push(("since_ms", opened.elapsed().as_millis().to_string()));
+            match client.stream(path, &query, HeaderMap::new()).await {
+                Err(failure) if failure.exit() == Exit::Unreachable && lost.elapsed() < context.pace.away_max => {}
+                answered => break answered?,
+            }
+        };
+    }
 }
 
 /// Every line begins with its origin, also after a carriage return, so that no service can speak for another.
@@ -200,7 +225,7 @@ impl Reader<'_> {
             self.start = self.start.max(parsed.end);
             entry["type"] = "log".into();
             let text = if output.json { String::new() } else { human::printable(&parsed.text) };
-            Ok(if text.ends_with('\n') { text } else { text + "\n" })
+            Ok(Some(if text.ends_with('\n') { text } else { text + "\n" }))
         };
         log_stream::print(output, response, follow, text_of).await
     }

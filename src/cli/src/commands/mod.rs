@@ -6,26 +6,32 @@ pub mod build;
 pub mod deploy;
 pub mod init;
 pub mod plan;
+mod printed_lines;
 pub mod reconfigure;
+pub mod recover;
 pub mod restart;
 pub mod rollback;
 pub mod schema;
 pub mod undeploy;
+pub mod upgrade;
 pub mod validate;
 
 // Inspecting.
 pub mod audit;
+pub mod backup;
 pub mod diff;
 pub mod events;
 pub mod git_credential;
 pub mod history;
 pub mod logs;
+mod members;
 pub mod status;
 pub mod why;
 
 // Nouns.
 pub mod artifact;
 pub mod cluster;
+pub mod cluster_identity;
 pub mod env;
 pub mod fleet;
 pub mod pipeline;

@@ -67,7 +67,8 @@ fn text(plan: &Plan) -> String {
     } else {
         put(format_args!("{}: {stable} -> {} ({}, {})", plan.environment, plan.release, plan.purpose, plan.settings.strategy));
     }
-    put(format_args!("built from {} at {}", short_ref(&plan.git_ref), human::short(&plan.commit)));
+    let subject = plan.subject.as_ref().map(|subject| format!(": {subject}")).unwrap_or_default();
+    put(format_args!("built from {} at {}{subject}", short_ref(&plan.git_ref), human::short(&plan.commit)));
     if let Some(blocked) = &plan.blocked {
         put(format_args!("blocked: {blocked}"));
     }
@@ -114,7 +115,7 @@ mod tests {
         let plan = json!({
             "pipeline": "shop", "environment": "production", "release": "shop@12", "stable": "shop@11", "purpose": "deploy",
             "digest": "sha256:ab", "blocked": "the environment is frozen by ada: audit", "total": 6, "connected": 5,
-            "git_ref": "refs/heads/main", "commit": "0123abc",
+            "git_ref": "refs/heads/main", "commit": "0123abc", "subject": "Fix the cart",
             "waves": [
                 { "number": 1, "targets": { "count": 1, "names": ["web-3"] }, "gates": ["convergence: healthy within 1m40s", "bake: healthy for 5m"] },
                 { "number": 2, "targets": { "count": 5, "names": ["web-1", "web-2"] }, "gates": ["convergence: healthy within 5m"] },
@@ -124,7 +125,7 @@ mod tests {
         });
         insta::assert_snapshot!(text(&views::read(&plan).unwrap()), @r"
         production: shop@11 -> shop@12 (deploy, canary)
-        built from main at 0123abc
+        built from main at 0123abc: Fix the cart
         blocked: the environment is frozen by ada: audit
         6 targets, 5 of them connected
           wave 1: 1 target: web-3

@@ -96,6 +96,10 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
             context.output.result(&value, || info([("repository", repository.name), ("address", format!("{addr}{path}"))]))?;
             let helper = format!("git config credential.{addr}.helper '!swell git-credential --addr {addr}'");
             context.output.progress(format!("let git use your token with `{helper}`"));
+            if let Some(file) = crate::trust::file(&context.settings, &context.var).and_then(|file| file.canonicalize().ok()) {
+                let setting = format!("git config http.{addr}.sslCAInfo '{}'", file.display());
+                context.output.progress(format!("let git trust the server with `{setting}`"));
+            }
             context
                 .output
                 .progress(format!("push to it with `git remote add swell {addr}{path} && git push swell {default_branch}`"));

@@ -21,7 +21,7 @@ use swell_model::{ids::TokenId, principal::Role, units::Millis};
 pub enum TokenCommand {
     /// Creates a token and prints its secret, which cannot be shown again
     Create(CreateArgs),
-    /// Lists tokens, without their secrets
+    /// Lists tokens, join tokens and the certificates of machines, without secrets
     Ls {
         #[command(flatten)]
         selection: Selection,
@@ -78,7 +78,7 @@ pub struct CreateArgs {
 /// Selection of tokens.
 #[derive(Debug, clap::Args)]
 pub struct Selection {
-    /// Id of a token, or the name of its holder
+    /// Id of a token, the name of its holder, or the serial number of a certificate
     #[arg(value_name = "ID|NAME")]
     pub token: Option<String>,
     /// Select only tokens of this role
@@ -117,7 +117,7 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
     // A server lets its own expire only once it has replaced them.
     let expiring =
         tokens.iter().filter(|token| token.state == "expiring" && !token.created_by.starts_with("system:")).count() as u64;
-    let header = ["ID", "NAME", "ROLE", "STATE", "EXPIRES", "BOUND TO", "CREATED BY"];
+    let header = ["ID", "NAME", "ROLE", "KIND", "STATE", "EXPIRES", "BOUND TO", "CREATED BY"];
     let rows = tokens.into_iter().map(|token| row(context, token));
     context.output.result(&json!({ "items": items }), || table(header, rows, "no such tokens"))?;
     if expiring > 0 {
@@ -142,8 +142,8 @@ async fn create(context: &Context, client: &Client, args: CreateArgs) -> Result<
 }
 
 async fn select(client: &Client, Selection { token, role, state }: Selection, limit: usize) -> Result<Vec<Value>> {
-    if let Some(id) = token.as_ref().filter(|token| token.parse::<TokenId>().is_ok()) {
-        return Ok(vec![client.get(&["v1", "tokens", id], &[]).await?]);
+    if let Some(id) = token.as_ref().and_then(|token| token.parse().ok().or_else(|| TokenId::of_serial(token))) {
+        return Ok(vec![client.get(&["v1", "tokens", &id.to_string()], &[]).await?]);
     }
     let filters = [("holder", token), ("role", role.map(|role| role.to_string())), ("state", state)];
     let query: Vec<_> = filters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
@@ -176,7 +176,7 @@ async fn change(client: &Client, args: ChangeArgs, verb: &str, mut body: Value) 
     Ok(changed)
 }
 
-fn row(context: &Context, token: Token) -> [String; 7] {
+fn row(context: &Context, token: Token) -> [String; 8] {
     let listed = |values: &[String], none: &str| if values.is_empty() { none.to_owned() } else { values.join(",") };
     let bound = match token.region.zip(token.zone) {
         Some((region, zone)) => {
@@ -191,5 +191,5 @@ fn row(context: &Context, token: Token) -> [String; 7] {
         _ => Tone::Bad,
     };
     let (state, expires) = (context.output.paint(tone, &token.state), human::date_time(token.expires_at, &context.zone));
-    [token.id, token.name, token.role, state, expires, bound, token.created_by]
+    [token.id, token.name, token.role, token.kind, state, expires, token.terms.unwrap_or(bound), token.created_by]
 }

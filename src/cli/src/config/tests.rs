@@ -94,6 +94,6 @@ fn wrong_value_is_refused_with_its_origin() {
     place.vars.insert("SWELL_ADDR", "localhost:7400".to_owned());
     let said = place.load(&Globals::default()).unwrap_err().to_string();
     assert!(said.contains("variable SWELL_ADDR") && said.contains("http://127.0.0.1:7400"), "{said}");
-    place.vars.insert("SWELL_ADDR", "https://x:7400".to_owned());
-    assert!(place.load(&Globals::default()).unwrap_err().to_string().contains("only http://"));
+    place.vars.insert("SWELL_ADDR", "https://x:7400,y:7400".to_owned());
+    assert!(place.load(&Globals::default()).unwrap_err().to_string().contains("several with commas"));
 }

@@ -168,6 +168,7 @@ pub fn hooks() -> Hooks {
     Hooks {
         pack: |dir: &Path, out: &mut dyn Write, mtime_secs: u64| Ok(write!(out, "<{} {mtime_secs}>", dir.display())?),
         isolation: || vec![Check::passed("namespaces", "available")],
+        recovery: &super::fake_recovery::FakeRecovery,
     }
 }
 

@@ -378,6 +378,16 @@ async fn change_is_retried_with_same_idempotency_key() {
 }
 
 #[tokio::test]
+async fn change_goes_on_to_the_next_server_with_same_idempotency_key() {
+    let dying = Fake::start(|_| Reply::Cut).await;
+    let next = Fake::start(|_| Reply::Json(200, rollout("deploying", json!({})))).await;
+    let said = typed(&format!("{},http://127.0.0.1:9,{}", dying.addr, next.addr), &["pause", "r7"]).run().await;
+    assert_eq!(said.exit, Exit::Done, "{}", said.err);
+    let key = |server: &Fake| server.seen_at("POST", "/v1/rollouts/r7/pause")[0].headers["idempotency-key"].clone();
+    assert_eq!((key(&dying), dying.seen().len()), (key(&next), 1));
+}
+
+#[tokio::test]
 async fn unreachable_server_fails_soon_with_hint() {
     let said = typed("http://127.0.0.1:9", &["whoami"]).run().await;
     assert_eq!(said.exit, Exit::Unreachable);

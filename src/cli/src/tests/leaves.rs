@@ -39,9 +39,13 @@ pub fn fine(seen: &Seen) -> Reply {
         json!({ "seq": "4.0", "at": 1, "by": "developer:ada", "subject": "build/b3", "kind": "build.queued", "to": "queued" });
     let value = match (seen.method.as_str(), parts.as_slice()) {
         ("GET", ["v1", "whoami"]) => json!({ "role": "developer", "name": "ada" }),
-        ("GET", ["v1", "cluster"]) | ("POST", ["v1", "cluster", "generation"]) => {
+        ("GET", ["v1", "cluster"]) => {
             json!({ "server": 1, "leader": 1, "last_event": "9.0", "event_head": DIGEST, "runners": 1, "version": env!("CARGO_PKG_VERSION") })
         }
+        (_, ["v1", "cluster", "servers" | "leader" | "feature-level", ..]) => {
+            json!({ "leader": 1, "failure_tolerance": 0, "servers": [{ "id": 1 }] })
+        }
+        (_, ["v1", "cluster", "seal-key"]) => json!({ "seal_key": "00" }),
         ("GET", ["v1", "tokens"]) => one("ada"),
         ("GET", ["v1", "audit", "chain"]) => {
             json!({ "events": 9, "up_to": "9.0", "previous": swell_model::digest::Digest::default(), "head": DIGEST })
@@ -49,6 +53,10 @@ pub fn fine(seen: &Seen) -> Reply {
         ("GET", ["readyz"]) => json!({ "ready": true, "checks": [{ "name": "leader", "ok": true, "detail": "server 1" }] }),
         ("GET", ["v1", "events"]) if seen.headers.get("accept").is_some_and(|kind| kind.contains("event-stream")) => {
             return Reply::Stream(vec![format!("id: 4.0\nevent: event\ndata: {event}\n\n")], true);
+        }
+        ("GET", ["v1", "events"]) if seen.query.contains("subject=cluster") => {
+            let manifest = swell_model::backup::BackupManifest::default().digest();
+            json!({ "items": [{ "kind": "backup.created", "data": { "manifest": manifest } }] })
         }
         ("GET", ["v1", "events"]) => json!({ "items": [event], "next": null }),
         ("GET", ["v1", "builds", _, "log"] | ["v1", "pipelines", _, "logs"]) => {
@@ -116,6 +124,9 @@ const RUNS: &[&[&str]] = &[
     &["token", "ls", "--state", "expiring"],
     &["token", "renew", "ada", "--lifetime", "30d"],
     &["token", "revoke", "t3f9a0c51d27e"],
+    &["cluster", "token", "--role", "agent", "--uses", "3", "--label", "rack=*"],
+    &["cluster", "ca", "show", "--pem"],
+    &["cluster", "ca", "rotate"],
     &["pipeline", "create", "shop", "--repo", "shop"],
     &["pipeline", "ls"],
     &["pipeline", "show", "shop"],
@@ -150,21 +161,37 @@ const RUNS: &[&[&str]] = &[
     &["env", "freeze", "production", "--why", "audit"],
     &["env", "unfreeze", "production"],
     &["env", "unquarantine", "production", "shop@12"],
+    &["cluster", "leave"],
+    &["cluster", "remove", "2", "--force"],
+    &["cluster", "transfer-leader"],
+    &["cluster", "raise-feature-level", "2"],
     &["cluster", "status"],
-    &["cluster", "new-generation"],
+    &["cluster", "recover", "--yes"],
+    &["cluster", "seal-key", "export", "@/new"],
+    &["backup", "keygen", "@/new"],
+    &["backup", "create", "@/new", "--to", "@/key.pub"],
+    &["backup", "verify", "backup", "--key", "key"],
+    &["backup", "rehearse", "backup", "--key", "key"],
+    &["backup", "restore", "backup", "--key", "key", "--dry-run"],
     &["login", "--token-file", "@/token"],
     &["whoami"],
     &["doctor"],
     &["config", "show", "--origin"],
+    &["upgrade", "--back", "--program", "@/swell"],
     &["version"],
 ];
 
 /// Roles print no result; the output of `completion` is for a shell, that of `git-credential` for git.
-const WITHOUT_RESULT: &[&str] = &["dev", "server", "runner", "agent", "gateway", "completion", "git-credential"];
+const WITHOUT_RESULT: &[&str] = &["dev", "cluster init", "server", "runner", "agent", "gateway", "completion", "git-credential"];
 
 fn prepare(folder: &Path) {
     use std::os::unix::fs::PermissionsExt as _;
     std::fs::write(folder.join("swell.toml"), "[service.app]\ncommand = [\"bin/app\"]\n").unwrap();
+    std::fs::write(folder.join("key.pub"), "age1pq1\n").unwrap();
+    for program in ["swell", "swell.previous"].map(|name| folder.join(name)) {
+        std::fs::write(&program, "#!/bin/sh\necho swell 1.0.0\n").unwrap();
+        std::fs::set_permissions(program, std::fs::Permissions::from_mode(0o700)).unwrap();
+    }
     std::fs::write(folder.join("token"), "swell_developer_1\n").unwrap();
     std::fs::set_permissions(folder.join("token"), std::fs::Permissions::from_mode(0o600)).unwrap();
 }
@@ -184,9 +211,10 @@ async fn every_command_prints_text_and_with_json_one_object() {
     let mut covered = BTreeSet::new();
     let all = leaves();
     for run in RUNS {
-        prepare(folder.path());
         for json in [true, false] {
+            prepare(folder.path());
             std::fs::remove_file(folder.path().join("new.toml")).ok();
+            std::fs::remove_file(folder.path().join("new")).ok();
             let words = filled(run, folder.path());
             let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
             if json {

@@ -100,13 +100,15 @@ fn top_level_help_matches_snapshot() {
       artifact     Manages artifacts: the output of builds
       fleet        Manages targets: the machines that releases run on
       env          Manages environments: sets of targets, and the policy for changing them
-      cluster      Shows the state of the cluster, and lets agents follow it after a restore
+      cluster      Founds a cluster, lets machines join it, and shows and changes its servers
+      backup       Creates, checks and restores backups of the cluster
       token        Manages tokens: one for each person, agent, runner and gateway
       login        Stores a token for a server
       whoami       Shows the role and name that the server knows you by
       doctor       Checks this machine and the server for common problems
       config       Shows the settings of this program
       completion   Prints a completion script for a shell
+      upgrade      Replaces this program by that of a signed bundle, or goes back
       version      Prints the version
 
     Options:
@@ -115,7 +117,8 @@ fn top_level_help_matches_snapshot() {
 
     Global options:
           --json               Print the result as JSON; server, agent, gateway and dev log as JSON
-          --addr <URL>         Address of the server, such as http://10.0.0.1:7400
+          --addr <URL>         Addresses of servers, such as https://10.0.0.1:7400,https://10.0.0.2:7400
+          --ca-file <FILE>     PEM file of the authorities that servers are verified by
           --config <FILE>      Configuration file to read in place of the default one
           --token-file <FILE>  File that holds the token
           --color <WHEN>       When to use colors [possible values: auto, always, never]

@@ -10,7 +10,8 @@ use tokio_tungstenite::{
 };
 
 use super::support::*;
-use crate::{SessionConfig, table_file};
+use crate::table_file;
+use swell_session::Servers;
 use swell_model::{
     routing::{
         messages::{GatewayHello, GatewayToServer, ServedServices, ServerToGateway},
@@ -79,7 +80,7 @@ async fn routes_count_as_saved_when_they_are_on_disk() {
     let (server, address) = FakeServer::start().await;
     let mut config = config();
     config.table_file = Some(path.clone());
-    config.session = Some(SessionConfig { servers: vec![address.to_string()], token: "secret".into() });
+    config.servers = Some(Servers::local(vec![address.to_string()], "secret").unwrap());
     // Where the table's folder should be is a file, so that nothing can be written there.
     std::fs::write(folder.path().join("state"), "").unwrap();
     let gateway = Running::with(config.clone()).await;
@@ -164,7 +165,7 @@ async fn gateway_of(addresses: &[SocketAddr]) -> Running {
     let mut config = config();
     config.name = "edge-1".into();
     let servers = addresses.iter().map(SocketAddr::to_string).collect();
-    config.session = Some(SessionConfig { servers, token: "secret".into() });
+    config.servers = Some(Servers::local(servers, "secret").unwrap());
     assert!(!format!("{config:?}").contains("secret"));
     Running::with(config).await
 }

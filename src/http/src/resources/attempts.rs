@@ -9,18 +9,19 @@ use axum::{
 };
 use futures::{StreamExt as _, TryStreamExt as _};
 use hyper::StatusCode;
+use serde::Deserialize;
 use tokio::time::timeout;
 
 use crate::{
     app::App,
     attempt_uploads::OBJECTS_MAX,
     caller::Caller,
-    input::{At, Guards},
+    input::{At, Guards, Params},
     problem::Problem,
 };
 use swell_artifacts::{
     manifest::{MANIFEST_BYTES_MAX, Manifest},
-    store::{ByteStream, StoreError, is_lost, read_small},
+    store::{ByteStream, StoreError, UploadId, is_lost, read_small},
 };
 use swell_model::{
     build::{
@@ -54,7 +55,8 @@ pub fn runner_of(principal: &Principal) -> Result<RunnerName, Problem> {
 /// Refuses a runner that has no attempt which builds from `repository`.
 pub async fn check_fetch(app: &App, principal: &Principal, repository: RepositoryName) -> Result<(), Problem> {
     let runner = runner_of(principal)?;
-    app.read(move |view| {
+    // The runner may have its assignment from a server that is ahead of this one.
+    app.read_latest(move |view| {
         if may_fetch(view, &runner, &repository)? {
             return Ok(());
         }
@@ -131,31 +133,52 @@ async fn lost_manifest(app: &App, artifact: Digest) -> Result<Option<Digest>, Pr
     Ok(is_lost(&*app.content, manifest).await?.then_some(manifest))
 }
 
+/// The place of a body within its object.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UploadQuery {
+    /// Bytes that were sent before, to any server.
+    #[serde(default)]
+    offset: u64,
+}
+
+/// Returns the byte at which an interrupted upload continues, as a decimal number.
+pub async fn upload_offset(
+    State(app): State<App>,
+    caller: Caller,
+    At((build, number, _, digest)): At<(BuildId, u32, UploadKind, Digest)>,
+) -> Result<String, Problem> {
+    let upload = admit(&app, runner_of(&caller.0)?, (build, number), digest).await?;
+    Ok(app.content.upload_offset(upload).await?.to_string())
+}
+
 /// Stores an object of an attempt, if the body has the digest of the path.
 pub async fn upload(
     State(app): State<App>,
     caller: Caller,
     At((build, number, kind, digest)): At<(BuildId, u32, UploadKind, Digest)>,
+    Params(UploadQuery { offset }): Params<UploadQuery>,
     body: Body,
 ) -> Result<StatusCode, Problem> {
-    admit(&app, runner_of(&caller.0)?, (build, number), digest).await?;
+    let upload = admit(&app, runner_of(&caller.0)?, (build, number), digest).await?;
     let bytes_max = match kind {
         UploadKind::Artifact => app.options.artifact_bytes_max,
         UploadKind::Manifest => MANIFEST_BYTES_MAX as u64,
         UploadKind::Log => LOG_BYTES_MAX,
     };
-    match app.content.put(at_most(body, bytes_max), Some(digest)).await {
+    let left = bytes_max.checked_sub(offset).ok_or(StoreError::TooLarge(bytes_max))?;
+    match app.content.put_resumable(upload, offset, at_most(body, left), digest).await {
         Ok(_) => Ok(StatusCode::NO_CONTENT),
         Err(StoreError::Incoming(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
             Err(StoreError::TooLarge(bytes_max).into())
         }
-        // The runner's file is not what it was: sending it again does not help.
-        Err(error @ StoreError::Mismatch { .. }) => Err(Problem::from(error).retryable_if(false)),
+        // The runner's file is not what it was: sending it again does not help. The beginning of a resumed upload may be at fault instead.
+        Err(error @ StoreError::Mismatch { .. }) => Err(Problem::from(error).retryable_if(offset > 0)),
         Err(error) => Err(error.into()),
     }
 }
 
-async fn admit(app: &App, runner: RunnerName, attempt: AttemptKey, digest: Digest) -> Result<(), Problem> {
+async fn admit(app: &App, runner: RunnerName, attempt: AttemptKey, digest: Digest) -> Result<UploadId, Problem> {
     let name = runner.clone();
     let live: BTreeSet<_> =
         app.read_latest(move |view| Ok(assignments(view, &name)?.iter().map(Assignment::key).collect())).await?;
@@ -166,7 +189,7 @@ async fn admit(app: &App, runner: RunnerName, attempt: AttemptKey, digest: Diges
         let detail = format!("attempt {} of {} has uploaded {OBJECTS_MAX} objects", attempt.1, attempt.0);
         return Err(Problem::new(StatusCode::CONFLICT, "too_many_uploads", detail, "run the build again"));
     }
-    Ok(())
+    format!("{}-{}-{}", attempt.0, attempt.1, digest.hex()).parse::<UploadId>().map_err(Problem::internal)
 }
 
 /// The body as a stream that fails beyond `bytes_max`. The content store ends one that stalls.

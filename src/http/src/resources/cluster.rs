@@ -4,11 +4,10 @@ use axum::{Json, extract::State};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{app::App, authentication::token_of, caller::Caller, input::Guards, problem::Problem};
+use crate::{app::App, authentication::token_of, caller::Caller, problem::Problem};
 use swell_model::{
     build::Runner,
     cluster::Cluster,
-    command::ClusterAction,
     fleet::connected,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan},
     token::next_machine_expiry,
@@ -39,7 +38,7 @@ pub struct ClusterView {
     snapshot_bytes: u64,
     /// Why this server stopped taking part, if it did.
     stopped: Option<String>,
-    /// Raised by a person after the cluster was restored, so that agents and gateways obey it again.
+    /// Grows with each restore or recovery, so that agents and gateways obey the cluster again.
     generation: u64,
     /// Number of the current leadership.
     epoch: u64,
@@ -95,17 +94,6 @@ pub async fn get(State(app): State<App>) -> Result<Json<ClusterView>, Problem> {
         }))
     })
     .await
-}
-
-/// Begins a new generation of the cluster after it was restored from a backup or founded anew. Agents and gateways that follow a later state
-/// than it has are refused until then.
-#[utoipa::path(
-    post, path = "/v1/cluster/generation", operation_id = "beginClusterGeneration", tag = "cluster",
-    responses((status = OK, body = ClusterView)),
-)]
-pub async fn begin_generation(State(app): State<App>, caller: Caller, guards: Guards) -> Result<Json<ClusterView>, Problem> {
-    app.propose(caller, guards, ClusterAction::BeginGeneration).await?;
-    get(State(app)).await
 }
 
 /// Identity that a token proves.

@@ -7,7 +7,10 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{app::App, input::Params, metrics, problem::Problem};
 use swell_artifacts::store::{Level, Usage};
-use swell_model::units::ByteSize;
+use swell_model::{
+    server::{ServerState, Servers},
+    units::ByteSize,
+};
 
 /// Answers if the process is alive.
 #[utoipa::path(get, path = "/livez", operation_id = "getLiveness", tag = "health", responses((status = OK, body = String)))]
@@ -55,11 +58,15 @@ pub async fn ready(State(app): State<App>, Params(query): Params<ReadyQuery>) ->
     let status = app.read(move |_| Ok(node.status())).await?;
     let usage = app.content.usage().await;
     let check = |name: &str, ok: bool, detail: String| CheckView { name: name.to_owned(), ok, detail };
-    let checks = vec![
+    let mut checks = vec![
         check("leader", status.leader.is_some(), status.leader.map_or("none".to_owned(), |leader| format!("server {leader}"))),
         check("raft", status.stopped.is_none(), status.stopped.unwrap_or_else(|| "running".to_owned())),
         check("content", usage.is_ok(), usage.map_or_else(|error| error.to_string(), free_space)),
     ];
+    if let Some(peers) = app.node.peers() {
+        let state = Servers::load(&app.node.view())?.members.get(&peers.id()).map(|server| server.state);
+        checks.push(check("member", state == Some(ServerState::Voter), state.map_or("joining", ServerState::name).to_owned()));
+    }
     let ready = checks.iter().all(|check| check.ok);
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let checks = if query.verbose.is_some() { checks } else { Vec::new() };
@@ -71,7 +78,7 @@ fn free_space(usage: Usage) -> String {
     match usage.level {
         Level::Normal => free,
         Level::Low => format!("{free}: running low"),
-        Level::High => format!("{free}: too little, nothing new is stored"),
+        Level::High => format!("{free}: too little for builds"),
     }
 }
 

@@ -1,5 +1,7 @@
 //! `/v1/plans`: dry runs of rollouts and rollbacks.
 
+use std::time::Duration;
+
 use axum::{Json, extract::State};
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -9,8 +11,14 @@ use crate::{app::App, input::Body, problem::Problem, views::plan::PlanView};
 use swell_model::{
     cluster::Cluster,
     ids::{EnvironmentName, PipelineName, ReleaseId},
+    pipeline::{Pipeline, Source},
+    repository::CommitId,
     rollout::{Purpose, plan_input::planned},
+    tables::{ReadTables as _, key},
 };
+
+/// Time for reading the commit's subject: the plan of a rollback does not wait for a repository.
+const SUBJECT_WITHIN: Duration = Duration::from_secs(2);
 
 /// A plan to compute.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -38,7 +46,7 @@ pub struct CreatePlan {
 )]
 pub async fn create(State(app): State<App>, Body(wanted): Body<CreatePlan>) -> Result<Json<PlanView>, Problem> {
     let CreatePlan { pipeline, environment, release, rollback } = wanted;
-    app.read_latest(move |view| {
+    let read = app.read_latest(move |view| {
         let (purpose, environment, release) = match environment {
             environment if rollback => {
                 let (environment, release) = rollbacks::goal(view, &pipeline, environment, release)?;
@@ -53,7 +61,15 @@ pub async fn create(State(app): State<App>, Body(wanted): Body<CreatePlan>) -> R
         let seed = Cluster::load(view)?.next_rollout;
         let planned = planned(view, &environment, &release, purpose, seed)?;
         let release = releases::of(view, &release)?;
-        Ok(Json(PlanView::new(view, &planned, &environment, &release, purpose)?))
-    })
-    .await
+        let pipeline: Option<Pipeline> = view.get(&key(pipeline.as_str()))?;
+        Ok((PlanView::new(view, &planned, &environment, &release, purpose)?, pipeline, release.commit))
+    });
+    let (mut plan, pipeline, commit) = read.await?;
+    plan.subject = tokio::time::timeout(SUBJECT_WITHIN, subject(&app, pipeline, &commit)).await.ok().flatten();
+    Ok(Json(plan))
+}
+
+async fn subject(app: &App, pipeline: Option<Pipeline>, commit: &CommitId) -> Option<String> {
+    let Source::Hosted(repository) = pipeline?.source else { return None };
+    app.git.as_ref()?.commit_files(&repository).await.ok()?.subject(commit).await.ok()
 }

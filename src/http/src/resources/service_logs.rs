@@ -1,6 +1,6 @@
 //! `/v1/pipelines/{name}/logs`: the output of running services as NDJSON. `/v1/agents/logs/{ticket}`: the pages that agents send for it.
 
-use std::{collections::BTreeSet, io, sync::Arc};
+use std::{collections::BTreeSet, io};
 
 use axum::{
     RequestExt as _,
@@ -84,7 +84,7 @@ pub async fn read(
 ) -> Result<Response, Problem> {
     let lines = checked_tail(query.tail)?.unwrap_or(if query.since_ms.is_some() { LOG_TAIL_MAX } else { TAIL_DEFAULT });
     let (start, follow) = (LogStart::Tail { lines, age_max: query.since_ms.map(Millis) }, query.follow);
-    let reader = app.log_relay.reader(Arc::clone(&app.sessions), caller.0.to_string(), pipeline.clone(), query.service.clone());
+    let reader = app.log_relay.reader(caller.0.to_string(), pipeline.clone(), query.service.clone());
     let reader = reader.ok_or_else(|| {
         let detail = "too many logs of services are being read, with this token or on this server";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail, "end another `swell logs`, or retry later").retryable()

@@ -1,7 +1,7 @@
 //! `/v1/{agents,gateways,runners}/session`: WebSockets with one MessagePack message a frame, handed over as a [`Link`].
 //! Knows nothing of what the messages mean but the first, which is held to the token.
 
-use std::{future::ready, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Extension,
@@ -17,7 +17,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
 use super::attempts::runner_of;
-use crate::{admission::Admission, app::App, caller::Caller, problem::Problem, request_classes::Slot};
+use crate::{admission::Admission, app::App, caller::Caller, peer::Peer, problem::Problem, request_classes::Slot, server_list::ServerList};
 use swell_model::{
     interfaces::{Link, LinkClosed, Outgoing},
     routing::messages::GatewayToServer,
@@ -44,12 +44,13 @@ pub async fn agent(
     State(app): State<App>,
     caller: Caller,
     Extension(slot): Extension<Slot>,
+    Extension(peer): Extension<Arc<Peer>>,
     upgrade: Upgrade,
 ) -> Result<Response, Problem> {
     let admission = Admission::of(&app, caller)?;
     Ok(bounded(upgrade, FRAME_BYTES_MAX)?.on_upgrade(move |socket| async move {
         let _slot = slot;
-        let mut link = link(socket, FRAME_BYTES_MAX);
+        let mut link = link(socket, servers_for(&app, &peer), FRAME_BYTES_MAX);
         // On the heap only while it lasts: a session at rest is small.
         if Box::pin(admission.agent(&app, &mut link)).await {
             app.sessions.agent(&mut link).await;
@@ -63,12 +64,13 @@ pub async fn runner(
     State(app): State<App>,
     caller: Caller,
     Extension(slot): Extension<Slot>,
+    Extension(peer): Extension<Arc<Peer>>,
     upgrade: Upgrade,
 ) -> Result<Response, Problem> {
     let name = runner_of(&caller.0)?;
     Ok(bounded(upgrade, FRAME_BYTES_MAX)?.read_buffer_size(RUNNER_READ_BYTES).on_upgrade(move |socket| async move {
         let _slot = slot;
-        let mut link = link(socket, FRAME_BYTES_MAX);
+        let mut link = link(socket, servers_for(&app, &peer), FRAME_BYTES_MAX);
         app.sessions.runner(name, &mut link).await;
         end(link.outgoing).await;
     }))
@@ -79,6 +81,7 @@ pub async fn gateway(
     State(app): State<App>,
     caller: Caller,
     Extension(slot): Extension<Slot>,
+    Extension(peer): Extension<Arc<Peer>>,
     upgrade: Upgrade,
 ) -> Result<Response, Problem> {
     let admission = Admission::of(&app, caller)?;
@@ -86,7 +89,7 @@ pub async fn gateway(
         let _slot = slot;
         match receive(&mut socket).await {
             Ok(GatewayToServer::Hello(hello)) => {
-                let mut link = link(socket, ROUTES_BYTES_MAX);
+                let mut link = link(socket, servers_for(&app, &peer), ROUTES_BYTES_MAX);
                 if let Some(hello) = admission.gateway(&app, hello, &mut link.outgoing).await {
                     app.sessions.gateway(hello, &mut link).await;
                 }
@@ -108,8 +111,14 @@ fn bounded(upgrade: Upgrade, sent_bytes_max: usize) -> Result<WebSocketUpgrade, 
     Ok(upgrade.max_message_size(FRAME_BYTES_MAX).max_frame_size(FRAME_BYTES_MAX).max_write_buffer_size(2 * sent_bytes_max))
 }
 
-/// A link over `socket` that sends frames of at most `sent_bytes_max`. It ends at the first frame that cannot be read.
-fn link<In, Out>(socket: WebSocket, sent_bytes_max: usize) -> Link<In, Out>
+/// A machine that joined may move to any server; a token works only where the machine is.
+fn servers_for(app: &App, peer: &Peer) -> Option<Arc<ServerList>> {
+    peer.key.is_some().then(|| Arc::clone(&app.server_list))
+}
+
+/// A link over `socket` that sends frames of at most `sent_bytes_max`. It ends at the first frame that cannot be read. A text frame with
+/// `servers` goes before the first message, and before the next one when they have changed.
+fn link<In, Out>(socket: WebSocket, servers: Option<Arc<ServerList>>, sent_bytes_max: usize) -> Link<In, Out>
 where
     In: DeserializeOwned + Send + 'static,
     Out: Serialize + Send + 'static,
@@ -128,7 +137,11 @@ where
         tracing::debug!(%error, "a session takes no more frames");
         LinkClosed
     });
-    let outgoing = outgoing.with(move |message: Out| ready(frame(&message, sent_bytes_max)));
+    let mut sent = Utf8Bytes::default();
+    let outgoing = outgoing.with_flat_map(move |message: Out| {
+        let news = servers.as_ref().and_then(|servers| servers.news(&mut sent));
+        stream::iter(news.map(|list| Ok(Message::Text(list))).into_iter().chain([frame(&message, sent_bytes_max)]))
+    });
     Link { incoming: incoming.fuse().boxed(), outgoing: Box::pin(outgoing) }
 }
 

@@ -18,12 +18,13 @@ use crate::{
     problem::Problem,
 };
 use swell_model::{
+    command::Outcome,
     event::Subject,
     ids::{EnvironmentName, TokenId},
     principal::Role,
     rejection::Rejection,
     tables::{Key, ReadTables, key},
-    token::{Grant, TargetGrant, Token, TokenAction, TokenByName, TokenState, default_lifetime},
+    token::{Credential, Grant, TargetGrant, Token, TokenAction, TokenByName, TokenState, default_lifetime},
     units::{Millis, Timestamp},
 };
 use swell_security::tokens;
@@ -41,6 +42,10 @@ pub struct TokenView {
     name: String,
     /// Role of its holder.
     role: String,
+    /// `secret`, `certificate` (a machine that joined) or `join` (a token with which machines join).
+    kind: String,
+    /// The uses that a join token has left, and what joiners may claim: `uses=3 zones=a,b`.
+    terms: Option<String>,
     /// `active`, `expiring` (within 14 days), `expired` or `revoked`.
     #[schema(value_type = String)]
     state: TokenState,
@@ -65,11 +70,18 @@ pub struct TokenView {
 impl TokenView {
     fn new(token: &Token, now: Timestamp) -> Self {
         let target = token.grant.target.as_ref();
+        let (kind, terms) = match &token.credential {
+            Credential::Secret => ("secret", None),
+            Credential::Key => ("certificate", None),
+            Credential::Join(terms) => ("join", Some(terms.to_string())),
+        };
         Self {
             id: token.id().to_string(),
             token: None,
             name: token.grant.name.clone(),
             role: token.grant.role.to_string(),
+            kind: kind.to_owned(),
+            terms,
             state: token.state(now),
             region: target.map(|target| target.region.clone()),
             zone: target.map(|target| target.zone.clone()),
@@ -173,20 +185,30 @@ impl NewToken {
     fn into_grant(self) -> Result<Grant, Rejection> {
         let Self { name, role, region, zone, labels, all_environments, .. } = self;
         let addresses: BTreeSet<IpAddr> = parsed("addresses", &self.addresses)?;
-        let environments: BTreeSet<EnvironmentName> = parsed("environments", &self.environments)?;
-        if all_environments != (role == Role::Gateway && environments.is_empty()) {
-            let why = "tokens of gateways, and only those, are either for some environments (--env) or for all (--all-envs)";
-            return Err(Rejection::Invalid { what: "environments".into(), why: why.into() });
-        }
+        let environments = granted_environments(role, &self.environments, all_environments)?;
         let is_of_target =
             role == Role::Agent || region.is_some() || zone.is_some() || !labels.is_empty() || !addresses.is_empty();
         let [region, zone] = [region, zone].map(|given| given.unwrap_or_else(|| "default".to_owned()));
         let target = is_of_target.then_some(TargetGrant { region, zone, labels, addresses });
-        Ok(Grant { role, name, target, environments: (!environments.is_empty()).then_some(environments) })
+        Ok(Grant { role, name, target, environments })
     }
 }
 
-fn parsed<T: Ord + std::str::FromStr<Err: ToString>>(what: &str, texts: &[String]) -> Result<BTreeSet<T>, Rejection> {
+/// The environments of a gateway. None for all, and for other roles.
+pub(super) fn granted_environments(
+    role: Role,
+    names: &[String],
+    all_environments: bool,
+) -> Result<Option<BTreeSet<EnvironmentName>>, Rejection> {
+    let environments: BTreeSet<EnvironmentName> = parsed("environments", names)?;
+    if all_environments != (role == Role::Gateway && environments.is_empty()) {
+        let why = "tokens of gateways, and only those, are either for some environments (--env) or for all (--all-envs)";
+        return Err(Rejection::Invalid { what: "environments".into(), why: why.into() });
+    }
+    Ok((!environments.is_empty()).then_some(environments))
+}
+
+pub(super) fn parsed<T: Ord + std::str::FromStr<Err: ToString>>(what: &str, texts: &[String]) -> Result<BTreeSet<T>, Rejection> {
     let invalid = |error: T::Err| Rejection::Invalid { what: what.into(), why: error.to_string() };
     texts.iter().map(|text| text.parse().map_err(invalid)).collect()
 }
@@ -206,14 +228,19 @@ pub async fn create(
     let (hash, lifetime, why) =
         (tokens::hash(&secret), new.lifetime_ms.map_or(default_lifetime(new.role), Millis), new.why.take());
     let action = TokenAction::Create { hash, grant: Box::new(new.into_grant()?), lifetime, why };
-    let id = TokenId::of(&hash);
-    match app.propose(caller, guards, action).await?.subject {
+    let outcome = app.propose(caller, guards, action).await?;
+    created(&app, &outcome, TokenId::of(&hash), secret)
+}
+
+/// The one answer that shows `secret`.
+pub(super) fn created(app: &App, outcome: &Outcome, id: TokenId, secret: String) -> Result<Answer<TokenView>, Problem> {
+    match outcome.subject {
         Subject::Token(first) if first != id => {
             let detail = format!("an earlier try of this request created the token {first}, whose secret cannot be shown again");
             let hint = format!("run `swell token revoke {first}`, and create another");
             Err(Problem::new(StatusCode::CONFLICT, "secret_not_kept", detail, hint))
         }
-        _ => Ok(shown(&app, id, Some(secret))?.created(format!("/v1/tokens/{id}"))),
+        _ => Ok(shown(app, id, Some(secret))?.created(format!("/v1/tokens/{id}"))),
     }
 }
 

@@ -103,7 +103,7 @@ fn endless_read_delays_no_command_and_stops_when_its_request_is_gone() {
             }
         }));
         has_begun.await.unwrap();
-        server.apply(ClusterAction::BeginGeneration).await;
+        server.apply(ClusterAction::BeginBackup).await;
         request.abort();
         assert_eq!(server.get("/v1/pipelines").await.0, StatusCode::OK, "the only thread for reads is free again");
     });

@@ -11,6 +11,7 @@ mod resources;
 mod rollouts;
 mod service_logs;
 mod streams;
+mod tls;
 mod tokens;
 
 use std::{
@@ -81,6 +82,7 @@ impl Server {
         let push_sink = RaftPushSink { node: node.clone(), proposer: Arc::new(node.clone()), content: Arc::clone(&content) };
         let hosted = HostedRepositories::open(dir.path().join("git"), Arc::new(push_sink)).await.unwrap();
         let api = Api {
+            backups: None,
             node: node.clone(),
             proposer: Arc::new(node.clone()),
             content: Arc::clone(&content),
@@ -93,7 +95,7 @@ impl Server {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("http://{}", listener.local_addr().unwrap());
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-        let serving = tokio::spawn(serve(listener, api, async { drop(stopped.await) }));
+        let serving = tokio::spawn(serve(vec![listener], api, async { drop(stopped.await) }));
         let client = reqwest::Client::new();
         let server = Self { base, node, content, sessions, logs, client, dir, serving, stop: Some(stop) };
         server.leads().await;
@@ -193,6 +195,10 @@ pub struct Sessions {
 }
 
 impl SessionSink for Sessions {
+    fn is_in_touch(&self) -> bool {
+        true
+    }
+
     fn runner<'s>(&'s self, _: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {
         Box::pin(async { while link.incoming.next().await.is_some() {} })
     }

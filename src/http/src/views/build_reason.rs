@@ -8,6 +8,9 @@ use swell_model::{
 /// What a build waits for, in a phrase that goes on after "waits for".
 pub fn wait(wait: &BuildWait) -> String {
     match wait {
+        BuildWait::ContentFull => {
+            "space: the content store is at its high water mark; free space on the servers' disks".to_owned()
+        }
         BuildWait::NoRunner => "a runner: none is connected".to_owned(),
         BuildWait::TooLarge { asked, largest } => format!("a larger runner: {}", too_large(*asked, *largest)),
         BuildWait::Busy { ahead: 0 } => "a free runner: every one that is large enough is busy".to_owned(),

@@ -8,6 +8,7 @@ pub mod failure;
 pub mod fleet;
 pub mod health;
 pub mod lifecycle;
+pub mod members;
 pub mod pipeline;
 pub mod plan;
 pub mod reason;

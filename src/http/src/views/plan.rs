@@ -35,6 +35,8 @@ pub struct PlanView {
     pub release: String,
     /// Commit that the release was built from.
     pub commit: String,
+    /// First line of the message of that commit, if a hosted repository has it.
+    pub subject: Option<String>,
     /// Ref that the commit was requested by.
     pub git_ref: String,
     /// Release that the environment runs now.
@@ -123,6 +125,7 @@ impl PlanView {
             environment: environment.to_string(),
             release: release.id.to_string(),
             commit: release.commit.to_string(),
+            subject: None,
             git_ref: release.git_ref.clone(),
             stable: planned.stable.as_ref().map(ToString::to_string),
             purpose: purpose.name().to_owned(),

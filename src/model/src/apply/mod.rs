@@ -84,7 +84,9 @@ fn dispatch<T: Tables>(context: &mut Context<'_, T>, command: &Command) -> Resul
     check_dependents(context.tables, &command.action)?;
     match &command.action {
         Action::Cluster(action) => crate::cluster::apply::apply(context, action),
+        Action::Server(action) => crate::server::apply::apply(context, action),
         Action::Token(action) => crate::token::apply::apply(context, action),
+        Action::Identity(action) => crate::identity::apply::apply(context, action),
         Action::Repository(action) => crate::repository::apply::apply(context, action),
         Action::Pipeline(action) => crate::pipeline::apply::apply(context, action),
         Action::Build(action) => crate::build::apply::apply(context, action),

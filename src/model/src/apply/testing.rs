@@ -35,6 +35,7 @@ use crate::{
         deployment_key,
         plan_input::check_plannable,
     },
+    server::{FeatureLevels, ServerInfo},
     tables::{Key, MemoryTables, ReadTables, Record, Scan, Tables, TablesError, key},
     units::{ByteSize, Millis, Timestamp},
 };
@@ -504,5 +505,16 @@ pub fn info(number: u32) -> TargetInfo {
         address: [10, 0, (number >> 8) as u8, number as u8].into(),
         ports: PortRange { first: 20_000, last: 20_099 },
         agent_version: "0".into(),
+    }
+}
+
+/// A server with a name and addresses of its own.
+pub fn server_info(number: u64) -> ServerInfo {
+    ServerInfo {
+        name: name(&format!("server-{number}")),
+        api_address: format!("192.0.2.{number}:7400"),
+        peer_address: format!("192.0.2.{number}:7401"),
+        version: "0.1.0".into(),
+        feature_levels: FeatureLevels::SUPPORTED,
     }
 }

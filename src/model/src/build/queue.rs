@@ -8,6 +8,8 @@ use crate::{
         Build, BuildState, PipelineLoad, QueuedBuild, Runner, RunnerLoad,
         schedule::{BuildWait, PendingBuild, PipelineUsage, RunnerCapacity, Schedule, schedule},
     },
+    cluster::Cluster,
+    content::Level,
     event::Subject,
     ids::{BuildId, PipelineName, RunnerName},
     pipeline::Pipeline,
@@ -66,6 +68,14 @@ pub fn scheduler_input<T: ReadTables>(
     Ok(found)
 }
 
+/// Whether all builds wait, since there is no room for their artifacts.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn is_queue_held<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
+    Ok(Cluster::load(tables)?.content_level == Level::High)
+}
+
 /// Returns what each queued build waits for, as the scheduler decides it. Counts all registered runners, since state does not know which
 /// are connected.
 ///
@@ -73,6 +83,9 @@ pub fn scheduler_input<T: ReadTables>(
 /// When state cannot be read.
 pub fn queue_waits<T: ReadTables>(tables: &T) -> Result<BTreeMap<BuildId, BuildWait>, TablesError> {
     let found = scheduler_input(tables, |_| true)?;
+    if is_queue_held(tables)? {
+        return Ok(found.queue.iter().map(|queued| (queued.build, BuildWait::ContentFull)).collect());
+    }
     let scheduler: Option<ActorFailure> = tables.get(&actor_failure_key(&Subject::Cluster))?;
     let decided = found.schedule();
     let assigned = decided.assign.into_iter().map(|(build, runner)| (build, BuildWait::Assignment { runner }));

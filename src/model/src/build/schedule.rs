@@ -44,6 +44,8 @@ pub struct PipelineUsage {
 pub enum BuildWait {
     /// No runner is connected.
     NoRunner,
+    /// The content store is at its high water mark.
+    ContentFull,
     /// No runner is large enough, however long it waits.
     TooLarge {
         asked: Resources,
@@ -74,6 +76,7 @@ impl BuildWait {
     pub const fn code(&self) -> &'static str {
         match self {
             BuildWait::NoRunner => "no-runner",
+            BuildWait::ContentFull => "content-full",
             BuildWait::TooLarge { .. } => "too-large",
             BuildWait::Busy { .. } => "runners-busy",
             BuildWait::Concurrency { .. } => "concurrency",

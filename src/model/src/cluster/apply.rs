@@ -2,8 +2,9 @@
 
 use crate::{
     actor_failure::{ActorFailure, actor_failure_key},
-    apply::context::Context,
+    apply::context::{Context, invalid},
     archive::{ArchiveKind, ArchiveRejection, SegmentSummary},
+    backup::BackupStatus,
     check::{Check, is_enforced},
     command::ClusterAction,
     digest::Digest,
@@ -28,10 +29,32 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAct
             Ok(Subject::Cluster)
         }
         ClusterAction::CleanUp { subject } => crate::lifecycle::cleanup::step(context, subject),
-        ClusterAction::BeginGeneration => {
-            let before = context.cluster.generation;
-            context.cluster.generation += 1;
-            context.event(Subject::Cluster, EventKind::ClusterGenerationBegun).moved(before, before + 1);
+        ClusterAction::BeginGeneration { generation } => {
+            let before = std::mem::replace(&mut context.cluster.generation, *generation);
+            if *generation <= before {
+                return Err(invalid("generation", format!("it must be later than {before}")));
+            }
+            context.event(Subject::Cluster, EventKind::ClusterGenerationBegun).moved(before, generation);
+            Ok(Subject::Cluster)
+        }
+        ClusterAction::BeginBackup => {
+            context.event(Subject::Cluster, EventKind::BackupStarted);
+            Ok(Subject::Cluster)
+        }
+        ClusterAction::RecordBackup { manifest, missing_objects } => {
+            let now = Some(context.at);
+            context.tables.put(&BackupStatus {
+                created_at: now,
+                missing_objects: *missing_objects,
+                seal_key_exported_at: now,
+            })?;
+            context.event(Subject::Cluster, EventKind::BackupCreated).data(DataKey::Manifest, manifest);
+            Ok(Subject::Cluster)
+        }
+        ClusterAction::ExportSealKey => {
+            let status = BackupStatus { seal_key_exported_at: Some(context.at), ..BackupStatus::load(context.tables)? };
+            context.tables.put(&status)?;
+            context.event(Subject::Cluster, EventKind::ClusterSealKeyExported);
             Ok(Subject::Cluster)
         }
         ClusterAction::ArchiveEvents { up_to, chain_head, segment } => archive_events(context, *up_to, *chain_head, segment),

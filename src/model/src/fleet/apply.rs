@@ -11,7 +11,7 @@ use crate::{
     command::FleetAction,
     event::{DataKey, EventKind, Subject, TEXT_BYTES_MAX, cut},
     fleet::{
-        Environment, PortLeases, Presence, Target, TargetByAddress, TargetByName, TargetState,
+        Environment, PortLeases, Presence, RegisteredGateway, Target, TargetByAddress, TargetByName, TargetState,
         attributes::{delete_target, put_target},
         chunk::{TargetChunk, change_set, chunk_of},
         connected_of, existing_of,
@@ -45,6 +45,14 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &FleetActio
         FleetAction::DeclareLost { targets } => declare_lost(context, targets),
         FleetAction::RecordPresence { server, connected, disconnected } => presence(context, *server, connected, disconnected),
         FleetAction::RecordReports { targets } => report(context, targets),
+        FleetAction::RegisterGateway { id, name } => {
+            context.tables.put(&RegisteredGateway { id: id.clone(), name: name.clone(), revision: context.index })?;
+            Ok(Subject::Cluster)
+        }
+        FleetAction::ForgetGateways { gateways } => {
+            gateways.iter().try_for_each(|id| context.tables.delete::<RegisteredGateway>(&key(id.0.as_str())))?;
+            Ok(Subject::Cluster)
+        }
         FleetAction::RegisterRunner { name, resources } => {
             let subject = Subject::Runner(name.clone());
             let kept: Option<Runner> = context.tables.get(&key(name.as_str()))?;

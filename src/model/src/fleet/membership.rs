@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use crate::{
     fleet::{
         EnvironmentMembers, LostTargets, Presence, Target,
-        chunk::{chunks_of, read_set, set_contains},
+        chunk::{chunk_of, chunks_of, read_set, set_contains},
     },
     ids::EnvironmentName,
     tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
@@ -95,6 +95,15 @@ pub fn connected_to<T: ReadTables>(tables: &T, server: u64) -> Result<RoaringBit
         }
     })?;
     Ok(connected)
+}
+
+/// The servers to which the agent of `target` is connected: for a while after it has moved, the former one too.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn servers_of<T: ReadTables>(tables: &T, target: u32) -> Result<Vec<u64>, TablesError> {
+    let of_chunk = tables.scan::<Presence>(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?;
+    Ok(of_chunk.iter().filter(|presence| presence.connected.contains(target)).map(|presence| presence.server).collect())
 }
 
 /// Those of `targets` whose agents are connected to any server. Reads only the chunks that cover `targets`.

@@ -19,10 +19,12 @@ mod target_steps;
 pub(crate) use self::attributes::by_zone;
 pub use self::attributes::{TargetAttributes, Zone, cordoned_of, existing_of};
 pub(crate) use self::membership::selected;
-pub use self::membership::{TargetState, connected, connected_of, connected_to, is_member, lost, lost_of, members, target_state};
+pub use self::membership::{
+    TargetState, connected, connected_of, connected_to, is_member, lost, lost_of, members, servers_of, target_state,
+};
 pub use self::observed::{ObservedSets, ObservedTargets};
 pub use self::returning::ReturningAgent;
 pub use self::state::{
     Environment, EnvironmentEdit, EnvironmentMembers, Freeze, LABELS_MAX, LostTargets, PolicyLimits, PortLeases, PortRange,
-    Presence, TARGET_GRACE, Target, TargetByAddress, TargetByName, TargetInfo, lease_key,
+    Presence, RegisteredGateway, TARGET_GRACE, Target, TargetByAddress, TargetByName, TargetInfo, lease_key,
 };

@@ -11,7 +11,7 @@ use crate::{
         chunk::{ChunkRecord, TargetChunk},
         chunk_values::ChunkValues,
     },
-    ids::{EnvironmentName, PipelineName, PortName, ServiceName, TargetName},
+    ids::{EnvironmentName, GatewayId, PipelineName, PortName, ServiceName, TargetName},
     principal::Principal,
     tables::{Key, Record, Table, key},
     units::{Amount, Millis, Timestamp},
@@ -168,6 +168,29 @@ impl ChunkRecord for LostTargets {
 
     fn chunk_key((): &(), chunk: u32) -> Key {
         key(chunk)
+    }
+}
+
+/// A gateway that has a session with some server, or had one lately. It is registered before it is sent routes, so that every server
+/// waits for it, whatever becomes of the one that sent them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegisteredGateway {
+    pub id: GatewayId,
+    pub name: String,
+    /// Log index of its last registration.
+    pub revision: u64,
+}
+
+impl Record for RegisteredGateway {
+    const TABLE: Table = Table::Gateways;
+    const IS_FOLLOWED: bool = true;
+
+    fn key(&self) -> Key {
+        key(self.id.0.as_str())
+    }
+
+    fn change(record: Arc<Self>) -> Option<Change> {
+        Some(Change::Gateway(record))
     }
 }
 

@@ -7,17 +7,25 @@ use crate::{
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     rejection::{Need, Rejection, RuleError},
-    release::{Artifact, ArtifactExpiry, ArtifactUse, delete_artifact},
+    release::{Artifact, ArtifactExpiry, ArtifactUse, delete_artifact, retention::is_evictable},
     tables::{Record, Tables, key},
 };
 
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ArtifactAction) -> Result<Subject, RuleError> {
     match action {
-        ArtifactAction::Delete { digests } => delete(context, digests),
+        ArtifactAction::Delete { digests } => delete(context, digests, true),
+        ArtifactAction::Abandon { digests } => delete(context, digests, false),
+        ArtifactAction::RecordLevel { level } => {
+            let before = std::mem::replace(&mut context.cluster.content_level, *level);
+            if before != *level {
+                context.event(Subject::Cluster, EventKind::ClusterContentLevelChanged).moved(before.name(), level.name());
+            }
+            Ok(Subject::Cluster)
+        }
     }
 }
 
-fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest]) -> Result<Subject, RuleError> {
+fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest], heeds_retention: bool) -> Result<Subject, RuleError> {
     let mut subject = Subject::Cluster;
     for digest in digests {
         subject = Subject::Artifact(*digest);
@@ -31,7 +39,7 @@ fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest]) -> Result
         if artifact.deleted_at.is_some() {
             continue;
         }
-        if artifact.expires_at > context.at {
+        if heeds_retention && artifact.expires_at > context.at && !is_evictable(&artifact, context.cluster.content_level, context.at) {
             return Err(Rejection::Needed { subject, by: Need::Retention }.into());
         }
         let entry = ArtifactExpiry { expires_at: artifact.expires_at, digest: *digest };

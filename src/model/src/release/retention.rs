@@ -3,16 +3,24 @@
 use crate::{
     archive::ArchiveSegment,
     build::Build,
+    cluster::Cluster,
+    content::Level,
     digest::Digest,
     fleet::observation::Observation,
     release::{Artifact, ArtifactExpiry},
     repository::Bundle,
     rollout::RolloutEvidence,
-    tables::{ReadTables, Scan, TablesError},
-    units::Timestamp,
+    tables::{ReadTables, Scan, TablesError, key},
+    units::{Millis, Timestamp},
 };
 
 pub use crate::rollout::FORMER_RELEASES_KEPT;
+
+/// Age below which no artifact is evicted: its bytes are still leased, so no space would be freed.
+const EVICTED_AGE_MIN: Millis = Millis::from_secs(3600);
+
+/// Artifacts that are read to find some to evict.
+const EVICTION_SCAN_MAX: usize = 1000;
 
 /// Returns at most `limit` artifacts that nothing needs and no retention keeps at `now`. Reads no more records than it returns.
 ///
@@ -21,6 +29,28 @@ pub use crate::rollout::FORMER_RELEASES_KEPT;
 pub fn expired_artifacts<T: ReadTables>(tables: &T, now: Timestamp, limit: usize) -> Result<Vec<Digest>, TablesError> {
     let entries: Vec<ArtifactExpiry> = tables.scan(&Scan::all(), limit)?;
     Ok(entries.into_iter().take_while(|entry| entry.expires_at <= now).map(|entry| entry.digest).collect())
+}
+
+/// Whether an artifact that nothing needs may be deleted before its time.
+pub(crate) fn is_evictable(artifact: &Artifact, level: Level, now: Timestamp) -> bool {
+    level > Level::Normal && now.since(artifact.created_at) >= EVICTED_AGE_MIN
+}
+
+/// Returns at most `limit` artifacts that nothing needs and that make room at a water mark, those that expire next.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn evictable_artifacts<T: ReadTables>(tables: &T, limit: usize) -> Result<Vec<Digest>, TablesError> {
+    let (cluster, mut digests) = (Cluster::load(tables)?, Vec::new());
+    for ArtifactExpiry { digest, .. } in tables.scan(&Scan::all(), EVICTION_SCAN_MAX)? {
+        let artifact: Option<Artifact> = tables.get(&key(digest.hex().as_str()))?;
+        if digests.len() < limit
+            && artifact.is_some_and(|artifact| is_evictable(&artifact, cluster.content_level, cluster.clock.now))
+        {
+            digests.push(digest);
+        }
+    }
+    Ok(digests)
 }
 
 /// Returns the members of `stored` that no record refers to, such as artifacts of canceled builds and bundles of rejected pushes. Reads most of

@@ -8,12 +8,8 @@ use super::{
     table::{RoutesHash, ServiceKey},
     update::RouteUpdate,
 };
+pub use crate::ids::GatewayId;
 use crate::{ids::EnvironmentName, rollout::assignment::StateVersion, units::Millis, wire::Refusal};
-
-/// Id of a gateway: 32 random hexadecimal digits, made once and saved with its table.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct GatewayId(pub String);
 
 /// The services that a gateway routes to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

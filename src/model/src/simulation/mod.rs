@@ -33,6 +33,7 @@ mod asleep;
 mod coverage;
 mod gateway;
 mod history;
+mod identities;
 mod invariants;
 mod plant;
 mod random;

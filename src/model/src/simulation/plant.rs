@@ -130,6 +130,7 @@ impl Plant {
             Plant::Removed(Check::ConnectedIsNotLost) => "lost:",
             Plant::Removed(Check::SharedTarget) => "shared:",
             Plant::Stuck => "liveness:",
+            Plant::Removed(check) => unreachable!("{check:?} is planted by the simulation of identities"),
         }
     }
 }

@@ -38,6 +38,15 @@ pub enum Denial {
     UnknownToken,
     TokenExpired,
     TokenRevoked,
+    /// A join token has no use left.
+    TokenUsedUp,
+    /// The cluster does not know the key of the certificate.
+    UnknownCertificate,
+    CertificateExpired,
+    /// The secret of a machine came from another address than loopback.
+    CertificateNeeded,
+    /// A server is from before or after a restore or recovery.
+    OtherGeneration,
     /// The token is valid and does not allow this.
     Forbidden,
 }
@@ -49,6 +58,11 @@ impl Denial {
             Denial::UnknownToken => "unknown-token",
             Denial::TokenExpired => "token-expired",
             Denial::TokenRevoked => "token-revoked",
+            Denial::TokenUsedUp => "token-used-up",
+            Denial::UnknownCertificate => "unknown-certificate",
+            Denial::CertificateExpired => "certificate-expired",
+            Denial::CertificateNeeded => "certificate-needed",
+            Denial::OtherGeneration => "other-generation",
             Denial::Forbidden => "forbidden",
         }
     }

@@ -6,7 +6,7 @@ use super::grant::{Grant, joined, joined_labels};
 use crate::{event::cut, fleet::TargetInfo, principal::Role, routing::messages::ServedServices};
 
 /// The most of a claim that is repeated, in bytes: its sender chose its length.
-const CLAIM_BYTES_MAX: usize = 200;
+pub(crate) const CLAIM_BYTES_MAX: usize = 200;
 
 /// A claim of a machine that its token does not grant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,15 +38,18 @@ pub fn admit_agent(grant: &Grant, info: &TargetInfo, peer: IpAddr) -> Result<(),
         return Err(mismatch("labels", joined_labels(&info.labels), joined_labels(&target.labels)));
     }
     if target.addresses.is_empty() {
-        // `localhost` may be ::1 for the session and 127.0.0.1 for services.
-        let is_own = info.address == peer || info.address.is_loopback() && peer.is_loopback();
-        return if is_own { Ok(()) } else { Err(mismatch("address", info.address, peer)) };
+        return if is_own_address(info.address, peer) { Ok(()) } else { Err(mismatch("address", info.address, peer)) };
     }
     if target.addresses.contains(&info.address) {
         Ok(())
     } else {
         Err(mismatch("address", info.address, joined(&target.addresses)))
     }
+}
+
+/// Whether an agent that connects from `peer` has `address`. `localhost` may be ::1 for the session and 127.0.0.1 for services.
+pub(crate) fn is_own_address(address: IpAddr, peer: IpAddr) -> bool {
+    address == peer || address.is_loopback() && peer.is_loopback()
 }
 
 /// The services whose routes the gateway `name` gets when it asks for `wanted`. To ask for all is to ask for all that are granted.

@@ -2,8 +2,9 @@
 
 use super::{
     action::TokenAction,
+    credential::Credential,
     grant::{Grant, TargetGrant, joined, joined_labels},
-    state::{Token, TokenByExpiry, TokenByName},
+    state::{ExpiryGroup, Token, TokenByExpiry, TokenByName},
 };
 use crate::{
     apply::context::{Context, Draft, invalid},
@@ -14,7 +15,7 @@ use crate::{
     principal::{Role, is_user},
     rejection::{Rejection, RuleError},
     tables::{Record, Scan, Tables, key},
-    units::Millis,
+    units::{Millis, Timestamp},
 };
 
 /// The longest lifetime: two years.
@@ -27,7 +28,7 @@ pub(super) const KEPT_AFTER_END: Millis = Millis::from_secs(30 * 86_400);
 const FORGOTTEN_AT_ONCE: usize = 4;
 
 /// The most addresses, or environments, of a grant.
-const LISTED_MAX: usize = 64;
+pub(crate) const LISTED_MAX: usize = 64;
 
 /// Applies an action on tokens.
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenAction) -> Result<Subject, RuleError> {
@@ -37,13 +38,15 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenActio
         unrevoked(context, own)?;
     }
     match action {
-        TokenAction::Create { hash, grant, lifetime, why } => create(context, *hash, grant, *lifetime, why.as_ref()),
+        TokenAction::Create { hash, grant, lifetime, why } => {
+            check_grant(grant)?;
+            create(context, *hash, grant, Credential::Secret, *lifetime, why.as_ref())
+        }
         TokenAction::Renew { token, lifetime, why } => {
             let before = unrevoked(context, *token)?;
             let lifetime = checked_lifetime(lifetime.unwrap_or(before.lifetime))?;
-            context.tables.delete::<TokenByExpiry>(&before.by_expiry().key())?;
-            let renewed = Token { lifetime, expires_at: context.wall.plus(lifetime), ..before };
-            put(context, &renewed, EventKind::TokenRenewed)?.why_given(why.as_ref());
+            let renewed = extend(context, before, lifetime)?;
+            event(context, &renewed, EventKind::TokenRenewed).why_given(why.as_ref());
             Ok(Subject::Token(*token))
         }
         TokenAction::Revoke { token, why } => {
@@ -51,7 +54,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenActio
             if !before.is_revoked {
                 context.tables.delete::<TokenByExpiry>(&before.by_expiry().key())?;
                 let revoked = Token { is_revoked: true, expires_at: before.expires_at.min(context.wall), ..before };
-                put(context, &revoked, EventKind::TokenRevoked)?.why_given(why.as_ref());
+                put(context, &revoked)?;
+                event(context, &revoked, EventKind::TokenRevoked).why_given(why.as_ref());
             }
             Ok(Subject::Token(*token))
         }
@@ -64,30 +68,37 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenActio
     }
 }
 
-fn create<T: Tables>(
+/// Adds a token, whose grant the caller has checked: `token.created`.
+pub(crate) fn create<T: Tables>(
     context: &mut Context<'_, T>,
     hash: Digest,
     grant: &Grant,
+    credential: Credential,
     lifetime: Millis,
     why: Option<&String>,
 ) -> Result<Subject, RuleError> {
-    check(grant)?;
     let token = Token {
         hash,
+        credential,
         grant: grant.clone(),
         created_by: context.principal.clone(),
         created_at: context.wall,
         lifetime: checked_lifetime(lifetime)?,
         expires_at: context.wall.plus(lifetime),
+        expires_at_uptime: Millis(context.cluster.clock.uptime.0 + lifetime.0),
         is_revoked: false,
     };
     let subject = Subject::Token(token.id());
     if context.tables.get::<Token>(&token.key())?.is_some() {
         return Err(Rejection::Exists(subject).into());
     }
-    forget_ended(context, grant.role)?;
+    forget_ended(context, token.by_expiry().group)?;
     context.tables.put(&token.by_name())?;
-    let event = put(context, &token, EventKind::TokenCreated)?.why_given(why);
+    put(context, &token)?;
+    let event = event(context, &token, EventKind::TokenCreated).why_given(why);
+    if let Credential::Join(terms) = &token.credential {
+        event.data(DataKey::Terms, terms);
+    }
     if let Some(TargetGrant { region, zone, labels, addresses }) = &grant.target {
         event.data(DataKey::Region, region).data(DataKey::Zone, zone);
         event.data(DataKey::Labels, joined_labels(labels)).data(DataKey::Addresses, joined(addresses));
@@ -99,28 +110,40 @@ fn create<T: Tables>(
     Ok(subject)
 }
 
-/// Writes a token with its expiry, and appends an event about it.
-fn put<'c, T: Tables>(context: &'c mut Context<'_, T>, token: &Token, kind: EventKind) -> Result<&'c mut Draft, RuleError> {
+/// Lets a token expire after `lifetime` from now.
+pub(crate) fn extend<T: Tables>(context: &mut Context<'_, T>, before: Token, lifetime: Millis) -> Result<Token, RuleError> {
+    context.tables.delete::<TokenByExpiry>(&before.by_expiry().key())?;
+    let expires_at_uptime = Millis(context.cluster.clock.uptime.0 + lifetime.0);
+    let renewed = Token { lifetime, expires_at: context.wall.plus(lifetime), expires_at_uptime, ..before };
+    put(context, &renewed)?;
+    Ok(renewed)
+}
+
+fn put<T: Tables>(context: &mut Context<'_, T>, token: &Token) -> Result<(), RuleError> {
     context.tables.put(token)?;
-    context.tables.put(&token.by_expiry())?;
+    Ok(context.tables.put(&token.by_expiry())?)
+}
+
+fn event<'c, T: Tables>(context: &'c mut Context<'_, T>, token: &Token, kind: EventKind) -> &'c mut Draft {
     let event = context.event(Subject::Token(token.id()), kind);
-    Ok(event.data(DataKey::Holder, token.grant.holder()).data(DataKey::ExpiresAt, token.expires_at.0))
+    event.data(DataKey::Holder, token.grant.holder()).data(DataKey::ExpiresAt, token.expires_at.0)
 }
 
 fn existing<T: Tables>(context: &Context<'_, T>, id: TokenId) -> Result<Token, RuleError> {
     context.tables.get(&key(id.0))?.ok_or_else(|| Rejection::NotFound(Subject::Token(id)).into())
 }
 
-fn unrevoked<T: Tables>(context: &Context<'_, T>, id: TokenId) -> Result<Token, RuleError> {
+pub(crate) fn unrevoked<T: Tables>(context: &Context<'_, T>, id: TokenId) -> Result<Token, RuleError> {
     let token = existing(context, id)?;
     if token.is_revoked { Err(Rejection::TokenRevoked(Subject::Token(id)).into()) } else { Ok(token) }
 }
 
 /// Removes a few tokens that ended long ago by both clocks, so that a jump of the wall clock removes none.
-fn forget_ended<T: Tables>(context: &mut Context<'_, T>, role: Role) -> Result<(), RuleError> {
-    let oldest = Scan::prefix(TokenByExpiry::prefix(role.is_person()));
+fn forget_ended<T: Tables>(context: &mut Context<'_, T>, group: ExpiryGroup) -> Result<(), RuleError> {
+    let now = if group == ExpiryGroup::Keys { Timestamp(context.cluster.clock.uptime.0) } else { context.at.min(context.wall) };
+    let oldest = Scan::prefix(TokenByExpiry::prefix(group));
     for listed in context.tables.scan::<TokenByExpiry>(&oldest, FORGOTTEN_AT_ONCE)? {
-        if context.at.min(context.wall).since(listed.expires_at) <= KEPT_AFTER_END {
+        if now.since(listed.expires_at) <= KEPT_AFTER_END {
             break;
         }
         let token = existing(context, listed.token)?;
@@ -138,9 +161,9 @@ fn checked_lifetime(lifetime: Millis) -> Result<Millis, RuleError> {
     Err(invalid("lifetime", format!("it must be between 1s and {LIFETIME_MAX}")))
 }
 
-fn check(Grant { role, name, target, environments }: &Grant) -> Result<(), RuleError> {
+pub(crate) fn check_grant(Grant { role, name, target, environments }: &Grant) -> Result<(), RuleError> {
     let wrong_name = match role {
-        Role::System => return Err(invalid("role", "`system` has no tokens")),
+        Role::System | Role::Server => return Err(invalid("role", format!("`{role}` has no tokens"))),
         Role::Agent => name.parse::<TargetName>().err().map(|error| error.to_string()),
         Role::Runner => name.parse::<RunnerName>().err().map(|error| error.to_string()),
         _ => (!is_user(name)).then(|| "it must have 1 to 64 of `A-Z a-z 0-9 . _ @ + -`".to_owned()),

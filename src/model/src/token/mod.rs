@@ -3,14 +3,17 @@
 mod action;
 pub mod admission;
 pub(crate) mod apply;
+mod credential;
 mod downloads;
 mod grant;
+pub mod proof;
 mod state;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 
 pub use self::action::{Denial, TokenAction};
+pub use self::credential::{Credential, JoinTerms};
 pub use self::downloads::may_download;
 pub use self::grant::{Grant, TargetGrant, default_lifetime};
-pub use self::state::{EXPIRY_WARNING, Token, TokenByExpiry, TokenByName, TokenState, next_machine_expiry};
+pub use self::state::{EXPIRY_WARNING, RENEWAL_GRACE, Token, TokenByExpiry, TokenByName, TokenState, next_machine_expiry};

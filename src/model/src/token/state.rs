@@ -1,9 +1,11 @@
 //! Records of tokens. Their times are those of wall clocks: the adopted time stands still between commands, and a token must expire then too.
+//! The keys of machines age with the cluster's uptime instead, so that no clock and no outage locks a fleet out.
 
 use serde::{Deserialize, Serialize};
 
-use super::{action::Denial, grant::Grant};
+use super::{action::Denial, credential::Credential, grant::Grant};
 use crate::{
+    check::{Check, is_enforced},
     digest::Digest,
     ids::TokenId,
     principal::Principal,
@@ -14,11 +16,15 @@ use crate::{
 /// Time before its expiry from which a token is warned of: 14 days.
 pub const EXPIRY_WARNING: Millis = Millis::from_secs(14 * 86_400);
 
+/// Time after its expiry for which a key may still renew: 90 days.
+pub const RENEWAL_GRACE: Millis = Millis::from_secs(90 * 86_400);
+
 /// A token without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// SHA-256 of the secret, which has 256 random bits and so needs neither salt nor a slow hash.
+    /// SHA-256 of the key, or of the secret, which has 256 random bits and so needs neither salt nor a slow hash.
     pub hash: Digest,
+    pub credential: Credential,
     pub grant: Grant,
     pub created_by: Principal,
     pub created_at: Timestamp,
@@ -26,6 +32,8 @@ pub struct Token {
     pub lifetime: Millis,
     /// For a revoked token, no later than its revocation.
     pub expires_at: Timestamp,
+    /// The cluster's uptime at which its lifetime is over.
+    pub expires_at_uptime: Millis,
     pub is_revoked: bool,
 }
 
@@ -59,7 +67,8 @@ impl Token {
         match self.expires_at.since(now) {
             _ if self.is_revoked => TokenState::Revoked,
             Millis(0) => TokenState::Expired,
-            left if left <= EXPIRY_WARNING => TokenState::Expiring,
+            // Keys renew themselves, and join tokens are meant to end soon.
+            left if left <= EXPIRY_WARNING && self.credential == Credential::Secret => TokenState::Expiring,
             _ => TokenState::Active,
         }
     }
@@ -73,12 +82,35 @@ impl Token {
         }
     }
 
+    /// The time until which its sessions and streams may go on. None if they must end.
+    pub fn sessions_end(&self, now: Timestamp) -> Option<Timestamp> {
+        let end = if self.credential == Credential::Key { Timestamp(u64::MAX) } else { self.expires_at };
+        (now < end && !self.is_revoked).then_some(end)
+    }
+
+    /// Whether the cluster has run for all of its lifetime.
+    pub(crate) fn is_outlived(&self, uptime: Millis) -> bool {
+        uptime >= self.expires_at_uptime
+    }
+
+    /// Whether only an administrator can renew this key.
+    pub(crate) fn has_lapsed(&self, uptime: Millis) -> bool {
+        let grace = if is_enforced(Check::RenewalGrace) { RENEWAL_GRACE } else { Millis(0) };
+        self.is_outlived(Millis(uptime.0.saturating_sub(grace.0)))
+    }
+
     pub(super) fn by_name(&self) -> TokenByName {
         TokenByName { name: self.grant.name.clone(), token: self.id() }
     }
 
     pub(super) fn by_expiry(&self) -> TokenByExpiry {
-        TokenByExpiry { is_of_person: self.grant.role.is_person(), expires_at: self.expires_at, token: self.id() }
+        let (group, expires_at) = match self.credential {
+            Credential::Secret if self.grant.role.is_person() => (ExpiryGroup::People, self.expires_at),
+            Credential::Secret => (ExpiryGroup::Machines, self.expires_at),
+            Credential::Join(_) => (ExpiryGroup::JoinTokens, self.expires_at),
+            Credential::Key => (ExpiryGroup::Keys, Timestamp(self.expires_at_uptime.0).plus(RENEWAL_GRACE)),
+        };
+        TokenByExpiry { group, expires_at, token: self.id() }
     }
 }
 
@@ -105,17 +137,27 @@ impl Record for TokenByName {
     }
 }
 
-/// Index of tokens by expiry, those of machines apart from those of people.
+/// The parts of [`TokenByExpiry`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ExpiryGroup {
+    Machines,
+    People,
+    JoinTokens,
+    /// Listed by the uptime at which they lapse.
+    Keys,
+}
+
+/// Index of tokens by expiry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenByExpiry {
-    pub is_of_person: bool,
+    pub(super) group: ExpiryGroup,
     pub expires_at: Timestamp,
     pub token: TokenId,
 }
 
 impl TokenByExpiry {
-    pub(super) fn prefix(is_of_person: bool) -> Key {
-        key(u64::from(is_of_person))
+    pub(super) fn prefix(group: ExpiryGroup) -> Key {
+        key(group as u64)
     }
 }
 
@@ -123,7 +165,7 @@ impl Record for TokenByExpiry {
     const TABLE: Table = Table::TokensByExpiry;
 
     fn key(&self) -> Key {
-        Self::prefix(self.is_of_person).then(self.expires_at.0).then(self.token.0)
+        Self::prefix(self.group).then(self.expires_at.0).then(self.token.0)
     }
 }
 
@@ -132,7 +174,7 @@ impl Record for TokenByExpiry {
 /// # Errors
 /// When state cannot be read.
 pub fn next_machine_expiry<T: ReadTables>(tables: &T, now: Timestamp) -> Result<Option<Timestamp>, TablesError> {
-    let machines = TokenByExpiry::prefix(false);
+    let machines = TokenByExpiry::prefix(ExpiryGroup::Machines);
     let later = Scan::prefix(machines.clone()).after(machines.then(now.0).then(u64::MAX));
     Ok(tables.scan::<TokenByExpiry>(&later, 1)?.first().map(|first| first.expires_at))
 }

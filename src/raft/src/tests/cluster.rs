@@ -2,75 +2,128 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use openraft::BasicNode;
+use swell_peers::testing::Network;
 use tempfile::TempDir;
 
-use super::{network::Network, *};
+use super::*;
+use crate::{MembersChange, clocks::CLOCK};
 use swell_storage::{
     EventsError,
     log::{RaftLog, gate::Passage},
 };
 
+/// So long that a busy machine causes no election.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(1500);
+
 pub struct Cluster {
-    network: Network,
-    nodes: BTreeMap<u64, Node>,
-    path: PathBuf,
+    pub network: Network,
+    pub nodes: BTreeMap<u64, Node>,
+    pub path: PathBuf,
+    tune: fn(Options) -> Options,
     _dir: Option<TempDir>,
 }
 
+fn often_purged(options: Options) -> Options {
+    Options { snapshot_every_entries: 30, keep_entries: 5, ..options }
+}
+
 impl Cluster {
-    async fn start() -> Self {
+    pub async fn start() -> Self {
+        Self::tuned(often_purged).await
+    }
+
+    pub async fn tuned(tune: fn(Options) -> Options) -> Self {
         let dir = TempDir::new().unwrap();
-        let cluster = Self::at(dir.path()).await;
+        let cluster = Self::open(dir.path(), tune).await;
         Self { _dir: Some(dir), ..cluster }
     }
 
     /// The cluster whose servers are in `dir`, which may be empty.
     pub async fn at(dir: &Path) -> Self {
-        let mut cluster = Self { network: Network::default(), nodes: BTreeMap::new(), path: dir.to_owned(), _dir: None };
-        let members: BTreeMap<u64, BasicNode> = (1..=3).map(|id| (id, BasicNode::default())).collect();
+        Self::open(dir, often_purged).await
+    }
+
+    async fn open(dir: &Path, tune: fn(Options) -> Options) -> Self {
+        let mut cluster = Self { network: Network::new(4), nodes: BTreeMap::new(), path: dir.to_owned(), tune, _dir: None };
+        let (addresses, is_new) = (cluster.network.addresses(), !dir.join("1").exists());
+        if is_new {
+            Node::found(&cluster.options(1), addresses[&1].as_str()).await.unwrap();
+        }
         for id in 1..=3 {
-            cluster.start_node(id, (id == 3).then(|| members.clone())).await;
+            cluster.restart(id).await;
+            if is_new {
+                cluster.add(id).await;
+            } else {
+                // The log has the ports of another process.
+                let peers = cluster.nodes[&id].peers().unwrap();
+                addresses.iter().for_each(|(server, address)| peers.redirect(*server, address.clone()));
+            }
         }
         cluster
     }
 
-    async fn start_node(&mut self, id: u64, members: Option<BTreeMap<u64, BasicNode>>) {
-        let dir = self.path.join(id.to_string());
-        let options = Options { snapshot_every_entries: 30, keep_entries: 5, ..Options::new(dir, id) };
-        let node = Node::start_with(options, self.network.end(id), members).await.unwrap();
-        self.network.add(id, &node);
-        self.nodes.insert(id, node);
+    pub fn options(&self, id: u64) -> Options {
+        let options = Options::new(self.path.join(id.to_string()), id);
+        (self.tune)(Options { election_timeout_min: ELECTION_TIMEOUT, propose_timeout: PATIENCE, ..options })
+    }
+
+    /// Makes a server that runs a voter.
+    pub async fn add(&self, server: u64) {
+        self.change(MembersChange::AddLearner { server, address: self.network.addresses()[&server].clone() }).await;
+        let has_log = |node: &Node| node.local_members().servers.get(&server).is_some_and(|member| member.matched.is_some());
+        eventually("the learner has the log", || self.nodes.values().any(has_log)).await;
+        self.change(MembersChange::Promote(server)).await;
+    }
+
+    pub async fn change(&self, change: MembersChange) {
+        let node = self.nodes.values().next().unwrap();
+        node.change_members(node.members().await.unwrap().version, change).await.unwrap();
+    }
+
+    /// Cuts a server off, and waits until no message of consensus passes.
+    pub async fn cut(&self, id: u64) {
+        let pairs: Vec<_> = self.others(id).into_iter().flat_map(|other| [(id, other), (other, id)]).collect();
+        pairs.iter().for_each(|(from, to)| self.network.refuse(*from, *to));
+        for (from, to) in pairs {
+            let peers = self.nodes[&from].peers().unwrap();
+            let refused = async {
+                while !peers.call(to, &CLOCK, &()).await.is_err_and(|error| !error.may_have_arrived()) {
+                    sleep(Duration::from_millis(10)).await;
+                }
+            };
+            tokio::time::timeout(PATIENCE, refused).await.unwrap();
+        }
     }
 
     /// Ends a server as a kill does: what its log has not written yet never gets there.
-    async fn kill(&mut self, id: u64) {
-        self.network.remove(id);
+    pub async fn kill(&mut self, id: u64) {
+        self.network.stop(id);
         let node = self.nodes.remove(&id).unwrap();
         node.writer_gate().set(Passage::Dead);
         // It may say that its log failed: that is how it dies.
         node.shutdown().await.ok();
     }
 
-    async fn restart(&mut self, id: u64) {
-        self.start_node(id, None).await;
+    pub async fn restart(&mut self, id: u64) {
+        let node = Node::start_with_peers(self.options(id), self.network.start(id)).await.unwrap();
+        self.nodes.insert(id, node);
     }
 
     /// The servers other than `id`.
-    fn others(&self, id: u64) -> [u64; 2] {
+    pub fn others(&self, id: u64) -> [u64; 2] {
         let others: Vec<u64> = self.nodes.keys().copied().filter(|other| *other != id).collect();
         others.try_into().unwrap()
     }
 
     /// Waits until all servers have `name`, and the same repositories.
-    async fn agrees_on(&self, name: &str) {
+    pub async fn agrees_on(&self, name: &str) {
         self.all_have(name).await;
         let all: Vec<_> = self.nodes.values().map(|node| names(&node.view())).collect();
         assert!(all.windows(2).all(|pair| pair[0] == pair[1]), "the servers' states differ: {all:?}");
     }
 
     /// The leader that the nodes other than `without` agree on.
-    async fn leader(&self, without: Option<u64>) -> (u64, Node) {
+    pub async fn leader(&self, without: Option<u64>) -> (u64, Node) {
         let mut found = None;
         eventually("a leader", || {
             let others = self.nodes.iter().filter(|(id, _)| Some(**id) != without);
@@ -89,20 +142,20 @@ impl Cluster {
         applied(&leader, "before").await;
         self.all_have("before").await;
         let away = *self.nodes.keys().find(|other| **other != id).unwrap();
-        self.network.cut(away, true);
+        self.cut(away).await;
         let was = self.nodes[&away].view().applied();
         for number in 0..100 {
             applied(&leader, &format!("r{number}")).await;
         }
         eventually("the log is purged", || leader.purged() > Some(was)).await;
-        assert_eq!(self.network.snapshots_sent(), 0);
+        assert_eq!(self.nodes[&away].status().snapshot, None);
         away
     }
 
     /// A server that was away comes back, and gets a snapshot.
     pub async fn bring_one_forward(&self) {
-        let away = self.leave_one_behind().await;
-        self.network.cut(away, false);
+        self.leave_one_behind().await;
+        self.network.heal();
         self.all_have("r99").await;
     }
 
@@ -113,7 +166,6 @@ impl Cluster {
     }
 
     pub async fn stop(self) {
-        self.network.clear();
         for node in self.nodes.values() {
             node.shutdown().await.unwrap();
         }
@@ -126,20 +178,23 @@ async fn returning_leader_that_was_cut_off_deposes_nobody() {
     let (first, leader) = cluster.leader(None).await;
     applied(&leader, "one").await;
     cluster.all_have("one").await;
-    let follower = cluster.nodes.iter().find(|(id, _)| **id != first).unwrap().1;
-    assert!(matches!(follower.propose(create("elsewhere")).await, Err(ProposeError::NoLeader)));
-    assert!(matches!(follower.linearizable_view().await, Err(ProposeError::NoLeader)));
 
-    cluster.network.cut(first, true);
+    cluster.cut(first).await;
     let (second, leader) = cluster.leader(Some(first)).await;
     applied(&leader, "two").await;
     let cut_off = &cluster.nodes[&first];
+    let reader = cut_off.clone();
+    let read = tokio::spawn(async move { names(&reader.linearizable_view().await.unwrap()) });
     let minority = tokio::time::timeout(Duration::from_secs(3), cut_off.propose(create("minority"))).await;
     assert!(!matches!(minority, Ok(Ok(_))), "the minority agrees on nothing");
+    eventually("it knows that it is cut off", || !*cut_off.in_touch().borrow()).await;
+    assert!(*leader.in_touch().borrow() && !read.is_finished());
     assert!(!names(&cut_off.view()).contains(&"two".to_owned()));
 
     let term = leader.leadership().borrow().term;
-    cluster.network.cut(first, false);
+    cluster.network.heal();
+    assert_eq!(read.await.unwrap(), ["one", "two"]);
+    assert!(*cut_off.in_touch().borrow());
     cluster.all_have("two").await;
     applied(&leader, "three").await;
     cluster.all_have("three").await;
@@ -147,7 +202,7 @@ async fn returning_leader_that_was_cut_off_deposes_nobody() {
     assert_eq!((now, leader.leadership().borrow().term), (second, term), "its return deposes nobody");
     assert!(cluster.nodes.values().all(|node| !names(&node.view()).contains(&"minority".to_owned())));
 
-    leader.raft().trigger().transfer_leader(first).await.unwrap();
+    leader.transfer_leadership(first).await.unwrap();
     eventually("the leadership is handed over", || cluster.nodes[&first].leadership().borrow().is_leader).await;
     applied(&cluster.nodes[&first], "four").await;
     cluster.all_have("four").await;
@@ -160,29 +215,26 @@ async fn server_that_was_away_for_long_catches_up_with_a_snapshot() {
     let away = cluster.leave_one_behind().await;
     let was = cluster.nodes[&away].view();
     let (_, leader) = cluster.leader(Some(away)).await;
-    cluster.network.cut(away, false);
+    cluster.network.heal();
     cluster.all_have("r99").await;
-    assert!(cluster.network.snapshots_sent() > 0);
     assert_eq!(names(&cluster.nodes[&away].view()), names(&leader.view()));
     // Views show an event before followers are told of it.
     let (published, expected) = (cluster.nodes[&away].last_event(), leader.last_event());
     eventually("followers are told of the newest event", || *published.borrow() == *expected.borrow()).await;
     assert_eq!(names(&was), ["before"], "who read the former state still does");
-    let (ours, theirs) = (cluster.nodes[&away].events(), leader.events());
-    let all = theirs.range(EventSeq::default(), 1000).unwrap();
-    let known = ours.range(EventSeq::default(), 1000).unwrap();
-    assert!(!known.is_empty() && all.starts_with(&known) && known.len() < 100, "{} of {}", known.len(), all.len());
-    let gone = ours.range(known.last().unwrap().seq, 10);
-    let Err(EventsError::Gone { resume_after, .. }) = gone else { panic!("a gap was passed over: {gone:?}") };
-    assert!(resume_after > known.last().unwrap().seq);
     drop(was);
     applied(&leader, "after").await;
     cluster.all_have("after").await;
-    let after = ours.range(resume_after, 1000).unwrap();
-    assert!(
-        !after.is_empty()
-            && all.iter().chain(&theirs.range(all.last().unwrap().seq, 10).unwrap()).any(|event| *event == after[0])
-    );
+    let all = leader.events().range(EventSeq::default(), 1000).unwrap();
+    let ours = cluster.nodes[&away].events();
+    eventually("the events of its absence are fetched", || {
+        let known = ours.range(EventSeq::default(), 1000).unwrap();
+        assert!(all.starts_with(&known), "a gap was passed over");
+        assert!(!matches!(ours.range(known.last().unwrap().seq, 1), Err(EventsError::Gone { .. })));
+        known == all
+    })
+    .await;
+    assert_eq!(ours.by_subject(&all[20].subject, None, false, 9).unwrap(), all[20..21]);
     cluster.stop().await;
 }
 
@@ -194,7 +246,7 @@ async fn leader_killed_before_its_own_sync_does_not_reuse_a_term_and_index() {
     applied(&leader, "before").await;
     cluster.all_have("before").await;
     let [holder, away] = cluster.others(first);
-    cluster.network.cut(away, true);
+    cluster.cut(away).await;
     leader.writer_gate().set(Passage::Held);
     let last = cluster.nodes[&holder].status().last_log;
     let proposing = tokio::spawn(async move { leader.propose(create("unsynced")).await.map(drop) });
@@ -206,7 +258,7 @@ async fn leader_killed_before_its_own_sync_does_not_reuse_a_term_and_index() {
     assert_eq!(log.bounds().0.last(), last, "the leader lost what it had not synced");
     drop(log);
     cluster.restart(first).await;
-    cluster.network.cut(away, false);
+    cluster.network.heal();
     let (_, leader) = cluster.leader(None).await;
     applied(&leader, "next").await;
     cluster.agrees_on("next").await;
@@ -220,6 +272,14 @@ async fn follower_killed_with_state_ahead_of_its_log_starts_again() {
     applied(&leader, "before").await;
     cluster.all_have("before").await;
     let [slow, _] = cluster.others(first);
+    for number in 0..35 {
+        applied(&leader, &format!("r{number}")).await;
+    }
+    eventually("it has a snapshot, and the whole log", || {
+        let members = leader.local_members();
+        cluster.nodes[&slow].status().snapshot.is_some() && members.servers[&slow].matched == Some(members.last_index)
+    })
+    .await;
     cluster.nodes[&slow].writer_gate().set(Passage::Held);
     applied(&leader, "quorum").await;
     let node = cluster.nodes[&slow].clone();
@@ -227,7 +287,23 @@ async fn follower_killed_with_state_ahead_of_its_log_starts_again() {
     drop(node);
     cluster.kill(slow).await;
     cluster.restart(slow).await;
+    assert!(cluster.nodes[&slow].status().snapshot >= cluster.nodes[&slow].purged(), "it could not bring another forward");
     applied(&leader, "after").await;
     cluster.agrees_on("after").await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_whose_port_refuses_is_replaced_before_the_election_timeout() {
+    let mut cluster = Cluster::tuned(|options| Options { election_timeout_min: 2 * PATIENCE, ..options }).await;
+    let (first, _) = cluster.leader(None).await;
+    let [leaving, successor] = cluster.others(first);
+    applied(&cluster.nodes[&first], "before").await;
+    cluster.all_have("before").await;
+    cluster.nodes[&leaving].stop_campaigning();
+    cluster.kill(first).await;
+    cluster.network.close(first);
+    cluster.nodes[&leaving].propose(create("after")).await.unwrap();
+    assert_eq!(cluster.leader(None).await.0, successor);
     cluster.stop().await;
 }

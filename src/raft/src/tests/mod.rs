@@ -6,7 +6,8 @@ mod cluster;
 mod crash;
 mod disk;
 mod feed;
-mod network;
+mod forwarding;
+mod members;
 mod node;
 mod suite;
 

@@ -8,7 +8,7 @@ use std::{
     sync::atomic::Ordering,
 };
 
-use super::{HostedRepositories, MISSING_BYTES_MAX};
+use super::{HostedRepositories, MISSING_BYTES_MAX, following::save_position};
 use crate::RepositoryState;
 use swell_git::{GitError, files, leftovers};
 use swell_model::{ids::RepositoryName, repository::CommitId};
@@ -67,6 +67,7 @@ impl HostedRepositories {
         self.check_space(&self.bundles(name).await?, REBUILD_COPIES)?;
         let (rebuilt, replaced) = (self.rebuilt(name), self.incoming().join(format!("{name}.replaced")));
         self.update(name, &rebuilt, state).await?;
+        save_position(&rebuilt, state.created_at, state.next_bundle).await?;
         files::remove(&replaced).await?;
         // Killed between the two, the server begins with none, and the bundles are known to be whole.
         match tokio::fs::rename(git_dir, &replaced).await {

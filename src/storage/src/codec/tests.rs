@@ -9,8 +9,9 @@ use proptest::prelude::*;
 use super::*;
 use swell_model::{
     actor_failure::ActorFailure,
-    apply::testing::{FILE, World, artifact, commit, name},
+    apply::testing::{FILE, World, artifact, commit, name, server_info},
     archive::{ArchiveEntry, ArchiveKind, ArchiveSegment, NumberRanges, SegmentSummary},
+    backup::BackupStatus,
     build::{
         Build, BuildByCommit, BuildByPipeline, BuildCount, LiveAttempt, OpenBuild, PipelineLoad, QueuedBuild, QueuedByRef,
         Runner, RunnerLoad,
@@ -19,11 +20,12 @@ use swell_model::{
     command::{BuildAction, ClusterAction, Command, RepositoryAction},
     event::Subject,
     fleet::{
-        Environment, EnvironmentMembers, LostTargets, ObservedTargets, PortLeases, Presence, Target, TargetAttributes,
-        TargetByAddress, TargetByName,
+        Environment, EnvironmentMembers, LostTargets, ObservedTargets, PortLeases, Presence, RegisteredGateway, Target,
+        TargetAttributes, TargetByAddress, TargetByName,
         chunk::TargetChunk,
         observation::{Observation, Progress},
     },
+    identity::{Authority, testing::set_authority},
     lifecycle::{Cleanup, ReleaseNumbers},
     notification::NotificationCursor,
     pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline},
@@ -34,6 +36,8 @@ use swell_model::{
         Deployment, DeploymentByPipeline, OpenRollout, Purpose, RolloutByPipeline, RolloutEvidence, RolloutHead, RolloutPlan,
         RolloutPlanTargets, RolloutTargets, Verdict,
     },
+    routing::messages::GatewayId,
+    server::{ServerAction, Servers},
     tables::{ReadTables, Record, Scan, Table, Tables},
     token::{Grant, Token, TokenAction, TokenByExpiry, TokenByName},
     units::{ByteSize, Millis, Timestamp},
@@ -58,8 +62,10 @@ macro_rules! of_table {
     ($table:expr, $function:ident($argument:expr)) => {
         match $table {
             Table::Cluster => $function::<Cluster>($argument),
+            Table::Servers => $function::<Servers>($argument),
             Table::Tokens => $function::<Token>($argument),
             Table::TokensByName => $function::<TokenByName>($argument),
+            Table::Authority => $function::<Authority>($argument),
             Table::TokensByExpiry => $function::<TokenByExpiry>($argument),
             Table::Repositories => $function::<Repository>($argument),
             Table::Refs => $function::<Ref>($argument),
@@ -94,6 +100,8 @@ macro_rules! of_table {
             Table::TargetsByAddress => $function::<TargetByAddress>($argument),
             Table::LostTargets => $function::<LostTargets>($argument),
             Table::Runners => $function::<Runner>($argument),
+            Table::Gateways => $function::<RegisteredGateway>($argument),
+            Table::BackupStatus => $function::<BackupStatus>($argument),
             Table::ActorFailures => $function::<ActorFailure>($argument),
             Table::NotificationCursors => $function::<NotificationCursor>($argument),
             Table::IdempotencyKeys => $function::<IdempotencyRecord>($argument),
@@ -138,6 +146,7 @@ fn print_golden() {
     let update = RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)), is_forced: false };
     let bundle = Some((artifact(9).digest, ByteSize(77)));
     world.ok(RepositoryAction::Push { repository: name("site"), updates: vec![update], bundle });
+    world.ok(ServerAction::Found { server: 1, info: server_info(1).into() });
     let release = world.release(1, &file);
     let rollout = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(rollout);
@@ -166,15 +175,18 @@ fn print_golden() {
     world.tables.put(&ArchiveSegment { level: 1, number: 4, summary }).unwrap();
     let cursor = NotificationCursor { receiver: name("chat"), delivered: name("7.0"), batch_end: name("9.1") };
     world.tables.put(&cursor).unwrap();
+    world.tables.put(&RegisteredGateway { id: GatewayId("5e".into()), name: "edge".into(), revision: 7 }).unwrap();
     world
         .tables
         .put(&LostTargets { chunk: 0, targets: TargetChunk::of(&[3].into(), 0), since: [(3, world.now)].into() })
         .unwrap();
     world.ok(ClusterAction::RecordActorFailure { subject: Subject::Cluster, why: Some("it fails".into()) });
+    world.ok(ClusterAction::RecordBackup { manifest: artifact(9).digest, missing_objects: 1 });
     let with_key = RepositoryAction::Create { name: name("docs"), default_branch: "main".into() };
     let command = Command { idempotency_key: Some("again".into()), ..world.command(with_key) };
     world.propose(command).unwrap();
     let grant = Box::new(Grant { environments: Some([name("production")].into()), ..Grant::new(Role::Gateway, "edge") });
+    world.ok(set_authority(1));
     world.ok(TokenAction::Create { hash: artifact(9).digest, grant, lifetime: Millis::from_secs(60), why: None });
     for table in Table::ALL {
         match of_table!(table, first(&world)) {

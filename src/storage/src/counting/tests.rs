@@ -20,7 +20,8 @@ use swell_model::{
         chunk::CHUNK_TARGETS,
         observation::{Progress, Report, TargetFailure},
     },
-    ids::RolloutId,
+    identity::{IdentityAction, testing as identities},
+    ids::{GatewayId, RolloutId},
     notification::NotificationCursor,
     pipeline::{Retention, Source},
     pipeline_file::PipelineFile,
@@ -193,10 +194,13 @@ const COMMANDS: &[(&str, Prepare)] = &[
     }),
     ("join of a new target", |world, _| FleetAction::Join { info: info(world.index_of_targets()) }.into()),
     ("join with a new agent", |_, _| FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..info(3) } }.into()),
+    ("record of a backup", |_, _| ClusterAction::RecordBackup { manifest: Default::default(), missing_objects: 0 }.into()),
     ("cursor of notifications", |_, _| {
         let cursor = NotificationCursor { receiver: name("chat"), delivered: name("1.0"), batch_end: name("2.0") };
         ClusterAction::RecordNotified { cursor }.into()
     }),
+    ("registration of a gateway", |_, _| FleetAction::RegisterGateway { id: GatewayId("5e".into()), name: "edge".into() }.into()),
+    ("departure of a gateway", |_, _| FleetAction::ForgetGateways { gateways: vec![GatewayId("5e".into())] }.into()),
     ("loss of one target", |world, _| {
         let count = world.index_of_targets();
         world.connect(1, &(1..count).collect());
@@ -209,6 +213,15 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("token create", |_, _| {
         let grant = Box::new(Grant::new(Role::Viewer, "ada"));
         TokenAction::Create { hash: Default::default(), grant, lifetime: default_lifetime(Role::Viewer), why: None }.into()
+    }),
+    ("identity join", |world, _| {
+        world.ok(identities::join_token(1, Role::Agent, identities::uses(1)));
+        identities::join(1, 2, identities::agent("new")).into()
+    }),
+    ("identity renew", |world, _| {
+        world.ok(identities::join_token(1, Role::Agent, identities::uses(1)));
+        world.ok(identities::join(1, 2, identities::agent("new")));
+        IdentityAction::Renew { token: identities::id(2) }.into()
     }),
     ("build request", |_, _| request(9).into()),
     ("build assign", |world, _| BuildAction::Assign { build: queued(world), runner: name("r1") }.into()),

@@ -34,6 +34,19 @@ impl Gaps {
         self.0.sort_by_key(|gap| gap.after);
     }
 
+    /// Takes the events of `filled` out of the gaps.
+    pub fn remove(&mut self, filled: Gap) {
+        let rests =
+            |gap: &Gap| [Gap { up_to: gap.up_to.min(filled.after), ..*gap }, Gap { after: gap.after.max(filled.up_to), ..*gap }];
+        self.0 = self.0.iter().flat_map(rests).filter(|gap| gap.after < gap.up_to).collect();
+    }
+
+    /// The gaps, or their parts, that follow `after`.
+    pub fn beyond(mut self, after: EventSeq) -> Vec<Gap> {
+        self.remove(Gap { after: EventSeq::default(), up_to: after });
+        self.0
+    }
+
     /// The gap in which the event after `after` would stand.
     pub fn at(&self, after: EventSeq) -> Option<Gap> {
         self.0.iter().copied().find(|gap| gap.after <= after && after < gap.up_to)

@@ -12,7 +12,10 @@ mod gaps;
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use rocksdb::{ColumnFamily, DB, DBRecoveryMode, Direction, IteratorMode, ReadOptions, WriteBatch};
@@ -55,6 +58,9 @@ pub enum EventsError {
         /// The cursor that continues after the gap.
         resume_after: EventSeq,
     },
+    /// The events after the cursor are still to come from another server.
+    #[error("this server is still fetching earlier events from the others")]
+    Fetching,
     /// The database fails.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -72,6 +78,10 @@ struct Shared {
     gaps: Mutex<Gaps>,
     /// The newest event that state shows.
     visible: Mutex<EventSeq>,
+    /// The last event that the cluster agreed to forget. Held while a gap is filled.
+    forgotten: Mutex<EventSeq>,
+    /// Whether another server may have the missing events.
+    is_fetching: AtomicBool,
 }
 
 impl Shared {
@@ -144,7 +154,14 @@ impl EventStore {
         let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, [BY_SEQ, BY_SUBJECT, AUDITED, META]));
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
         let (gaps, visible) = (Mutex::default(), Mutex::default());
-        let shared = Shared { db: OpenDatabase::new(db), path: path.to_owned(), gaps, visible };
+        let shared = Shared {
+            db: OpenDatabase::new(db),
+            path: path.to_owned(),
+            gaps,
+            visible,
+            forgotten: Mutex::default(),
+            is_fetching: AtomicBool::new(false),
+        };
         if let Some(bytes) = shared.db.get_cf(shared.family(META)?, GAPS).map_err(shared.failed("read"))? {
             *shared.gaps.lock().unwrap_or_else(PoisonError::into_inner) =
                 codec::decode(&bytes).map_err(|error| shared.unusable(error))?;
@@ -226,6 +243,9 @@ impl EventStore {
         let shared = &*self.shared;
         let gaps = shared.gaps();
         if let Some(gap) = gaps.at(after) {
+            if shared.is_fetching.load(Ordering::Relaxed) && after >= self.forgotten() {
+                return Err(EventsError::Fetching);
+            }
             return Err(EventsError::Gone { first_kept: self.first_after(gap.up_to)?, resume_after: gap.up_to });
         }
         let last = gaps.first_from(after).map_or(self.last(), |gap| gap.after.min(self.last()));
@@ -325,6 +345,7 @@ impl EventStore {
     /// When it cannot be written. Call it again: it goes on where it was.
     pub fn forget_up_to(&self, last: EventSeq, go_on: impl Fn() -> bool) -> Result<(), StorageError> {
         let shared = &*self.shared;
+        *shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner) = last;
         // First the gap: a reader sees all of the rest, or that it is gone.
         shared.change_gaps(WriteBatch::default(), |gaps| gaps.add(Gap { after: EventSeq::default(), up_to: last }))?;
         let end = key_of_seq(next(last));
@@ -360,6 +381,52 @@ impl EventStore {
         }
         tracing::warn!(%after, up_to = %last, "events are missing on this server, others have them");
         self.shared.change_gaps(WriteBatch::default(), |gaps| gaps.add(Gap { after, up_to: last }))
+    }
+
+    /// The gaps whose events were not forgotten: other servers may have them.
+    pub fn missing(&self) -> Vec<Gap> {
+        self.shared.gaps().beyond(self.forgotten())
+    }
+
+    fn forgotten(&self) -> EventSeq {
+        *self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets whether readers of missing events are told to wait for them, instead of to go on without.
+    pub fn set_fetching(&self, is_fetching: bool) {
+        self.shared.is_fetching.store(is_fetching, Ordering::Relaxed);
+    }
+
+    /// Whether some event after `after` is still to come from another server.
+    pub fn is_fetching_after(&self, after: EventSeq) -> bool {
+        self.shared.is_fetching.load(Ordering::Relaxed) && self.missing().iter().any(|gap| gap.up_to > after)
+    }
+
+    /// Writes `events`, which follow `after` without a hole, into a gap. Does nothing where some of them were forgotten meanwhile.
+    ///
+    /// # Errors
+    /// When they cannot be written.
+    pub fn fill(&self, after: EventSeq, events: &[Event]) -> Result<(), StorageError> {
+        let forgotten = self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(last) = events.last().filter(|_| *forgotten <= after) else { return Ok(()) };
+        self.append(events)?;
+        self.shared.change_gaps(WriteBatch::default(), |gaps| gaps.remove(Gap { after, up_to: last.seq }))
+    }
+
+    /// Removes the events after `last`, those of one batch at most: their entries reached neither state nor the log, and never will.
+    ///
+    /// # Errors
+    /// When they cannot be read or removed.
+    pub fn discard_after(&self, last: EventSeq) -> Result<(), StorageError> {
+        let (shared, from, mut batch) = (&*self.shared, key_of_seq(next(last)), WriteBatch::default());
+        for item in shared.db.iterator_cf(shared.family(BY_SEQ)?, IteratorMode::From(&from, Direction::Forward)) {
+            let (key, value) = item.map_err(shared.failed("read"))?;
+            let event = self.decode(&value)?;
+            batch.delete_cf(shared.family(BY_SUBJECT)?, subject_key(&event.subject, event.seq));
+            batch.delete_cf(shared.family(AUDITED)?, &key);
+            batch.delete_cf(shared.family(BY_SEQ)?, &key);
+        }
+        shared.write(batch)
     }
 
     /// Syncs everything that was appended.

@@ -174,3 +174,22 @@ fn print_golden() {
         println!("golden {}", hex::encode(codec::encode(&event).unwrap()));
     }
 }
+
+#[test]
+fn gap_is_filled_in_pieces_but_not_with_forgotten_events() {
+    let dir = TempDir::new().unwrap();
+    let store = store(&dir, 1..3);
+    store.skip_to(seq(9, 1)).unwrap();
+    store.show_up_to(seq(9, 1));
+    store.set_fetching(true);
+    store.fill(seq(2, 1), &events(3..5)).unwrap();
+    assert_eq!(store.range(seq(2, 1), 99).unwrap(), events(3..5));
+    assert!(matches!(store.range(seq(4, 1), 99), Err(EventsError::Fetching)) && store.is_fetching_after(seq(1, 0)));
+
+    store.forget_up_to(seq(5, 1), || true).unwrap();
+    store.fill(seq(4, 1), &events(5..10)).unwrap();
+    assert_eq!(store.missing(), [Gap { after: seq(5, 1), up_to: seq(9, 1) }]);
+    store.fill(seq(5, 1), &events(6..10)).unwrap();
+    assert_eq!(store.range(seq(5, 1), 99).unwrap(), events(6..10));
+    assert!(matches!(store.range(seq(4, 1), 99), Err(EventsError::Gone { .. })) && !store.is_fetching_after(seq(1, 0)));
+}

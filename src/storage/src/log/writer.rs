@@ -76,6 +76,7 @@ fn sync(shared: &Shared, group: &[Request]) -> Result<(), StorageError> {
     }
     let mut synced = WriteOptions::default();
     synced.set_sync(true);
+    swell_system::crash::delay("storage::log_delay_ms");
     swell_system::crash::point("storage::before_log_sync");
     shared.db.write_opt(batch, &synced).map_err(|error| StorageError::rocks("write", &shared.path, error))?;
     swell_system::crash::point("storage::after_log_sync");

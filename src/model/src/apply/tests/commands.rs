@@ -50,9 +50,10 @@ fn rejected_command_changes_nothing_and_is_not_remembered() {
 }
 
 #[test]
-fn cluster_begins_a_new_generation_each_time() {
+fn generations_only_grow() {
     let mut world = World::new();
-    world.ok(ClusterAction::BeginGeneration);
+    assert_eq!(world.refused(ClusterAction::BeginGeneration { generation: 1 }), "invalid");
+    world.ok(ClusterAction::BeginGeneration { generation: 2 });
     assert_eq!(world.get::<Cluster>(Key::all()).generation, 2);
     assert_eq!(world.story().last().unwrap(), "cluster cluster.generation-begun 2");
 }

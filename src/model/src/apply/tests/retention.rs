@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::{
     apply::testing::*,
+    backup::{essential_content, left_out_artifacts},
     build::Build,
     command::*,
+    content::Level,
     digest::Digest,
     fleet::observation::{InstanceObserved, InstanceState, Observation, Progress, Report, TargetFailure},
     ids::ReleaseId,
@@ -14,7 +16,7 @@ use crate::{
     principal::Principal,
     release::{
         Artifact, Release, release_key,
-        retention::{expired_artifacts, unnamed_content},
+        retention::{evictable_artifacts, expired_artifacts, unnamed_content},
     },
     repository::Bundle,
     rollout::{Purpose, RollbackReason},
@@ -53,6 +55,19 @@ fn retention_is_set_once_and_gives_the_pipeline_a_new_revision() {
 }
 
 #[test]
+fn backup_holds_the_artifacts_to_go_back_to_and_a_restore_abandons_the_others() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    world.retain(Retention { age: Millis::from_secs(1 << 20), ..SHORT });
+    let releases: Vec<_> = (1..=6).map(|number| world.deployed(number, &file)).collect();
+    let (kept, left_out) = (essential_content(&world.tables).unwrap(), left_out_artifacts(&world.tables).unwrap());
+    assert!(releases[2..].iter().all(|release| kept.contains(&digest(&world, release))));
+    assert_eq!(world.refused(delete(left_out.clone())), "needed");
+    assert_eq!(world.refused(ArtifactAction::Abandon { digests: vec![digest(&world, &releases[4])] }), "needed");
+    world.ok(ArtifactAction::Abandon { digests: left_out });
+    assert_eq!(world.start(&releases[0], Purpose::Rollback).unwrap_err().code(), "artifact_deleted");
+}
+
+#[test]
 fn artifact_that_could_be_gone_back_to_is_never_deleted() {
     let (mut world, file) = World::with_fleet(2, FILE);
     world.retain(SHORT);
@@ -80,6 +95,24 @@ fn artifact_that_could_be_gone_back_to_is_never_deleted() {
     assert_eq!(deployment.former(Some(&waiting)), Some(&releases[2]));
     let former = digest(&world, &releases[2]);
     assert_eq!(world.refused(delete(vec![former])), "needed");
+}
+
+#[test]
+fn water_mark_ends_the_retention_only_of_old_artifacts_that_nothing_needs() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    world.retain(Retention { age: Millis::from_secs(86_400), ..SHORT });
+    let releases: Vec<_> = (1..=6).map(|number| world.deployed(number, &file)).collect();
+    let [old, stable] = [0, 5].map(|index| digest(&world, &releases[index]));
+    world.ok(ArtifactAction::RecordLevel { level: Level::Low });
+    assert!(evictable_artifacts(&world.tables, 9).unwrap().is_empty());
+    assert_eq!(world.refused(delete(vec![old])), "needed", "it is too young");
+    world.now = Timestamp(world.now.0 + 3_600_000);
+    world.ok(ArtifactAction::RecordLevel { level: Level::Normal });
+    assert_eq!(world.refused(delete(vec![old])), "needed", "there is space");
+    world.ok(ArtifactAction::RecordLevel { level: Level::Low });
+    assert_eq!(evictable_artifacts(&world.tables, 1).unwrap(), [old]);
+    assert_eq!(world.refused(delete(vec![stable])), "needed");
+    world.ok(delete(vec![old]));
 }
 
 #[test]

@@ -1,0 +1,123 @@
+//! Simulated agents in a process of their own, since one process may have only some 20,000 connections. Both sides: the process, and the
+//! benchmark's handle of it. Knows nothing of what is measured.
+
+use std::{net::SocketAddr, process::Stdio, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result};
+use serde::{Deserialize, Serialize};
+use swell_loadgen::{
+    api::Api,
+    counters::{Counters, Notice},
+    fleet::{Fleet, FleetOptions},
+};
+use swell_model::ids::ReleaseId;
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    process::{Child, ChildStdout, Command},
+    sync::watch,
+    time::timeout,
+};
+
+use super::PATIENCE;
+
+/// The argument with which this program is a generator.
+pub const GENERATE: &str = "generate";
+
+/// Interval of a generator's news, by which times of rollouts come out too long at most.
+const NEWS_EVERY: Duration = Duration::from_millis(10);
+
+/// The agents of one generator.
+#[derive(Serialize, Deserialize)]
+pub struct Share {
+    pub servers: Vec<SocketAddr>,
+    pub first: u32,
+    pub agents: u32,
+    pub admin_token: String,
+    /// With one they join and use TLS; else each gets a token.
+    pub join_token: Option<String>,
+}
+
+/// A line of a generator's output.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct News {
+    pub connected: u64,
+    /// Counted since the agents last came.
+    pub report_frames: u64,
+    /// Targets that were assigned, became healthy and failed, since the line before.
+    releases: Vec<(ReleaseId, [u64; 3])>,
+}
+
+/// Runs the share in the first line of standard input. Further lines let the agents leave and come in turn; the end of input ends it.
+pub async fn generate() -> Result<()> {
+    let mut input = BufReader::new(tokio::io::stdin()).lines();
+    let share: Share = serde_json::from_str(&input.next_line().await?.unwrap_or_default())?;
+    let admin = Api { server: *share.servers.first().context("a share without servers")?, token: share.admin_token };
+    let usual = FleetOptions::new(admin.server, share.agents);
+    let options = FleetOptions { servers: share.servers, first: share.first, zones: 1, ..usual };
+    let mut fleet = Fleet::start(match share.join_token {
+        Some(token) => options.joined(&token.parse()?).await?,
+        None => options.enrolled(&admin).await?,
+    })?;
+    loop {
+        if timeout(NEWS_EVERY, input.next_line()).await.is_ok() {
+            let stopped = fleet.stop().await;
+            println!("{}", serde_json::to_string(&News::default())?);
+            let Some(_) = input.next_line().await? else { return Ok(()) };
+            fleet = stopped.start()?;
+        }
+        let (totals, releases) = (fleet.counters().totals(), fleet.counters().take_releases().into_iter());
+        let releases = releases.map(|(id, spans)| (id, [spans.assigned.count, spans.healthy.count, spans.failed.count])).collect();
+        let news = News { connected: totals.connected, report_frames: totals.report_frames, releases };
+        println!("{}", serde_json::to_string(&news)?);
+    }
+}
+
+/// A running generator; killed when dropped.
+pub struct Generator {
+    pub agents: u32,
+    pub news: watch::Receiver<News>,
+    child: Child,
+}
+
+impl Generator {
+    /// Starts one and waits until its agents are connected. Adds what happens to their targets to `counters`.
+    pub async fn start(share: Share, counters: Arc<Counters>) -> Result<Self> {
+        let mut command = Command::new(std::env::current_exe()?);
+        let mut child = command.arg(GENERATE).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let (sender, news) = watch::channel(News::default());
+        tokio::spawn(follow(child.stdout.take().context("a generator without output")?, sender, counters));
+        let mut generator = Self { agents: share.agents, news, child };
+        generator.tell(&serde_json::to_string(&share)?, share.agents).await?;
+        Ok(generator)
+    }
+
+    /// Ends all sessions; the agents remember what they run.
+    pub async fn leave(&mut self) -> Result<()> {
+        self.tell("leave", 0).await
+    }
+
+    /// Lets the agents come again.
+    pub async fn come(&mut self) -> Result<()> {
+        self.tell("come", self.agents).await
+    }
+
+    async fn tell(&mut self, line: &str, connected: u32) -> Result<()> {
+        self.child.stdin.as_mut().context("a generator without input")?.write_all(format!("{line}\n").as_bytes()).await?;
+        let met = timeout(PATIENCE, self.news.wait_for(|news| news.connected == u64::from(connected))).await;
+        met.context("agents did not come or leave in time")?.map(drop).context("a generator ended")
+    }
+}
+
+async fn follow(output: ChildStdout, sender: watch::Sender<News>, counters: Arc<Counters>) -> Result<()> {
+    let mut lines = BufReader::new(output).lines();
+    while let Some(line) = lines.next_line().await? {
+        let news: News = serde_json::from_str(&line)?;
+        for (release, counts) in &news.releases {
+            for (notice, count) in [Notice::Assigned, Notice::Healthy, Notice::Failed].into_iter().zip(counts) {
+                counters.record(vec![notice(release.clone()); *count as usize]);
+            }
+        }
+        sender.send_replace(news);
+    }
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! Sessions on other servers, as far as they matter here: each server asks each other one over the mesh. Answers are whole and repeated, so
+//! a lost one only delays. Knows nothing of how they travel.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::IpAddr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::{sync::watch, time::sleep};
+
+use super::table::SessionTable;
+use crate::{
+    gateway_sessions::{GatewaySessions, GatewayStatus},
+    lease::Lease,
+    mesh::{Mesh, for_each_member},
+    runner_liveness::{RelayedHeartbeat, RunnerLiveness},
+};
+use swell_model::ids::{AgentId, RunnerName};
+use swell_peers::Peers;
+
+/// Between two questions for a server's status: the most that another server adds to a departure.
+const STATUS_EVERY: Duration = Duration::from_millis(200);
+
+#[derive(Serialize, Deserialize)]
+enum Question {
+    Status,
+    /// As [`SessionTable::other_agent`].
+    OtherAgent {
+        target: u32,
+        agent: AgentId,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Answer {
+    Status(ServerStatus),
+    OtherAgent(Option<IpAddr>),
+    LeaseExpired,
+}
+
+/// The gateways and runners that are connected to one server.
+#[derive(Default, Serialize, Deserialize)]
+struct ServerStatus {
+    gateways: Vec<GatewayStatus>,
+    runners: BTreeMap<RunnerName, RelayedHeartbeat>,
+}
+
+/// Asks the other servers about their sessions, and answers for those here.
+pub(super) struct OtherServers {
+    pub mesh: Mesh,
+    pub lease: watch::Receiver<Lease>,
+    pub agents: Arc<SessionTable>,
+    pub gateways: GatewaySessions,
+    pub runners: Arc<RunnerLiveness>,
+    /// The servers that answered the last question for their status.
+    pub answering: Mutex<BTreeSet<u64>>,
+}
+
+impl OtherServers {
+    /// Runs the mesh, and follows the status of each member.
+    pub async fn run(self: Arc<Self>, peers: Option<Peers>) -> io::Result<()> {
+        let Some(peers) = peers else { return Ok(()) };
+        let this = Arc::clone(&self);
+        tokio::select! {
+            failed = self.mesh.clone().run(peers.clone(), move |question| this.answer(question)) => failed,
+            () = for_each_member(&peers, |server| Some(Watcher { servers: Arc::clone(&self), server }.run())) => Ok(()),
+            () = self.suspend_grace() => Ok(()),
+        }
+    }
+
+    /// The servers that are alive and hold their lease.
+    pub fn answering(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.answering.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The address of another agent than `agent` that serves `target` at one of `servers`. Those that are silent are not waited for.
+    pub async fn other_agent(&self, mut servers: Vec<u64>, target: u32, agent: &AgentId) -> Option<IpAddr> {
+        servers.retain(|server| self.answering().contains(server));
+        let question = Question::OtherAgent { target, agent: agent.clone() };
+        let asking: Vec<_> = servers.into_iter().map(|server| self.mesh.ask::<Answer>(server, &question)).collect();
+        join_all(asking).await.into_iter().find_map(|answer| match answer {
+            Some(Answer::OtherAgent(address)) => address,
+            _ => None,
+        })
+    }
+
+    fn answer(&self, question: Question) -> Answer {
+        match question {
+            _ if *self.lease.borrow() == Lease::Expired => Answer::LeaseExpired,
+            Question::Status => Answer::Status(ServerStatus { gateways: self.gateways.status(), runners: self.runners.status() }),
+            Question::OtherAgent { target, agent } => Answer::OtherAgent(self.agents.other_agent(target, &agent)),
+        }
+    }
+
+    /// Without a majority no gateway can come back. Afterwards agents may be faster than they are.
+    async fn suspend_grace(&self) {
+        let mut lease = self.lease.clone();
+        while lease.wait_for(|lease| *lease == Lease::Expired).await.is_ok() {
+            self.gateways.renew_grace();
+            sleep(STATUS_EVERY).await;
+        }
+    }
+}
+
+/// Follows the status of one server. The sessions of one that is silent or was removed count as ended.
+struct Watcher {
+    servers: Arc<OtherServers>,
+    server: u64,
+}
+
+impl Watcher {
+    async fn run(self) {
+        loop {
+            let answer = self.servers.mesh.ask(self.server, &Question::Status).await;
+            self.record(if let Some(Answer::Status(status)) = answer { Some(status) } else { None });
+            sleep(STATUS_EVERY).await;
+        }
+    }
+
+    fn record(&self, status: Option<ServerStatus>) {
+        let (servers, server) = (&self.servers, self.server);
+        match status {
+            Some(_) if servers.answering().insert(server) => tracing::info!(server, "server joined the mesh"),
+            None if servers.answering().remove(&server) => tracing::info!(server, "server left the mesh"),
+            _ => {}
+        }
+        let ServerStatus { gateways, runners } = status.unwrap_or_default();
+        servers.gateways.mirror(server, gateways);
+        servers.runners.mirror(server, runners);
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.record(None);
+    }
+}

@@ -1,0 +1,49 @@
+//! Records in state how full the content store is, and makes room at a water mark. The model says which artifacts may go then.
+
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+
+use super::{
+    leader_context::LeaderContext,
+    periodic::PeriodicTask,
+    reconciler::ReconcileError,
+    retention::{DELETED_AT_ONCE, delete_artifacts},
+};
+use swell_model::{
+    cluster::Cluster,
+    command::{Action, ArtifactAction},
+    content::Level,
+    release::retention::evictable_artifacts,
+};
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// Time for the servers to free the space of deleted artifacts and report it, so that no more go than must.
+const EVICT_EVERY: Duration = Duration::from_secs(30);
+
+/// Follows the level of the content store.
+#[derive(Default)]
+pub(super) struct WaterMarksTask {
+    evicted_at: Option<Instant>,
+}
+
+impl PeriodicTask for WaterMarksTask {
+    const NAME: &'static str = "water-marks";
+    const FIRST_AFTER: Duration = LOOK_EVERY;
+
+    async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
+        let Some(level) = context.content.level() else { return Ok(LOOK_EVERY) };
+        let recorded = Cluster::load(&context.node.view())?.content_level;
+        if level != recorded {
+            tracing::warn!(from = recorded.name(), to = level.name(), "level of the content store changed");
+            context.propose(Self::NAME, ArtifactAction::RecordLevel { level }).await?;
+        } else if level > Level::Normal && self.evicted_at.is_none_or(|at| at.elapsed() >= EVICT_EVERY) {
+            let digests = evictable_artifacts(&context.node.view(), DELETED_AT_ONCE)?;
+            let propose = |action: Action| -> BoxFuture<'_, _> { Box::pin(context.propose(Self::NAME, action)) };
+            delete_artifacts(digests, &context.content, &propose).await?;
+            self.evicted_at = Some(Instant::now());
+        }
+        Ok(LOOK_EVERY)
+    }
+}

@@ -1,0 +1,177 @@
+//! Makes missing copies. Each server compares its own objects with the other disks and offers what they lack, so the debt is in no record
+//! that could be lost. Never deletes because another server did: garbage that returns goes with the next sweep.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use futures::{StreamExt as _, stream};
+
+use super::{
+    ContentStore as _, Result, StoreError, Stored,
+    protocol::{HAS_EACH, copy_to},
+    servers::{Servers, TICK},
+};
+use swell_model::{content::Placement, digest::Digest};
+
+/// Objects that are compared at once, and that may wait to be compared.
+const PAGE: usize = 5000;
+/// Objects that are copied at once.
+const COPIED_AT_ONCE: usize = 4;
+/// Interval of comparing all objects while there is no debt and no server changes.
+const PASS_EVERY: Duration = Duration::from_secs(3600);
+/// Least pause between passes while there is debt.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// A pause is so many times as long as counting took, so that a larger store costs no larger share of the time.
+const PAUSE_FACTOR: u32 = 50;
+
+/// The repair of this server's objects.
+pub(super) struct Repair {
+    servers: Arc<Servers>,
+    /// Sizes of new objects that may lack a copy. When it is full, all objects are compared.
+    noted: Mutex<BTreeMap<Digest, u64>>,
+}
+
+/// An object of this disk, and the servers that are known to have it.
+struct Copies {
+    stored: Stored,
+    holders: BTreeSet<u64>,
+}
+
+impl Repair {
+    pub fn new(servers: Arc<Servers>) -> Self {
+        Self { servers, noted: Mutex::default() }
+    }
+
+    /// Has the copies of an object checked soon.
+    pub fn note(&self, stored: Stored) {
+        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
+        if noted.len() < PAGE {
+            noted.insert(stored.digest, stored.size);
+        }
+    }
+
+    pub async fn run(&self) -> Infallible {
+        let (mut seen, mut passed_at, mut pause) = (None, Instant::now(), RETRY_AFTER);
+        loop {
+            tokio::time::sleep(TICK).await;
+            let noted = std::mem::take(&mut *self.noted.lock().unwrap_or_else(PoisonError::into_inner));
+            let now = Some((self.servers.placement(), self.servers.incarnations(), self.servers.is_leaving()));
+            let has_debt = self.servers.backlog.borrow().debt != Some(0);
+            if now != seen || noted.len() == PAGE || passed_at.elapsed() >= if has_debt { pause } else { PASS_EVERY } {
+                match self.pass().await {
+                    Ok(counted_in) => pause = (counted_in * PAUSE_FACTOR).clamp(RETRY_AFTER, PASS_EVERY),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to compare content with other servers");
+                        self.servers.backlog.send_modify(|backlog| backlog.debt = None);
+                    }
+                }
+                (seen, passed_at) = (now, Instant::now());
+            } else if !noted.is_empty() {
+                let (_, left) = self.repair(noted.into_iter().map(|(digest, size)| Stored { digest, size }).collect()).await;
+                self.servers.backlog.send_modify(|backlog| backlog.debt = backlog.debt.map(|debt| debt + left));
+            }
+        }
+    }
+
+    /// Compares and repairs all objects. Counts first, so that people see how much is to do. Returns the time that counting took.
+    async fn pass(&self) -> Result<Duration> {
+        let mut after = None;
+        let (has_work, counted_in) = self.count().await?;
+        if !has_work {
+            return Ok(counted_in);
+        }
+        while let Some(page) = self.next_page(&mut after).await? {
+            let (repaired, _) = self.repair(page).await;
+            self.servers.backlog.send_modify(|backlog| backlog.debt = backlog.debt.map(|debt| debt.saturating_sub(repaired)));
+        }
+        Ok(self.count().await?.1)
+    }
+
+    async fn next_page(&self, after: &mut Option<Digest>) -> Result<Option<Vec<Stored>>> {
+        // A server that is alone has nothing to compare.
+        if self.servers.peers.others().is_empty() {
+            return Ok(None);
+        }
+        let page = self.servers.disk.list(*after, PAGE).await?;
+        *after = page.last().map(|stored| stored.digest);
+        Ok(after.map(|_| page))
+    }
+
+    /// Publishes the backlog. Returns whether anything can be done now, and the time that listing this disk took.
+    async fn count(&self) -> Result<(bool, Duration)> {
+        let (is_leaving, placement, id) = (self.servers.is_leaving(), self.servers.placement(), self.servers.peers.id());
+        let (mut debt, mut last_copies, mut has_work, mut after) = (0, 0, false, None);
+        let (mut took, mut began) = (Duration::ZERO, Instant::now());
+        while let Some(page) = self.next_page(&mut after).await? {
+            took += began.elapsed();
+            for Copies { stored: Stored { digest, .. }, holders } in self.find_copies(page).await {
+                debt += u64::from(placement.missing(&holders) > 0);
+                // One other copy is not enough: its server may be leaving too.
+                last_copies += u64::from(placement.voters_among(&holders) < placement.quorum());
+                has_work =
+                    has_work || !placement.repairs(digest, &holders).is_empty() || placement.is_surplus(digest, &holders, id);
+            }
+            began = Instant::now();
+        }
+        let last_copies = is_leaving.then_some(last_copies);
+        self.servers.backlog.send_modify(|backlog| (backlog.debt, backlog.last_copies) = (Some(debt), last_copies));
+        Ok((has_work, took))
+    }
+
+    async fn find_copies(&self, objects: Vec<Stored>) -> Vec<Copies> {
+        let digests = objects.iter().map(|stored| stored.digest).collect();
+        let mut answers = self.servers.ask_each(self.servers.answering(), &HAS_EACH, digests);
+        let here = BTreeSet::from([self.servers.peers.id()]);
+        let mut found: Vec<Copies> = objects.into_iter().map(|stored| Copies { stored, holders: here.clone() }).collect();
+        while let Some((server, has_each)) = answers.next().await {
+            for (copies, has) in found.iter_mut().zip(has_each.unwrap_or_default()) {
+                copies.holders.extend(has.then_some(server));
+            }
+        }
+        found
+    }
+
+    /// Returns how many of the objects were repaired, and how many still lack a copy.
+    async fn repair(&self, objects: Vec<Stored>) -> (u64, u64) {
+        let (mut repaired, mut left, mut failure) = (0, 0, None);
+        let settle = |mut copies: Copies| async move {
+            // Anew for each, so that a server that dies is not tried for a whole page.
+            let placement = self.servers.placement();
+            let before = placement.missing(&copies.holders);
+            let settled = self.settle(&placement, &mut copies).await;
+            (before, placement.missing(&copies.holders), settled)
+        };
+        let mut outcomes = stream::iter(self.find_copies(objects).await).map(settle).buffer_unordered(COPIED_AT_ONCE);
+        while let Some((before, missing, settled)) = outcomes.next().await {
+            repaired += u64::from(before > 0 && missing == 0);
+            left += u64::from(missing > 0);
+            failure = settled.err().or(failure);
+        }
+        if let Some(error) = failure {
+            tracing::warn!(%error, repaired, left, "failed to repair content, trying again");
+        }
+        (repaired, left)
+    }
+
+    /// Makes the missing copies of an object, or drops this server's if there are too many.
+    async fn settle(&self, placement: &Placement, copies: &mut Copies) -> Result<(), String> {
+        let digest = copies.stored.digest;
+        if placement.is_surplus(digest, &copies.holders, self.servers.peers.id()) {
+            return match self.servers.disk.delete(digest).await {
+                Ok(_) | Err(StoreError::Leased { .. }) => Ok(()),
+                Err(error) => Err(error.to_string()),
+            };
+        }
+        let mut settled = Ok(());
+        for server in placement.repairs(digest, &copies.holders) {
+            let copied = copy_to(&self.servers.peers, server, copies.stored).await;
+            copies.holders.extend(copied.is_ok().then_some(server));
+            settled = settled.and(copied);
+        }
+        settled
+    }
+}

@@ -1,0 +1,287 @@
+//! The content store over the disks of all servers. It asks them at once and goes on with the first answers that suffice, so that a silent
+//! server delays nobody. Where copies belong is the model's to say.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    ops::Range,
+    sync::Arc,
+};
+
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture};
+use tokio::sync::Semaphore;
+
+use super::{
+    ByteStream, ContentStore, Embedded, Level, Result, Scrubbed, ServerUsage, StoreError, Stored, UploadId, Usage, check_range,
+    protocol::{self, DELETE, Deleted, Deletion, LEASE, LIST, Part, SCRUB, STAT},
+    repair::Repair,
+    resuming::read_resuming,
+    scrubbing,
+    servers::{Answers, Servers, Voters},
+};
+use swell_model::{content::COPIES, digest::Digest, units::Millis};
+use swell_peers::Peers;
+
+/// Uploads and leases whose last requests go on after the answer. Beyond it they are dropped, and repair makes the copies.
+const TRAILING_MAX: usize = 64;
+/// Reads from other servers at once: half of the streams of a connection, so that slow readers never keep copies from being made.
+const REMOTE_READS_MAX: usize = 256;
+
+/// Three copies of each object on the servers' disks. Cheap to clone.
+#[derive(Clone)]
+pub struct Replicated {
+    servers: Arc<Servers>,
+    repair: Arc<Repair>,
+    trailing: Arc<Semaphore>,
+    remote_reads: Arc<Semaphore>,
+}
+
+impl Replicated {
+    /// Offers `disk` to the other servers. [`Self::maintain`] must run beside it.
+    pub fn new(disk: Embedded, peers: Peers, voters: Voters) -> Self {
+        protocol::answer_copies(&peers, &disk);
+        let servers = Servers::new(disk, peers, voters, "disks".to_owned());
+        let [trailing, remote_reads] = [TRAILING_MAX, REMOTE_READS_MAX].map(|count| Arc::new(Semaphore::new(count)));
+        Self { repair: Arc::new(Repair::new(Arc::clone(&servers))), servers, trailing, remote_reads }
+    }
+
+    /// Watches the other servers, repairs, sweeps and looks for damage, until it is dropped.
+    pub async fn maintain(self) -> Infallible {
+        tokio::select! {
+            never = self.servers.watch() => never,
+            never = self.repair.run() => never,
+            never = scrubbing::maintain(&self.servers.disk) => never,
+        }
+    }
+
+    /// Copies an object of this disk to other servers, until a quorum has it.
+    async fn spread(&self, stored: Stored) -> Result<Stored> {
+        let (placement, id) = (self.servers.placement(), self.servers.peers.id());
+        let copy = |server: u64| {
+            let peers = self.servers.peers.clone();
+            async move { (server, protocol::copy_to(&peers, server, stored).await) }.boxed()
+        };
+        let (mut copies, mut spares) = (Answers::<()>::new(), Vec::new());
+        for (rank, candidate) in placement.ranked(stored.digest).into_iter().enumerate().rev() {
+            match candidate.server {
+                server if server == id => {}
+                server if rank < COPIES && candidate.level < Level::High => copies.push(copy(server)),
+                server => spares.push(server),
+            }
+        }
+        let (mut holders, mut failures) = (BTreeSet::from([id]), Vec::new());
+        while placement.voters_among(&holders) < placement.quorum() {
+            if copies.is_empty() {
+                copies.extend(spares.pop().map(copy));
+            }
+            match copies.next().await {
+                Some((server, Ok(()))) => holders.extend([server]),
+                Some((_, Err(failure))) => failures.push(failure),
+                None => {
+                    self.repair.note(stored);
+                    failures.push(format!("{} voting servers must have a copy", placement.quorum()));
+                    return Err(StoreError::unavailable("store content", failures.join("; ")));
+                }
+            }
+        }
+        if placement.missing(&holders) > 0 {
+            self.repair.note(stored);
+        }
+        self.trail(copies);
+        Ok(stored)
+    }
+
+    /// Lets requests go on for which nobody waits.
+    fn trail<A: Send + 'static>(&self, mut answers: Answers<A>) {
+        if !answers.is_empty()
+            && let Ok(place) = Arc::clone(&self.trailing).try_acquire_owned()
+        {
+            tokio::spawn(async move {
+                while answers.next().await.is_some() {}
+                drop(place);
+            });
+        }
+    }
+
+    /// Fails if a voter is among the servers that failed to answer: it may have the only copy of an object that nobody else has.
+    fn check_absent(&self, failures: Vec<(u64, String)>) -> Result<()> {
+        let voters = (self.servers.voters)();
+        match failures.into_iter().find(|(server, _)| voters.contains(server)) {
+            Some((_, failure)) => Err(StoreError::unavailable("ask all servers for content", failure)),
+            None if voters.is_empty() => Err(StoreError::unavailable("find content", "this server has not joined yet")),
+            None => Ok(()),
+        }
+    }
+
+    /// Finds the first other server that says that it has an object.
+    async fn locate(&self, digest: Digest) -> Result<Option<(u64, Stored)>> {
+        let (mut answers, mut failures) = (self.servers.ask_each(self.servers.peers.others(), &STAT, digest), Vec::new());
+        while let Some((server, answer)) = answers.next().await {
+            match answer {
+                Ok(Some(stored)) => {
+                    self.trail(answers);
+                    return Ok(Some((server, stored)));
+                }
+                Ok(None) => {}
+                Err(failure) => failures.push((server, failure)),
+            }
+        }
+        self.check_absent(failures).map(|()| None)
+    }
+
+    async fn read_elsewhere(self, digest: Digest, range: Range<u64>) -> Result<ByteStream> {
+        let (server, stored) = self.locate(digest).await?.ok_or(StoreError::NotFound(digest))?;
+        check_range(stored, &range)?;
+        let busy = |_| StoreError::unavailable("read content", "too many reads from other servers are under way");
+        let place = Arc::clone(&self.remote_reads).try_acquire_owned().map_err(busy)?;
+        let bytes = protocol::read_from(&self.servers.peers, server, Part { digest, upload: None, range }).await?;
+        Ok(Box::pin(bytes.map(move |chunk| {
+            let _place = &place;
+            chunk
+        })))
+    }
+
+    /// Fails if so many voters are silent that they may be all who know of a lease.
+    async fn delete_everywhere(&self, deletion: Deletion) -> Result<Deleted> {
+        let mut outcome = protocol::delete_here(self.servers.disk.clone(), deletion).await?;
+        let mut silent = BTreeSet::from_iter(self.servers.peers.others());
+        let mut answers = self.servers.ask_each(self.servers.answering(), &DELETE, deletion);
+        while let Some((server, answer)) = answers.next().await {
+            if let Ok(deleted) = answer {
+                outcome = outcome.max(deleted);
+                silent.remove(&server);
+            }
+        }
+        let placement = self.servers.placement();
+        if placement.voters_among(&silent) >= placement.quorum() {
+            return Err(StoreError::unavailable("delete content", format!("{} servers do not answer", silent.len())));
+        }
+        Ok(outcome)
+    }
+}
+
+impl ContentStore for Replicated {
+    fn put(&self, content: ByteStream, expected: Option<Digest>) -> BoxFuture<'_, Result<Stored>> {
+        Box::pin(async move {
+            self.servers.check_agreement()?;
+            self.spread(self.servers.disk.put(content, expected).await?).await
+        })
+    }
+
+    fn put_unsynced(&self, content: ByteStream) -> BoxFuture<'_, Result<Stored>> {
+        Box::pin(async move { self.servers.disk.put_unsynced(content).await.inspect(|stored| self.repair.note(*stored)) })
+    }
+
+    fn put_resumable(&self, upload: UploadId, offset: u64, rest: ByteStream, expected: Digest) -> BoxFuture<'_, Result<Stored>> {
+        Box::pin(async move { self.spread(self.servers.receive(upload, offset, rest, expected).await?).await })
+    }
+
+    fn upload_offset(&self, upload: UploadId) -> BoxFuture<'_, Result<u64>> {
+        Box::pin(async move { Ok(self.servers.longest_upload(&upload).await?.0) })
+    }
+
+    fn get_range(&self, digest: Digest, range: Range<u64>) -> BoxFuture<'_, Result<ByteStream>> {
+        Box::pin(async move {
+            let here = match self.servers.disk.get_range(digest, range.clone()).await {
+                Err(error @ (StoreError::NotFound(_) | StoreError::Io { .. })) => error,
+                read => return read,
+            };
+            let store = self.clone();
+            match read_resuming(range, move |rest| store.clone().read_elsewhere(digest, rest).boxed()).await {
+                Err(StoreError::NotFound(_)) => Err(here),
+                read => read,
+            }
+        })
+    }
+
+    fn stat(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Stored>>> {
+        Box::pin(async move {
+            match self.servers.disk.stat(digest).await {
+                Ok(Some(stored)) => Ok(Some(stored)),
+                here => self.locate(digest).await?.map_or(here, |(_, stored)| Ok(Some(stored))),
+            }
+        })
+    }
+
+    fn lease(&self, digest: Digest) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
+            let mut holders = BTreeSet::from_iter(self.servers.disk.lease(digest).await?.then_some(self.servers.peers.id()));
+            let mut answers = self.servers.ask_each(self.servers.peers.others(), &LEASE, digest);
+            let (placement, mut failures) = (self.servers.placement(), Vec::new());
+            while placement.voters_among(&holders) < placement.quorum() {
+                match answers.next().await {
+                    Some((server, Ok(is_leased))) => holders.extend(is_leased.then_some(server)),
+                    Some((server, Err(failure))) => failures.push((server, failure)),
+                    None if holders.is_empty() => return self.check_absent(failures).map(|()| false),
+                    // Each disk guards its own copy, so one is enough to keep the object.
+                    None => break,
+                }
+            }
+            self.trail(answers);
+            Ok(true)
+        })
+    }
+
+    fn delete(&self, digest: Digest) -> BoxFuture<'_, Result<bool>> {
+        self.delete_unused(digest, Millis(0))
+    }
+
+    fn delete_unused(&self, digest: Digest, unused_for: Millis) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
+            // A lease on any server keeps all copies.
+            let mut outcome = self.delete_everywhere(Deletion { digest, unused_for, is_trial: true }).await?;
+            if outcome == Deleted::Done {
+                outcome = self.delete_everywhere(Deletion { digest, unused_for, is_trial: false }).await?;
+                if matches!(outcome, Deleted::Leased { .. }) {
+                    // It was leased in between. This restores the copies that went.
+                    self.lease(digest).await?;
+                }
+            }
+            match outcome {
+                Deleted::Leased { left } => Err(StoreError::Leased { digest, left }),
+                outcome => Ok(outcome == Deleted::Done),
+            }
+        })
+    }
+
+    /// Leaves out the objects that only silent servers have.
+    fn list(&self, after: Option<Digest>, limit: usize) -> BoxFuture<'_, Result<Vec<Stored>>> {
+        Box::pin(async move {
+            let mut objects = self.servers.disk.list(after, limit).await?;
+            let mut pages = self.servers.ask_each(self.servers.answering(), &LIST, (after, limit));
+            while let Some((_, page)) = pages.next().await {
+                objects.extend(page.map_err(|failure| StoreError::unavailable("list content", failure))?);
+            }
+            Ok(super::first_of(objects, limit))
+        })
+    }
+
+    /// Checks the copy that a read would get. The other servers replace one that is set aside.
+    fn scrub(&self, digest: Digest) -> BoxFuture<'_, Result<Scrubbed>> {
+        Box::pin(async move {
+            let here = self.servers.disk.scrub(digest).await?;
+            if here != Scrubbed::Missing {
+                return Ok(here);
+            }
+            let Some((server, _)) = self.locate(digest).await? else { return Ok(here) };
+            let there = protocol::ask(&self.servers.peers, server, &SCRUB, &digest).await;
+            there.map_err(|failure| StoreError::unavailable("check content", failure))
+        })
+    }
+
+    fn usage(&self) -> BoxFuture<'_, Result<Usage>> {
+        Box::pin(async move { self.servers.check_agreement().and(self.servers.usage().await) })
+    }
+
+    fn usage_by_server(&self) -> BTreeMap<u64, ServerUsage> {
+        self.servers.usage_by_server()
+    }
+
+    fn level(&self) -> Option<Level> {
+        self.servers.placement().level()
+    }
+
+    fn hand_over(&self, server: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.servers.hand_over(server))
+    }
+}

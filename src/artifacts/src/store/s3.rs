@@ -1,0 +1,305 @@
+//! The content store in an S3 bucket. An object is received and checked on this server's disk, then moved to the bucket.
+//!
+//! S3 changes no two keys at once. So a user writes the lease and then looks for the object, and a deletion moves the object aside and then
+//! looks at the lease again: one of them sees the other and restores it. The sweep does so for a server that died in between.
+
+use std::{collections::BTreeMap, convert::Infallible, ops::Range, sync::Arc, time::Duration};
+
+use futures::{TryStreamExt as _, future::BoxFuture};
+use sha2::{Digest as _, Sha256};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    ByteStream, ContentStore, Embedded, LISTED_MAX, Level, Result, Scrubbed, ServerUsage, StoreError, Stored, UploadId, Usage,
+    bucket::{Bucket, Source},
+    check_range,
+    resuming::read_resuming,
+    s3_settings::{S3Settings, S3SettingsError},
+    scrubbing::{self, SWEEP_EVERY},
+    servers::{Servers, TICK, Voters},
+    turns::Turns,
+};
+use swell_model::{digest::Digest, units::Millis};
+use swell_peers::Peers;
+
+const OBJECTS: &str = "objects";
+/// Empty keys, written when their object is put or leased.
+const LEASES: &str = "leases";
+const DELETED: &str = "deleted";
+const CORRUPT: &str = "corrupt";
+
+/// Interval of moving what was left on the disk.
+const MOVE_EVERY: Duration = Duration::from_secs(30);
+const PAGE: usize = 1000;
+
+/// One copy of each object, in a bucket that all servers share. Cheap to clone.
+#[derive(Clone)]
+pub struct S3Store {
+    servers: Arc<Servers>,
+    bucket: Arc<Bucket>,
+    turns: Arc<Turns>,
+}
+
+impl S3Store {
+    /// Sends no request, so a server starts while the bucket is away. [`Self::maintain`] must run beside it.
+    ///
+    /// # Errors
+    /// When the settings or the file of credentials are wrong.
+    pub fn new(settings: &S3Settings, disk: Embedded, peers: Peers, voters: Voters) -> Result<Self, S3SettingsError> {
+        let bucket = Arc::new(Bucket::new(settings)?);
+        Ok(Self { servers: Servers::new(disk, peers, voters, settings.location()), bucket, turns: Arc::default() })
+    }
+
+    /// Watches the other servers, moves what is on the disk, and sweeps, until it is dropped.
+    pub async fn maintain(self) -> Infallible {
+        tokio::select! {
+            never = self.servers.watch() => never,
+            never = self.keep_moving() => never,
+            never = self.keep_sweeping() => never,
+            never = scrubbing::maintain(&self.servers.disk) => never,
+        }
+    }
+
+    async fn keep_moving(&self) -> Infallible {
+        let mut backlog = self.servers.backlog.subscribe();
+        loop {
+            sleep(TICK).await;
+            // The level is known once a quorum uses this bucket. A server that alone was given it keeps its copies.
+            if self.level().is_none() || self.servers.check_agreement().is_err() {
+                continue;
+            }
+            if let Err(error) = self.move_all().await {
+                tracing::warn!(%error, "failed to move content to the bucket, trying again");
+            }
+            backlog.mark_unchanged();
+            drop(timeout(MOVE_EVERY, backlog.changed()).await);
+        }
+    }
+
+    /// Moves the objects of failed uploads, of a restored backup, and from before the cluster had a bucket.
+    async fn move_all(&self) -> Result<()> {
+        let disk = &self.servers.disk;
+        loop {
+            let page = disk.list(None, PAGE).await?;
+            let counted = disk.usage().await?.totals.map_or(0, |totals| totals.objects);
+            let left = Some(if page.len() < PAGE { page.len() as u64 } else { counted.max(PAGE as u64) });
+            self.servers.backlog.send_modify(|backlog| (backlog.debt, backlog.last_copies) = (left, left));
+            if page.is_empty() {
+                return Ok(());
+            }
+            for stored in page {
+                self.move_leftover(stored.digest).await?;
+            }
+        }
+    }
+
+    /// Returns whether the disk had an intact object to move.
+    async fn move_leftover(&self, digest: Digest) -> Result<bool> {
+        self.servers.disk.scrub(digest).await?;
+        let Some(stored) = self.servers.disk.stat(digest).await? else { return Ok(false) };
+        self.move_to_bucket(stored).await.map(|_| true)
+    }
+
+    async fn move_to_bucket(&self, stored: Stored) -> Result<Stored> {
+        self.servers.check_agreement()?;
+        let (disk, digest) = (&self.servers.disk, stored.digest);
+        let _turn = self.turns.take(digest).await;
+        self.bucket.touch(LEASES, digest).await?;
+        // Whoever had the turn before may have moved it.
+        if disk.stat(digest).await?.is_some() || self.bucket.head(OBJECTS, digest).await?.is_none() {
+            self.bucket.write(OBJECTS, stored, Source::Disk(disk.clone())).await?;
+            disk.discard(digest).await?;
+        }
+        Ok(stored)
+    }
+
+    async fn keep_sweeping(&self) -> Infallible {
+        loop {
+            if let Err(error) = self.sweep().await {
+                tracing::error!(%error, "failed to sweep the bucket; check `[content.s3]`");
+            }
+            sleep(SWEEP_EVERY).await;
+        }
+    }
+
+    /// Removes deleted objects whose time is over, and restores those that were leased while they were deleted.
+    pub(super) async fn sweep(&self) -> Result<()> {
+        let (now, options, mut after) = (self.bucket.now().await?, self.servers.disk.options, None);
+        loop {
+            let page = self.bucket.list(DELETED, after, PAGE).await?;
+            if page.is_empty() {
+                return Ok(());
+            }
+            for (digest, deleted) in page {
+                after = Some(digest);
+                let is_leased = self.leased_at(digest).await? + options.lease.as_duration() > deleted.written_at;
+                if is_leased {
+                    self.restore(digest).await?;
+                }
+                if deleted.written_at + options.tombstone.as_duration() <= now {
+                    if !is_leased && self.bucket.head(OBJECTS, digest).await?.is_none() {
+                        self.bucket.remove(LEASES, digest).await?;
+                    }
+                    self.bucket.remove(DELETED, digest).await?;
+                }
+            }
+        }
+    }
+
+    async fn leased_at(&self, digest: Digest) -> Result<Duration> {
+        Ok(self.bucket.head(LEASES, digest).await?.map_or(Duration::ZERO, |lease| lease.written_at))
+    }
+
+    async fn find(&self, folder: &str, digest: Digest) -> Result<Option<Stored>> {
+        Ok(self.bucket.head(folder, digest).await?.map(|head| Stored { digest, size: head.size }))
+    }
+
+    /// Brings an object back if it was deleted. Returns whether it is there.
+    async fn restore(&self, digest: Digest) -> Result<bool> {
+        let _turn = self.turns.take(digest).await;
+        if self.find(OBJECTS, digest).await?.is_some() {
+            return Ok(true);
+        }
+        let Some(stored) = self.find(DELETED, digest).await? else { return Ok(false) };
+        self.bucket.write(OBJECTS, stored, Source::Folder(DELETED)).await.map(|()| true)
+    }
+
+    async fn set_aside(&self, stored: Stored, folder: &str) -> Result<()> {
+        let _turn = self.turns.take(stored.digest).await;
+        self.bucket.write(folder, stored, Source::Folder(OBJECTS)).await?;
+        self.bucket.remove(OBJECTS, stored.digest).await
+    }
+
+    async fn read(&self, digest: Digest, range: Range<u64>) -> Result<ByteStream> {
+        let bucket = Arc::clone(&self.bucket);
+        let open = move |rest: Range<u64>| -> BoxFuture<'static, Result<ByteStream>> {
+            let bucket = Arc::clone(&bucket);
+            Box::pin(async move { bucket.read(OBJECTS, digest, rest).await })
+        };
+        read_resuming(range, open).await
+    }
+}
+
+impl ContentStore for S3Store {
+    fn put(&self, content: ByteStream, expected: Option<Digest>) -> BoxFuture<'_, Result<Stored>> {
+        Box::pin(async move { self.move_to_bucket(self.servers.disk.put(content, expected).await?).await })
+    }
+
+    fn put_unsynced(&self, content: ByteStream) -> BoxFuture<'_, Result<Stored>> {
+        self.put(content, None)
+    }
+
+    fn put_resumable(&self, upload: UploadId, offset: u64, rest: ByteStream, expected: Digest) -> BoxFuture<'_, Result<Stored>> {
+        Box::pin(async move { self.move_to_bucket(self.servers.receive(upload, offset, rest, expected).await?).await })
+    }
+
+    fn upload_offset(&self, upload: UploadId) -> BoxFuture<'_, Result<u64>> {
+        Box::pin(async move { Ok(self.servers.longest_upload(&upload).await?.0) })
+    }
+
+    fn get_range(&self, digest: Digest, range: Range<u64>) -> BoxFuture<'_, Result<ByteStream>> {
+        Box::pin(async move {
+            if let Ok(unmoved) = self.servers.disk.get_range(digest, range.clone()).await {
+                return Ok(unmoved);
+            }
+            check_range(self.stat(digest).await?.ok_or(StoreError::NotFound(digest))?, &range)?;
+            self.read(digest, range).await
+        })
+    }
+
+    fn stat(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Stored>>> {
+        Box::pin(async move {
+            if let Some(unmoved) = self.servers.disk.stat(digest).await? {
+                return Ok(Some(unmoved));
+            }
+            match self.find(OBJECTS, digest).await? {
+                None => self.servers.check_agreement().map(|()| None),
+                found => Ok(found),
+            }
+        })
+    }
+
+    fn lease(&self, digest: Digest) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
+            if self.move_leftover(digest).await? {
+                return Ok(true);
+            }
+            // Nobody would remove the lease of an object that never was.
+            if self.stat(digest).await?.is_none() && self.find(DELETED, digest).await?.is_none() {
+                return Ok(false);
+            }
+            self.bucket.touch(LEASES, digest).await?;
+            self.restore(digest).await
+        })
+    }
+
+    fn delete(&self, digest: Digest) -> BoxFuture<'_, Result<bool>> {
+        self.delete_unused(digest, Millis(0))
+    }
+
+    fn delete_unused(&self, digest: Digest, unused_for: Millis) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
+            self.servers.check_agreement()?;
+            let Some(object) = self.bucket.head(OBJECTS, digest).await? else { return Ok(false) };
+            let (now, options) = (self.bucket.now().await?, self.servers.disk.options);
+            let check = |leased_at: Duration| {
+                options.check_unused(digest, now.saturating_sub(leased_at.max(object.written_at)), unused_for)
+            };
+            check(self.leased_at(digest).await?)?;
+            self.set_aside(Stored { digest, size: object.size }, DELETED).await?;
+            if let Err(error) = self.leased_at(digest).await.and_then(check) {
+                self.restore(digest).await?;
+                return Err(error);
+            }
+            Ok(true)
+        })
+    }
+
+    fn list(&self, after: Option<Digest>, limit: usize) -> BoxFuture<'_, Result<Vec<Stored>>> {
+        Box::pin(async move {
+            // The disk first, so that an object that is moved meanwhile is in one of the two.
+            let mut objects = self.servers.disk.list(after, limit).await?;
+            let moved = self.bucket.list(OBJECTS, after, limit.min(LISTED_MAX)).await?;
+            objects.extend(moved.into_iter().map(|(digest, head)| Stored { digest, size: head.size }));
+            Ok(super::first_of(objects, limit))
+        })
+    }
+
+    fn scrub(&self, digest: Digest) -> BoxFuture<'_, Result<Scrubbed>> {
+        Box::pin(async move {
+            let Some(stored) = self.find(OBJECTS, digest).await? else { return self.servers.disk.scrub(digest).await };
+            let leased_at = self.leased_at(digest).await?;
+            let (mut chunks, mut hash) = (self.read(digest, 0..stored.size).await?, Sha256::new());
+            while let Some(chunk) = chunks.try_next().await.map_err(|error| StoreError::unavailable("check content", error))? {
+                hash.update(&chunk);
+            }
+            let found = Digest(hash.finalize().into());
+            if found == digest {
+                return Ok(Scrubbed::Intact);
+            }
+            if self.leased_at(digest).await? != leased_at {
+                return Err(StoreError::unavailable("check content", "it may have been replaced while it was read"));
+            }
+            self.set_aside(stored, CORRUPT).await?;
+            tracing::error!(%digest, %found, "damaged content set aside in the bucket");
+            Ok(Scrubbed::Corrupt { found })
+        })
+    }
+
+    fn usage(&self) -> BoxFuture<'_, Result<Usage>> {
+        Box::pin(async move { self.servers.check_agreement().and(self.servers.usage().await) })
+    }
+
+    fn usage_by_server(&self) -> BTreeMap<u64, ServerUsage> {
+        self.servers.usage_by_server()
+    }
+
+    /// A bucket has no water marks, and deleting from it would free no disk.
+    fn level(&self) -> Option<Level> {
+        self.servers.placement().level().map(|_| Level::Normal)
+    }
+
+    fn hand_over(&self, server: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.servers.hand_over(server))
+    }
+}

@@ -1,0 +1,259 @@
+//! The servers as a content store knows them: their reports, their unfinished uploads, and their leaving. The same for disks and buckets.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::{sync::watch, time::sleep};
+
+use super::{
+    ByteStream, ContentStore as _, Embedded, Level, Result, ServerUsage, StoreError, Stored, UploadId, Usage,
+    protocol::{self, Part, Request, UPLOAD_OFFSET, ask},
+};
+use swell_model::{
+    content::{Candidate, Placement, Reach},
+    digest::Digest,
+};
+use swell_peers::{Channel, Method, Peers};
+
+/// Interval of asking the servers for their reports, and of looking for work.
+pub(super) const TICK: Duration = Duration::from_millis(500);
+/// Silence after which a server's copies are made again elsewhere: longer than a reboot.
+const LOST_AFTER: Duration = Duration::from_secs(600);
+/// Time for which a server counts as leaving after it was last asked to hand over.
+const LEAVING_FOR: Duration = Duration::from_secs(600);
+/// Time for which one request waits for the hand-over.
+const HAND_OVER_WAIT: Duration = Duration::from_secs(5);
+
+const REPORT: Request<(), Report> = Method::new("content/report", Channel::Calls).timeout(Duration::from_secs(3));
+const HAND_OVER: Request<(), ()> = Method::new("content/hand-over", Channel::Calls).timeout(HAND_OVER_WAIT.saturating_mul(2));
+
+/// Returns the ids of the servers that vote, as this server knows them now.
+pub type Voters = Box<dyn Fn() -> BTreeSet<u64> + Send + Sync>;
+
+/// Answers of servers, in the order in which they come.
+pub(super) type Answers<A> = FuturesUnordered<BoxFuture<'static, (u64, Result<A, String>)>>;
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Report {
+    content: ServerUsage,
+    incarnation: u64,
+}
+
+/// The last attempt to get a server's report.
+enum Contact {
+    Answered(Report),
+    SilentSince(Instant),
+}
+
+/// The work that is left for this server's disk.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Backlog {
+    /// As in [`Usage::debt`].
+    pub debt: Option<u64>,
+    /// Objects that have no quorum without this server; `None` from when it is asked to hand over until they are counted.
+    pub last_copies: Option<u64>,
+    leaving_until: Option<Instant>,
+}
+
+/// This server's disk, and the other servers.
+pub(super) struct Servers {
+    pub disk: Embedded,
+    pub peers: Peers,
+    pub voters: Voters,
+    pub backlog: watch::Sender<Backlog>,
+    /// As in [`ServerUsage::store`].
+    store: String,
+    contacts: Mutex<BTreeMap<u64, Contact>>,
+}
+
+impl Servers {
+    /// Begins to answer the other servers.
+    pub fn new(disk: Embedded, peers: Peers, voters: Voters, store: String) -> Arc<Self> {
+        protocol::answer_reads(&peers, &disk);
+        let servers =
+            Arc::new(Self { disk, peers, voters, store, backlog: watch::Sender::default(), contacts: Mutex::default() });
+        let (reporting, leaving) = (Arc::clone(&servers), Arc::clone(&servers));
+        servers.peers.answer(&REPORT, move |_, ()| Arc::clone(&reporting).report());
+        servers.peers.answer(&HAND_OVER, move |_, ()| Arc::clone(&leaving).leave());
+        servers
+    }
+
+    fn contacts(&self) -> MutexGuard<'_, BTreeMap<u64, Contact>> {
+        self.contacts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reports(&self) -> BTreeMap<u64, Report> {
+        let answered = |(server, contact): (&u64, &Contact)| match contact {
+            Contact::Answered(report) => Some((*server, report.clone())),
+            Contact::SilentSince(_) => None,
+        };
+        self.contacts().iter().filter_map(answered).collect()
+    }
+
+    async fn report(self: Arc<Self>) -> Result<Report, String> {
+        let usage = self.usage().await.map_err(|error| error.to_string())?;
+        Ok(Report { content: ServerUsage { store: self.store.clone(), usage }, incarnation: self.disk.incarnation() })
+    }
+
+    /// Keeps the reports fresh.
+    pub async fn watch(self: &Arc<Self>) -> Infallible {
+        loop {
+            let (id, others) = (self.peers.id(), self.peers.others());
+            self.contacts().retain(|server, _| *server == id || others.contains(server));
+            let mut reports = self.ask_each(others, &REPORT, ());
+            reports.push(Arc::clone(self).report().map(move |report| (id, report)).boxed());
+            while let Some((server, report)) = reports.next().await {
+                self.record(server, report.ok());
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    fn record(&self, server: u64, report: Option<Report>) {
+        let mut contacts = self.contacts();
+        let contact = match (report, contacts.remove(&server)) {
+            (Some(report), before) => {
+                let is_known = matches!(before, Some(Contact::Answered(before)) if before.content.store == report.content.store);
+                if report.content.store != self.store && !is_known {
+                    tracing::error!(server, theirs = %report.content.store, ours = %self.store, "servers disagree about the content store");
+                }
+                Contact::Answered(report)
+            }
+            (None, Some(silent @ Contact::SilentSince(_))) => silent,
+            (None, _) => Contact::SilentSince(Instant::now()),
+        };
+        contacts.insert(server, contact);
+    }
+
+    /// Sends the same request to each of `servers`.
+    pub fn ask_each<Q, A>(&self, servers: Vec<u64>, method: &'static Request<Q, A>, request: Q) -> Answers<A>
+    where
+        Q: Serialize + Clone + Send + Sync + 'static,
+        A: DeserializeOwned + Send + 'static,
+    {
+        let ask_one = |server: u64| {
+            let (peers, request) = (self.peers.clone(), request.clone());
+            async move { (server, ask(&peers, server, method, &request).await) }.boxed()
+        };
+        servers.into_iter().map(ask_one).collect()
+    }
+
+    /// The other servers, without those that were silent when they were last asked.
+    pub fn answering(&self) -> Vec<u64> {
+        let (mut others, contacts) = (self.peers.others(), self.contacts());
+        others.retain(|server| !matches!(contacts.get(server), Some(Contact::SilentSince(_))));
+        others
+    }
+
+    /// The servers that keep copies. One that is leaving does not count itself, unless it is the last voter.
+    pub fn placement(&self) -> Placement {
+        let (id, voters, mut members) = (self.peers.id(), (self.voters)(), self.peers.others());
+        if !self.is_leaving() || voters.iter().all(|voter| *voter == id) {
+            members.push(id);
+        }
+        let contacts = self.contacts();
+        let candidate = |server| {
+            let (reach, level) = match contacts.get(&server) {
+                Some(Contact::Answered(Report { content, .. })) if content.store == self.store => {
+                    (Reach::Answering, content.usage.level)
+                }
+                Some(Contact::SilentSince(since)) if since.elapsed() < LOST_AFTER => (Reach::Silent, Level::Normal),
+                Some(_) => (Reach::Lost, Level::Normal),
+                None => (Reach::Silent, Level::Normal),
+            };
+            Candidate { server, is_voter: voters.contains(&server), level, reach }
+        };
+        Placement::new(members.into_iter().map(candidate).collect())
+    }
+
+    /// The incarnation of each server's disk.
+    pub fn incarnations(&self) -> Vec<u64> {
+        self.reports().values().map(|report| report.incarnation).collect()
+    }
+
+    pub fn usage_by_server(&self) -> BTreeMap<u64, ServerUsage> {
+        self.reports().into_iter().map(|(server, report)| (server, report.content)).collect()
+    }
+
+    pub async fn usage(&self) -> Result<Usage> {
+        let usage = self.disk.usage().await?;
+        Ok(Usage { debt: self.backlog.borrow().debt, ..usage })
+    }
+
+    /// Fails while half of the voters keep content elsewhere: they would not find what this server stores.
+    pub fn check_agreement(&self) -> Result<()> {
+        let (voters, mut dissent) = ((self.voters)(), self.usage_by_server());
+        dissent.retain(|server, content| voters.contains(server) && content.store != self.store);
+        match dissent.first_key_value() {
+            Some((server, ServerUsage { store, .. })) if 2 * dissent.len() >= voters.len() => {
+                let cause =
+                    format!("this server uses {} and server {server} uses {store}; give all the same `[content.s3]`", self.store);
+                Err(StoreError::unavailable("use the content store", cause))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The most bytes that a server has of an upload, and that server.
+    pub async fn longest_upload(&self, upload: &UploadId) -> Result<(u64, u64)> {
+        let mut longest = (self.disk.upload_offset(upload.clone()).await?, self.peers.id());
+        let mut answers = self.ask_each(self.answering(), &UPLOAD_OFFSET, upload.to_string());
+        while let Some((server, bytes)) = answers.next().await {
+            longest = longest.max((bytes.unwrap_or(0), server));
+        }
+        Ok(longest)
+    }
+
+    /// Finishes an upload on this disk, with its beginning from the server that has it.
+    pub async fn receive(&self, upload: UploadId, offset: u64, rest: ByteStream, digest: Digest) -> Result<Stored> {
+        self.check_agreement()?;
+        if offset == 0 || self.disk.upload_offset(upload.clone()).await? >= offset {
+            return self.disk.put_resumable(upload, offset, rest, digest).await;
+        }
+        let (have, server) = self.longest_upload(&upload).await?;
+        if have < offset {
+            return Err(StoreError::Offset { upload, have, given: offset });
+        }
+        let part = Part { digest, upload: Some(upload.to_string()), range: 0..offset };
+        let whole = protocol::read_from(&self.peers, server, part).await?.chain(rest).boxed();
+        self.disk.put_resumable(upload, 0, whole, digest).await
+    }
+
+    pub fn is_leaving(&self) -> bool {
+        self.backlog.borrow().leaving_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Carries out [`super::ContentStore::hand_over`].
+    pub async fn hand_over(self: &Arc<Self>, server: u64) -> Result<()> {
+        let handed = if server == self.peers.id() {
+            Arc::clone(self).leave().await
+        } else if self.peers.call(server, &REPORT, &()).await.is_ok() {
+            ask(&self.peers, server, &HAND_OVER, &()).await
+        } else {
+            Ok(())
+        };
+        handed.map_err(|cause| StoreError::unavailable("hand over content", cause))
+    }
+
+    async fn leave(self: Arc<Self>) -> Result<(), String> {
+        let was_leaving = self.is_leaving();
+        self.backlog.send_modify(|backlog| {
+            backlog.leaving_until = Some(Instant::now() + LEAVING_FOR);
+            backlog.last_copies = backlog.last_copies.filter(|_| was_leaving);
+        });
+        let mut backlog = self.backlog.subscribe();
+        drop(tokio::time::timeout(HAND_OVER_WAIT, backlog.wait_for(|backlog| backlog.last_copies == Some(0))).await);
+        let last_copies = backlog.borrow().last_copies;
+        match last_copies {
+            Some(0) => Ok(()),
+            Some(count) => Err(format!("{count} objects have too few other copies; copying goes on while the others have space")),
+            None => Err("its objects are still being compared with the other copies".to_owned()),
+        }
+    }
+}

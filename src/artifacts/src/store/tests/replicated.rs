@@ -1,0 +1,206 @@
+//! Copies on several servers, of which some are silent, full, emptied, damaged or leaving.
+
+use std::{collections::BTreeSet, sync::Mutex};
+
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    contract::{check, options, until},
+    *,
+};
+use swell_peers::{Peers, testing::Network};
+
+struct Cluster {
+    dir: tempfile::TempDir,
+    network: Network,
+    voters: Arc<Mutex<BTreeSet<u64>>>,
+    peers: BTreeMap<u64, Peers>,
+    stores: BTreeMap<u64, Replicated>,
+    maintained: BTreeMap<u64, AbortOnDropHandle<std::convert::Infallible>>,
+}
+
+impl Cluster {
+    /// So many voters, of which only `running` answer. Nobody repairs yet.
+    async fn new(count: u64, running: &[u64]) -> Self {
+        let (dir, network, voters) =
+            (tempfile::tempdir().unwrap(), Network::new(count), Arc::new(Mutex::new((1..=count).collect())));
+        let mut cluster =
+            Self { dir, network, voters, peers: BTreeMap::new(), stores: BTreeMap::new(), maintained: BTreeMap::new() };
+        for id in running {
+            cluster.start(*id, options()).await;
+        }
+        cluster
+    }
+
+    async fn start(&mut self, id: u64, options: EmbeddedOptions) {
+        let disk = Embedded::open(self.dir.path().join(id.to_string()), options).await.unwrap();
+        let (peers, voters) = (self.network.start(id), Arc::clone(&self.voters));
+        self.stores.insert(id, Replicated::new(disk, peers.clone(), Box::new(move || voters.lock().unwrap().clone())));
+        self.peers.insert(id, peers);
+    }
+
+    fn maintain(&mut self) {
+        for (id, store) in &self.stores {
+            self.maintained.entry(*id).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(store.clone().maintain())));
+        }
+    }
+
+    fn stop(&mut self, id: u64) {
+        self.network.stop(id);
+        self.stores.remove(&id);
+        self.maintained.remove(&id);
+    }
+
+    fn at(&self, id: u64) -> &Replicated {
+        &self.stores[&id]
+    }
+
+    async fn put(&self, id: u64, text: &str) -> Digest {
+        self.at(id).put(stream_of(text.to_owned()), None).await.unwrap().digest
+    }
+
+    fn file(&self, id: u64, digest: Digest) -> PathBuf {
+        self.dir.path().join(format!("{id}/objects/{}/{}", &digest.hex()[..2], &digest.hex()[2..]))
+    }
+
+    /// The running servers that have an intact copy.
+    fn holders(&self, digest: Digest) -> Vec<u64> {
+        self.stores
+            .keys()
+            .copied()
+            .filter(|id| fs::read(self.file(*id, digest)).is_ok_and(|bytes| Digest::of(&bytes) == digest))
+            .collect()
+    }
+
+    async fn until_whole(&self, digest: Digest) {
+        until("there are three copies", async || self.holders(digest).len() == 3).await;
+    }
+
+    async fn until_debt(&self, id: u64, debt: u64) {
+        until("the debt is shown", async || self.at(id).usage().await.unwrap().debt == Some(debt)).await;
+    }
+}
+
+#[tokio::test]
+async fn disks_of_two_servers_keep_the_contract() {
+    let cluster = Cluster::new(2, &[1, 2]).await;
+    check(cluster.at(1), cluster.at(2)).await;
+}
+
+#[tokio::test]
+async fn server_that_never_answers_is_not_waited_for() {
+    let cluster = Cluster::new(3, &[1, 2, 3]).await;
+    // A request that was waited for would have been given up, and its handler dropped.
+    let waiting = Arc::new(());
+    for name in ["content/copy", "content/lease", "content/stat"] {
+        let waiting = Arc::downgrade(&waiting);
+        let method = swell_peers::Method::<serde::de::IgnoredAny, ()>::new(name, swell_peers::Channel::Calls);
+        cluster.peers[&3].answer(&method, move |_, _| {
+            let held = waiting.upgrade();
+            async move {
+                std::future::pending::<()>().await;
+                drop(held);
+            }
+        });
+    }
+    let digest = cluster.put(1, "artifact").await;
+    assert_eq!(cluster.holders(digest), [1, 2]);
+    assert!(cluster.at(2).lease(digest).await.unwrap());
+    fs::remove_file(cluster.file(2, digest)).unwrap();
+    assert_eq!(read(cluster.at(2), digest, 0..8).await.unwrap(), b"artifact");
+    until("all three requests still wait", async || Arc::strong_count(&waiting) == 4).await;
+}
+
+#[tokio::test]
+async fn minority_neither_acknowledges_nor_deletes_nor_says_not_found() {
+    let cluster = Cluster::new(3, &[1]).await;
+    let (store, digest) = (cluster.at(1), Digest::of(b"elsewhere"));
+    let (put, stat, got, lease, delete) = tokio::join!(
+        store.put(stream_of("new"), None),
+        store.stat(digest),
+        read(store, digest, 0..1),
+        store.lease(digest),
+        store.delete(digest)
+    );
+    for error in [put.unwrap_err(), stat.unwrap_err(), got.unwrap_err(), lease.unwrap_err(), delete.unwrap_err()] {
+        assert!(matches!(error, StoreError::Unavailable { .. }) && error.retryable(), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn copies_are_made_for_new_emptied_and_damaged_servers() {
+    let mut cluster = Cluster::new(3, &[1]).await;
+    *cluster.voters.lock().unwrap() = [1].into();
+    cluster.maintain();
+    let digest = cluster.put(1, "from one voter whose learners are dead").await;
+    assert_eq!(cluster.at(1).stat(Digest::of(b"unknown")).await.unwrap(), None);
+    cluster.until_debt(1, 1).await;
+    cluster.start(2, options()).await;
+    cluster.start(3, options()).await;
+    cluster.voters.lock().unwrap().extend([2, 3]);
+    cluster.maintain();
+    cluster.until_whole(digest).await;
+    cluster.until_debt(1, 0).await;
+
+    cluster.stop(1);
+    fs::remove_dir_all(cluster.dir.path().join("1")).unwrap();
+    cluster.start(1, options()).await;
+    cluster.until_whole(digest).await;
+
+    fs::write(cluster.file(2, digest), "rot").unwrap();
+    assert!(matches!(read_small(cluster.at(2), digest, 99).await, Err(StoreError::Mismatch { .. })));
+    read_small(cluster.at(2), digest, 99).await.unwrap();
+    cluster.until_whole(digest).await;
+}
+
+#[tokio::test]
+async fn lease_on_one_server_keeps_all_copies_and_garbage_that_returns_goes_again() {
+    let mut cluster = Cluster::new(3, &[1, 2, 3]).await;
+    let (digest, hour) = (cluster.put(1, "artifact").await, Millis::from_secs(3600));
+    cluster.until_whole(digest).await;
+    [1, 2].into_iter().for_each(|id| age(&cluster.file(id, digest), 2 * HOUR));
+    assert!(matches!(cluster.at(1).delete_unused(digest, hour).await, Err(StoreError::Leased { .. })));
+    assert_eq!(cluster.holders(digest), [1, 2, 3]);
+
+    cluster.stop(3);
+    assert!(cluster.at(1).delete_unused(digest, hour).await.unwrap());
+    cluster.start(3, options()).await;
+    assert_eq!(cluster.holders(digest), [3]);
+    until("the sweep sees it", async || cluster.at(1).list(None, 9).await.is_ok_and(|listed| listed.len() == 1)).await;
+    assert!(cluster.at(1).delete(digest).await.unwrap() && cluster.holders(digest).is_empty());
+}
+
+#[tokio::test]
+async fn five_servers_keep_three_copies_also_after_a_removal() {
+    let mut cluster = Cluster::new(5, &[1, 2, 3, 4, 5]).await;
+    let mut digests = Vec::new();
+    for number in 0..12 {
+        digests.push(cluster.put(1, &format!("object {number}")).await);
+    }
+    cluster.maintain();
+    until("the receiver drops its surplus", async || digests.iter().any(|digest| !cluster.file(1, *digest).exists())).await;
+    until("each has three copies", async || digests.iter().all(|digest| cluster.holders(*digest).len() == 3)).await;
+    cluster.stop(5);
+    cluster.voters.lock().unwrap().remove(&5);
+    cluster.peers.values().for_each(|peers| peers.set_addresses(cluster.network.addresses().into_iter().take(4).collect()));
+    for digest in digests {
+        cluster.until_whole(digest).await;
+        read_small(cluster.at(1), digest, 99).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn leaving_server_stays_until_its_last_copy_is_elsewhere() {
+    let mut cluster = Cluster::new(2, &[1]).await;
+    cluster.start(2, EmbeddedOptions { high_water: Some(ByteSize(u64::MAX)), ..options() }).await;
+    cluster.maintain();
+    until("the store is full", async || cluster.at(1).level() == Some(Level::High)).await;
+    let needed = cluster.put(1, "a full server is still used for the quorum").await;
+    assert_eq!(cluster.holders(needed), [1, 2]);
+    let digest = cluster.at(1).put_unsynced(stream_of("only here")).await.unwrap().digest;
+    assert!(cluster.at(2).hand_over(1).await.unwrap_err().retryable());
+    cluster.stop(2);
+    cluster.start(2, options()).await;
+    until("it has handed over", async || cluster.at(1).hand_over(1).await.is_ok()).await;
+    assert_eq!(cluster.holders(digest), [1, 2]);
+}

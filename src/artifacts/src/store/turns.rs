@@ -1,0 +1,28 @@
+//! Lets one task at a time transfer an object, so that the next finds the work done. Knows nothing of the transfer.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use swell_model::digest::Digest;
+
+/// The objects that are being transferred.
+#[derive(Default)]
+pub(super) struct Turns(Mutex<HashMap<Digest, Weak<Semaphore>>>);
+
+impl Turns {
+    /// Waits for the turn, which lasts until the result is dropped.
+    pub async fn take(&self, digest: Digest) -> Option<OwnedSemaphorePermit> {
+        let turn = {
+            let mut turns = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            turns.retain(|_, turn| turn.strong_count() > 0);
+            let turn = turns.get(&digest).and_then(Weak::upgrade).unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+            turns.insert(digest, Arc::downgrade(&turn));
+            turn
+        };
+        turn.acquire_owned().await.ok()
+    }
+}

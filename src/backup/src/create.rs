@@ -1,0 +1,189 @@
+//! A running server writes a backup, from one view of its state and without holding up anything else. Knows nothing of who asks.
+
+use std::{
+    io::{self, BufWriter, Write},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use sha2::{Digest as _, Sha256};
+use tokio::{
+    runtime::Handle,
+    sync::{Semaphore, mpsc},
+    task::spawn_blocking,
+    time::timeout,
+};
+use zeroize::Zeroizing;
+
+use crate::{
+    contents::{essential_objects, recovery_point},
+    error::{BackupError, Result},
+    format::{Section, Writer},
+    keys::Recipients,
+};
+use swell_artifacts::store::{ByteStream, ContentStore};
+use swell_model::{
+    backup::BackupManifest,
+    cluster::Cluster,
+    command::ClusterAction,
+    digest::Digest,
+    event::EventSeq,
+    interfaces::{Proposal, Proposer as _},
+    principal::Principal,
+    tables::Table,
+};
+use swell_raft::Node;
+use swell_storage::{EventsError, View, dump};
+
+const EVENTS_AT_ONCE: usize = 256;
+/// Size and number of the chunks that wait for a client. Beyond them, writing waits.
+const CHUNK_BYTES: usize = 256 << 10;
+const CHUNKS_WAITING: usize = 4;
+/// How long a client or the content store may stall.
+const STALL_MAX: Duration = Duration::from_secs(60);
+
+/// The source of a server's backups. Cheap to clone.
+#[derive(Clone)]
+pub struct Backups {
+    node: Node,
+    content: Arc<dyn ContentStore>,
+    seal_key: Arc<Zeroizing<String>>,
+    /// One stream at a time: each takes a processor.
+    streams: Arc<Semaphore>,
+}
+
+impl Backups {
+    /// Backups of `node` and `content`. `seal_key` is the content of its file.
+    pub fn new(node: Node, content: Arc<dyn ContentStore>, seal_key: String) -> Self {
+        Self { node, content, seal_key: Arc::new(Zeroizing::new(seal_key)), streams: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// Returns the seal key, once the audit says who got it.
+    pub async fn export_seal_key(&self, by: Principal) -> Result<String> {
+        self.node.propose(Proposal::new(ClusterAction::ExportSealKey, by)).await?;
+        Ok(self.seal_key.as_str().to_owned())
+    }
+
+    /// Streams a backup. The stream ends without an error only if the backup is whole and recorded.
+    pub async fn stream(&self, recipients: Recipients, by: Principal) -> Result<ByteStream> {
+        let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| BackupError::Busy)?;
+        let view = self.begin(by.clone()).await?;
+        let (sender, mut chunks) = mpsc::channel(CHUNKS_WAITING);
+        let (writer, recorder) = (self.clone(), self.clone());
+        let written = spawn_blocking(move || {
+            let _permit = permit;
+            writer.write(view, &recipients, BufWriter::with_capacity(CHUNK_BYTES, ChunkSender(sender)))
+        });
+        let recorded = async move { recorder.record(&written.await??, by).await };
+        let failure = stream::once(recorded).filter_map(|recorded: Result<()>| {
+            let error = recorded.err().inspect(|error| tracing::warn!(%error, "failed to send a backup"));
+            std::future::ready(error.map(|error| Err(io::Error::other(error.to_string()))))
+        });
+        Ok(stream::poll_fn(move |context| chunks.poll_recv(context)).map(Ok).chain(failure).boxed())
+    }
+
+    /// Returns the state to back up. The audit lists the attempt first, since a part of a backup already holds the seal key.
+    pub(crate) async fn begin(&self, by: Principal) -> Result<View> {
+        let begun = self.node.propose(Proposal::new(ClusterAction::BeginBackup, by)).await?;
+        Ok(self.node.wait_applied(begun.index).await?)
+    }
+
+    pub(crate) async fn record(&self, manifest: &BackupManifest, by: Principal) -> Result<()> {
+        let action =
+            ClusterAction::RecordBackup { manifest: manifest.digest(), missing_objects: manifest.totals.missing_objects };
+        self.node.propose(Proposal::new(action, by)).await?;
+        Ok(())
+    }
+
+    /// Writes a backup of `view`. Blocks its thread, which must be one of the runtime.
+    pub(crate) fn write(&self, view: View, recipients: &Recipients, out: impl Write) -> Result<BackupManifest> {
+        let mut writer = Writer::new(out, recipients, &recovery_point(&view)?)?;
+        writer.frame(Section::SealKey, self.seal_key.as_bytes())?;
+        // First, since the view does not keep the archiver from removing them.
+        self.write_events(&mut writer, &Cluster::load(&view)?)?;
+        for table in Table::ALL {
+            dump::export(&view, table, |run| {
+                writer.totals.state_bytes += run.len() as u64;
+                writer.frame(Section::State(table), run)
+            })?;
+        }
+        let (objects, unreadable) = essential_objects(&view, &self.content)?;
+        drop(view);
+        writer.totals.missing_objects = unreadable;
+        objects.into_iter().try_for_each(|digest| self.write_object(&mut writer, digest))?;
+        writer.finish()
+    }
+
+    fn write_events(&self, writer: &mut Writer<impl Write>, cluster: &Cluster) -> Result<()> {
+        let (store, mut after) = (self.node.events(), cluster.events_archived_to);
+        // Events show a moment after the state that they led to.
+        let mut shown = self.node.last_event();
+        let is_shown = async { shown.wait_for(|shown| *shown >= cluster.last_event).await.is_ok() };
+        Handle::current().block_on(timeout(STALL_MAX, is_shown)).map_err(|error| BackupError::Write(error.into()))?;
+        if after != EventSeq::default() {
+            writer.value(Section::Gap, &after)?;
+        }
+        while after < cluster.last_event {
+            let (mut events, gap_end) = match store.range(after, EVENTS_AT_ONCE) {
+                Ok(events) => (events, cluster.last_event),
+                Err(EventsError::Gone { resume_after, .. }) => (Vec::new(), resume_after.min(cluster.last_event)),
+                Err(EventsError::Fetching) => return Err(BackupError::Behind),
+                Err(EventsError::Storage(error)) => return Err(error.into()),
+            };
+            events.retain(|event| event.seq <= cluster.last_event);
+            after = events.last().map_or(gap_end, |last| last.seq);
+            if events.is_empty() {
+                writer.totals.event_gaps += 1;
+                writer.value(Section::Gap, &after)?;
+            } else {
+                writer.totals.events += events.len() as u64;
+                writer.value(Section::Events, &events)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// An object that is lost is counted: a backup without it is better than none.
+    fn write_object(&self, writer: &mut Writer<impl Write>, digest: Digest) -> Result<()> {
+        let runtime = Handle::current();
+        let mut stored = runtime.block_on(self.content.stat(digest))?;
+        // A lease brings back what was deleted since the view was taken.
+        if stored.is_none() && runtime.block_on(self.content.lease(digest))? {
+            stored = runtime.block_on(self.content.stat(digest))?;
+        }
+        let Some(stored) = stored else {
+            tracing::warn!(%digest, "content is missing, backing up without it");
+            writer.totals.missing_objects += 1;
+            return Ok(());
+        };
+        writer.value(Section::Object, &(digest, stored.size))?;
+        let (mut chunks, mut hash) = (runtime.block_on(self.content.get_range(digest, 0..stored.size))?, Sha256::new());
+        while let Ok(Some(Ok(chunk))) = runtime.block_on(timeout(STALL_MAX, chunks.next())) {
+            hash.update(&chunk);
+            chunk.chunks(CHUNK_BYTES).try_for_each(|part| writer.frame(Section::Content, part))?;
+        }
+        if Digest(hash.finalize().into()) != digest {
+            // Sets a damaged copy aside, so that the next backup reads another.
+            runtime.block_on(self.content.scrub(digest))?;
+            return Err(BackupError::Object(digest));
+        }
+        writer.totals.objects += 1;
+        writer.totals.object_bytes += stored.size;
+        Ok(())
+    }
+}
+
+struct ChunkSender(mpsc::Sender<Bytes>);
+
+impl Write for ChunkSender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = Handle::current().block_on(self.0.send_timeout(Bytes::copy_from_slice(bytes), STALL_MAX));
+        sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the client does not read it"))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,55 @@
+//! Failures of backups, with the way out.
+
+use std::{io, path::PathBuf};
+
+use swell_artifacts::store::StoreError;
+use swell_model::{digest::Digest, interfaces::ProposeError, tables::TablesError};
+use swell_storage::StorageError;
+use swell_system::{disk_space::SpaceError, files::FileError};
+
+pub(crate) type Result<T, E = BackupError> = std::result::Result<T, E>;
+
+/// Why a backup cannot be written or read.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error("the file is damaged, cut short or no backup: {0}; use another copy or an older backup")]
+    Damaged(String),
+    #[error("the backup has the section {0:?}, which this version does not know; use the version of swell that created it")]
+    UnknownSection(String),
+    #[error("this recovery key does not open the backup; use the key of one of its recipients, or another copy of the file")]
+    WrongKey,
+    #[error("{} holds no recovery key; name the secret file that `swell backup keygen` wrote", .0.display())]
+    NoKey(PathBuf),
+    #[error("a backup needs 1 to {0} public keys that begin with `age1pq1`; `swell backup keygen` writes one into a .pub file")]
+    Recipients(usize),
+    #[error("`every` must be at least a second, and `keep` at least 1")]
+    Schedule,
+    #[error("this server is sending another backup")]
+    Busy,
+    #[error("this server is still fetching earlier events from the others; try again, or ask another")]
+    Behind,
+    #[error("failed to write the backup: {0}")]
+    Write(io::Error),
+    #[error("failed to read {0} intact from the content store; try again")]
+    Object(Digest),
+    #[error("the restored {0} does not match the backup; check this machine's disk and memory")]
+    Differs(String),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Space(#[from] SpaceError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Tables(#[from] TablesError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    #[error("the work on the backup was interrupted")]
+    Interrupted(#[from] tokio::task::JoinError),
+}
+
+pub(crate) fn damaged(cause: impl ToString) -> BackupError {
+    BackupError::Damaged(cause.to_string())
+}

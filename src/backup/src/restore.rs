@@ -1,0 +1,161 @@
+//! Reads a backup once from its beginning to its end, checks all of it, and fills a folder on the way if there is one. Blocking, on a thread of
+//! the runtime. Knows nothing of generations and membership.
+
+use std::{fs::File, path::Path, sync::Arc};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use sha2::{Digest as _, Sha256};
+use tokio::{runtime::Handle, sync::mpsc};
+use zeroize::Zeroizing;
+
+use crate::{
+    error::{BackupError, Result, damaged},
+    format::{Hashes, Reader, Section, decode},
+    keys::RecoveryKey,
+};
+use swell_artifacts::store::{ContentStore, Scrubbed};
+use swell_model::{
+    backup::{BackupManifest, RecoveryPoint},
+    digest::Digest,
+    event::{Event, EventSeq, follow_chain},
+    tables::Table,
+};
+use swell_raft::offline::OfflineFolder;
+use swell_storage::dump;
+use swell_system::{disk_space::check_space, files::failed};
+
+/// Objects that are listed at once.
+const PAGE: usize = 1000;
+
+/// A backup whose beginning was read.
+pub struct Backup {
+    reader: Reader,
+    pub point: RecoveryPoint,
+    /// The content of the seal key's file.
+    pub seal_key: Zeroizing<Vec<u8>>,
+}
+
+/// The empty databases and content store that a backup is restored into.
+pub struct Destination {
+    pub folder: OfflineFolder,
+    pub content: Arc<dyn ContentStore>,
+}
+
+impl Backup {
+    /// Opens the backup in `file`.
+    pub fn open(file: &Path, key: &RecoveryKey) -> Result<Self> {
+        let mut reader = Reader::new(File::open(file).map_err(failed("open", file))?, key)?;
+        let point = decode(&reader.frame_of(Section::Point)?)?;
+        let seal_key = Zeroizing::new(reader.frame_of(Section::SealKey)?);
+        Ok(Self { reader, point, seal_key })
+    }
+
+    /// Checks the hashes of all sections and objects, and the chain of events. After an error, `destination` is of no use.
+    pub fn read(mut self, destination: Option<&Destination>) -> Result<BackupManifest> {
+        // Unknown after a gap.
+        let mut chain = Some(Digest::default());
+        let manifest: BackupManifest = loop {
+            let (section, payload) = self.reader.frame()?;
+            match section {
+                Section::Events => {
+                    let events: Vec<Event> = decode(&payload)?;
+                    let previous = chain.or(events.first().map(|first| first.previous)).unwrap_or_default();
+                    chain =
+                        Some(follow_chain(previous, &events).map_err(|seq| damaged(format!("event {seq} breaks the chain")))?);
+                    destination.map_or(Ok(()), |to| to.folder.events().append(&events))?;
+                }
+                Section::Gap => {
+                    let last: EventSeq = decode(&payload)?;
+                    chain = None;
+                    destination.map_or(Ok(()), |to| to.folder.events().skip_to(last))?;
+                }
+                Section::State(table) => {
+                    destination.map_or(Ok(()), |to| dump::import(&to.folder.state().current(), table, &payload))?;
+                }
+                Section::Object => {
+                    let (digest, size) = decode(&payload)?;
+                    match destination {
+                        Some(to) => self.store_object(digest, size, to)?,
+                        None => self.read_object(digest, size, drop)?,
+                    }
+                }
+                Section::Manifest => break decode(&payload)?,
+                Section::Point | Section::SealKey | Section::Content => {
+                    return Err(damaged(format!("{} is out of place", section.name())));
+                }
+            }
+            destination.map_or(Ok(()), |to| to.check_space(payload.len() as u64))?;
+        };
+        self.reader.finish(&manifest)?;
+        if manifest.point != self.point || chain.is_some_and(|head| head != self.point.event_head) {
+            return Err(damaged("its events do not lead to its recovery point"));
+        }
+        destination.map_or(Ok(()), |to| dump::flush(&to.folder.state().current()))?;
+        Ok(manifest)
+    }
+
+    fn read_object(&mut self, digest: Digest, size: u64, mut each: impl FnMut(Bytes)) -> Result<()> {
+        let (mut left, mut hash) = (size, Sha256::new());
+        while left > 0 {
+            let chunk = self.reader.frame_of(Section::Content)?;
+            left = left.checked_sub(chunk.len() as u64).ok_or_else(|| damaged(format!("{digest} exceeds its size")))?;
+            hash.update(&chunk);
+            each(chunk.into());
+        }
+        if Digest(hash.finalize().into()) == digest { Ok(()) } else { Err(damaged(format!("{digest} has other content"))) }
+    }
+
+    fn store_object(&mut self, digest: Digest, size: u64, destination: &Destination) -> Result<()> {
+        destination.check_space(size)?;
+        let (sender, mut chunks) = mpsc::channel(1);
+        let chunks = stream::poll_fn(move |context| chunks.poll_recv(context)).map(Ok).boxed();
+        let content = Arc::clone(&destination.content);
+        let stored = tokio::spawn(async move { content.put(chunks, Some(digest)).await });
+        // A store that takes no more says why below.
+        let read = self.read_object(digest, size, move |chunk| drop(sender.blocking_send(chunk)));
+        let stored = Handle::current().block_on(stored)?;
+        read?;
+        stored?;
+        Ok(())
+    }
+}
+
+impl Destination {
+    /// A small file may unpack to any size, and others may live on this disk.
+    fn check_space(&self, needed: u64) -> Result<()> {
+        Ok(check_space(self.folder.events().path(), needed)?)
+    }
+
+    /// Reads every table and object back from the folder, and compares them with `manifest`.
+    pub fn compare(&self, manifest: &BackupManifest) -> Result<()> {
+        let (view, mut hashes) = (self.folder.state().view(), Hashes::default());
+        for table in Table::ALL {
+            dump::export(&view, table, |run| -> Result<()> {
+                hashes.add(Section::State(table), run);
+                Ok(())
+            })?;
+        }
+        let found = hashes.finish();
+        if let Some(name) = Table::ALL.map(Table::name).into_iter().find(|name| found.get(*name) != manifest.sections.get(*name))
+        {
+            return Err(BackupError::Differs(format!("table {name}")));
+        }
+        if Handle::current().block_on(self.count_intact_objects())? != manifest.totals.objects {
+            return Err(BackupError::Differs("content store".to_owned()));
+        }
+        Ok(())
+    }
+
+    async fn count_intact_objects(&self) -> Result<u64> {
+        let (mut intact, mut after) = (0, None);
+        loop {
+            let page = self.content.list(after, PAGE).await?;
+            let Some(last) = page.last() else { return Ok(intact) };
+            after = Some(last.digest);
+            for object in page {
+                intact += u64::from(self.content.scrub(object.digest).await? == Scrubbed::Intact);
+            }
+        }
+    }
+}

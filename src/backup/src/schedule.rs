@@ -1,0 +1,163 @@
+//! Backups that a server writes into a folder at an interval, of which it keeps the newest. Knows nothing of what is in them.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufWriter, Write},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use jiff::{Timestamp, civil::DateTime, tz::Offset};
+use serde::Deserialize;
+use tokio::{task::spawn_blocking, time::sleep};
+
+use crate::{
+    create::Backups,
+    error::{BackupError, Result},
+    keys::Recipients,
+};
+use swell_model::{backup::BackupManifest, principal::Principal, units::Millis};
+use swell_storage::View;
+use swell_system::{
+    clock::unix_ms,
+    disk_space::check_space,
+    files::{create_folder, failed},
+};
+
+/// The name of a backup, by its time. Files of other names are left alone.
+const NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.backup";
+const UNFINISHED: &str = "swell-unfinished";
+const RETRY_AFTER: Duration = Duration::from_secs(600);
+/// Bytes that are written between two looks at the free space.
+const WRITE_BYTES: usize = 1 << 20;
+
+/// The table `[backup]` of a server's file.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ScheduleSettings {
+    folder: PathBuf,
+    /// Files with public keys.
+    recipients: Vec<PathBuf>,
+    every: Option<Millis>,
+    keep: Option<usize>,
+}
+
+/// A schedule whose settings were checked.
+#[derive(Debug, Clone)]
+pub struct Schedule {
+    folder: PathBuf,
+    recipients: Recipients,
+    every: Duration,
+    keep: usize,
+}
+
+impl Schedule {
+    /// Checks the settings and reads the recipients. By default a backup a day is kept for two weeks.
+    pub fn new(settings: ScheduleSettings) -> Result<Self> {
+        let (every, keep) = (settings.every.unwrap_or(Millis::from_secs(24 * 3600)).as_duration(), settings.keep.unwrap_or(14));
+        if every < Duration::from_secs(1) || keep == 0 {
+            return Err(BackupError::Schedule);
+        }
+        Ok(Self { recipients: Recipients::read(&settings.recipients)?, folder: settings.folder, every, keep })
+    }
+
+    /// Writes backups until it is dropped. A restart neither delays the next one nor brings it forward.
+    pub async fn run(self, backups: Backups) {
+        let folder = self.folder.clone();
+        let age = spawn_blocking(move || age_of_newest(&folder, now())).await.ok().flatten();
+        let mut wait = age.map_or(Duration::ZERO, |age| self.every.saturating_sub(age));
+        loop {
+            sleep(wait).await;
+            wait = self.every;
+            if let Err(error) = self.back_up(&backups).await {
+                wait = wait.min(RETRY_AFTER);
+                tracing::error!(folder = %self.folder.display(), %error, retry_in_s = wait.as_secs(), "scheduled backup failed");
+            }
+        }
+    }
+
+    async fn back_up(&self, backups: &Backups) -> Result<()> {
+        let by = Principal::system("backup");
+        let (view, schedule, source) = (backups.begin(by.clone()).await?, self.clone(), backups.clone());
+        let manifest = spawn_blocking(move || schedule.write(&source, view)).await??;
+        backups.record(&manifest, by).await
+    }
+
+    fn write(&self, backups: &Backups, view: View) -> Result<BackupManifest> {
+        let Self { folder, recipients, keep, .. } = self;
+        let (unfinished, path) = (folder.join(UNFINISHED), folder.join(now().strftime(NAME).to_string()));
+        create_folder(folder).map_err(failed("create", folder))?;
+        // Left by a server that was killed. If it stays, creating it says so.
+        fs::remove_file(&unfinished).ok();
+        let file =
+            File::options().write(true).create_new(true).mode(0o600).open(&unfinished).map_err(failed("create", &unfinished))?;
+        let out = BufWriter::with_capacity(WRITE_BYTES, WithinSpace { file: &file, folder });
+        let manifest = backups.write(view, recipients, out).inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+        let renamed = file.sync_all().and_then(|()| fs::rename(&unfinished, &path));
+        renamed.and_then(|()| File::open(folder)?.sync_all()).map_err(failed("write", &path))?;
+        tracing::info!(file = %path.display(), index = manifest.point.index, "backup written");
+        // Older backups may be the last that have what this one lacks.
+        if manifest.totals.missing_objects == 0 {
+            prune(folder, &path, *keep).map_err(failed("remove old backups from", folder))?;
+        }
+        Ok(manifest)
+    }
+}
+
+/// Leaves the reserve of a disk that the server may share.
+struct WithinSpace<'a> {
+    file: &'a File,
+    folder: &'a Path,
+}
+
+impl Write for WithinSpace<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        check_space(self.folder, bytes.len() as u64).map_err(io::Error::other)?;
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+fn now() -> DateTime {
+    Offset::UTC.to_datetime(Timestamp::from_millisecond(unix_ms() as i64).unwrap_or_default())
+}
+
+/// The backups in `folder`, newest first.
+fn list(folder: &Path) -> io::Result<Vec<(DateTime, PathBuf)>> {
+    let dated = |entry: fs::DirEntry| Some((DateTime::strptime(NAME, entry.file_name().to_str()?).ok()?, entry.path()));
+    let mut backups: Vec<_> = fs::read_dir(folder)?.flatten().filter_map(dated).collect();
+    backups.sort_by(|one, other| other.cmp(one));
+    Ok(backups)
+}
+
+/// A backup that a wrong clock dated in the future does not count.
+fn age_of_newest(folder: &Path, now: DateTime) -> Option<Duration> {
+    list(folder).ok()?.into_iter().find_map(|(at, _)| now.duration_since(at).try_into().ok())
+}
+
+/// Keeps `written`, whatever its date, and the newest others.
+fn prune(folder: &Path, written: &Path, keep: usize) -> io::Result<()> {
+    list(folder)?.into_iter().filter(|(_, path)| path != written).skip(keep - 1).try_for_each(|(_, path)| fs::remove_file(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_clock_neither_delays_nor_deletes_the_newest_backup() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |year| jiff::civil::date(year, 1, 1).at(0, 0, 0, 0);
+        let path = |year| folder.path().join(at(year).strftime(NAME).to_string());
+        let files = [path(2025), path(2026), path(2090), path(2091), folder.path().join("swell-by-hand.backup")];
+        files.iter().for_each(|file| fs::write(file, "").unwrap());
+        assert_eq!(age_of_newest(folder.path(), at(2027)), Some(Duration::from_secs(365 * 24 * 3600)));
+        assert_eq!(age_of_newest(folder.path(), at(2020)), None);
+        prune(folder.path(), &path(2026), 2).unwrap();
+        assert_eq!(files.map(|file| file.exists()), [false, true, false, true, true]);
+    }
+}

@@ -1,0 +1,127 @@
+//! Files that are whole, damaged and forged.
+
+use std::{fs, path::PathBuf, sync::Arc};
+
+use crate::{
+    Backup, BackupError, Destination, Recipients, RecoveryKey,
+    format::{MAGIC, Section, Writer},
+};
+use swell_artifacts::store::{Embedded, EmbeddedOptions};
+use swell_model::{
+    backup::{BackupManifest, RecoveryPoint},
+    digest::Digest,
+    tables::Table,
+};
+use swell_raft::offline::OfflineFolder;
+use swell_storage::dump;
+
+const RECORD: &[u8] = b"\0\0\0\x01k\0\0\0\x01v";
+
+struct Fixture {
+    folder: tempfile::TempDir,
+    key: RecoveryKey,
+    recipients: Recipients,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let public = RecoveryKey::generate(&folder.path().join("key")).unwrap();
+        Self {
+            key: RecoveryKey::read(&folder.path().join("key")).unwrap(),
+            recipients: Recipients::read(&[public]).unwrap(),
+            folder,
+        }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// A backup of one record and one object.
+    fn backup(&self, digest: Digest, size: u64, content: &[u8]) -> Vec<u8> {
+        let mut file = Vec::new();
+        let mut writer = Writer::new(&mut file, &self.recipients, &RecoveryPoint::default()).unwrap();
+        writer.frame(Section::SealKey, b"seal").unwrap();
+        writer.frame(Section::State(Table::Refs), RECORD).unwrap();
+        writer.value(Section::Object, &(digest, size)).unwrap();
+        writer.frame(Section::Content, content).unwrap();
+        writer.totals.objects = 1;
+        writer.finish().unwrap();
+        file
+    }
+
+    fn read(&self, file: &[u8], destination: Option<&Destination>) -> Result<BackupManifest, BackupError> {
+        fs::write(self.path("backup"), file).unwrap();
+        Backup::open(&self.path("backup"), &self.key)?.read(destination)
+    }
+
+    fn refusal(&self, file: &[u8]) -> String {
+        self.read(file, None).unwrap_err().to_string()
+    }
+}
+
+#[test]
+fn file_that_is_changed_cut_or_extended_anywhere_is_refused() {
+    let fixture = Fixture::new();
+    let content: Vec<u8> = (0..2200_u32).flat_map(|number| Digest::of(&number.to_le_bytes()).0).collect();
+    let file = fixture.backup(Digest::of(&content), content.len() as u64, &content);
+    fixture.read(&file, None).unwrap();
+    for place in [0, 30, 900, 1650, 2500, file.len() / 2, file.len() - 17, file.len() - 1] {
+        let mut flipped = file.clone();
+        flipped[place] ^= 1;
+        assert!(fixture.read(&flipped, None).is_err() && fixture.read(&file[..place], None).is_err(), "at {place}");
+    }
+    assert!(fixture.refusal(&[&file[..], b"x"].concat()).contains("damaged"));
+    assert!(matches!(Fixture::new().read(&file, None), Err(BackupError::WrongKey)));
+}
+
+#[test]
+fn file_that_was_forged_with_the_public_key_is_refused_within_bounds() {
+    let fixture = Fixture::new();
+    let forged =
+        |plain: &[u8]| fixture.refusal(&age::encrypt(&fixture.recipients.0[0], &zstd::encode_all(plain, 1).unwrap()).unwrap());
+    let whole = age::decrypt(&fixture.key.0, &fixture.backup(Digest::of(b"abc"), 3, b"abc")).unwrap();
+    let whole = zstd::decode_all(&whole[..]).unwrap();
+    let mut changed = whole.clone();
+    changed[whole.windows(RECORD.len()).position(|bytes| bytes == RECORD).unwrap() + 4] ^= 1;
+    let endless_header = [&b"age-encryption.org/v1\n-> "[..], &vec![b'a'; 1 << 20]].concat();
+    for (said, expected) in [
+        (forged(&changed), "do not match its manifest"),
+        (forged(&[&whole[..], b"x"].concat()), "follows its manifest"),
+        (forged(&[&MAGIC[..], b"\x06.point\xff\xff\xff\xff"].concat()), "a frame has 4294967295 bytes"),
+        (forged(&[&MAGIC[..], b"\x06../etc"].concat()), "does not know"),
+        (fixture.refusal(&fixture.backup(Digest::of(b"abc"), 3, b"abd")), "has other content"),
+        (fixture.refusal(&fixture.backup(Digest::of(b"abc"), 2, b"abc")), "exceeds its size"),
+        (fixture.refusal(&endless_header), "header of age"),
+    ] {
+        assert!(said.contains(expected), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn comparison_finds_a_byte_that_changed_after_it_was_restored() {
+    let fixture = Fixture::new();
+    let content = Arc::new(Embedded::open(fixture.path("content"), EmbeddedOptions::default()).await.unwrap());
+    let restore = move || {
+        let destination = Destination { folder: OfflineFolder::open(&fixture.path("data")).unwrap(), content };
+        let manifest = fixture.read(&fixture.backup(Digest::of(b"abc"), 3, b"abc"), Some(&destination)).unwrap();
+        destination.compare(&manifest).unwrap();
+        let state = destination.folder.state().current();
+        dump::import(&state, Table::Refs, b"\0\0\0\x01k\0\0\0\x01w").unwrap();
+        assert!(destination.compare(&manifest).unwrap_err().to_string().contains("table refs"));
+        assert!(dump::import(&state, Table::Refs, &RECORD[..9]).is_err());
+        let huge = fixture.read(&fixture.backup(Digest::of(b"abc"), u64::MAX, b"abc"), Some(&destination));
+        assert!(matches!(huge, Err(BackupError::Space(_))), "{huge:?}");
+    };
+    tokio::task::spawn_blocking(restore).await.unwrap();
+}
+
+#[test]
+fn recovery_key_is_never_overwritten_or_taken_for_its_public_half() {
+    let fixture = Fixture::new();
+    let before = fs::read(fixture.path("key")).unwrap();
+    assert!(RecoveryKey::generate(&fixture.path("key")).is_err());
+    assert_eq!(fs::read(fixture.path("key")).unwrap(), before);
+    assert!(RecoveryKey::read(&fixture.path("key.pub")).is_err() && Recipients::read(&[fixture.path("key")]).is_err());
+}

@@ -1,0 +1,253 @@
+//! `swell backup` and `swell cluster seal-key`: preparations for the loss of all servers.
+
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::recover::{self, RecoverArgs, locally};
+use crate::{
+    check::Check,
+    client::Client,
+    context::Context,
+    failure::{Exit, Failure, Result, file_error},
+    human,
+    output::info,
+    recovery::BackupFile,
+    views,
+};
+use swell_model::{
+    backup::{BackupManifest, recipients_in},
+    event::EventKind,
+};
+
+/// How long a server may be silent within a backup.
+const STALL_MAX: Duration = Duration::from_secs(600);
+/// Events of the cluster after a backup's beginning, among which its end is looked for.
+const EVENTS_SEARCHED: usize = 5000;
+/// Age of the newest backup from which `swell doctor` warns: a weekly one is late.
+const BACKUP_AGE_MS_MAX: u64 = 8 * 24 * 3_600_000;
+
+/// Subcommands of `swell backup`
+#[derive(Debug, clap::Subcommand)]
+pub enum BackupCommand {
+    /// Writes a recovery key, and beside it the public key that backups are encrypted to
+    Keygen {
+        /// New file for the recovery key; the public key goes to FILE.pub
+        file: PathBuf,
+    },
+    /// Saves the running cluster into one encrypted file
+    Create {
+        /// New file for the backup
+        file: PathBuf,
+        /// File with public keys whose recovery keys open the backup; may be repeated
+        #[arg(long, required = true, value_name = "FILE")]
+        to: Vec<PathBuf>,
+    },
+    /// Checks every byte of a backup, without a server
+    Verify(BackupFile),
+    /// Restores a backup into a temporary folder, and compares it with the running cluster
+    Rehearse {
+        #[command(flatten)]
+        backup: BackupFile,
+        /// Folder with room for the restored data
+        #[arg(long = "in", default_value = "/var/tmp", value_name = "DIR")]
+        below: PathBuf,
+    },
+    /// Makes an empty data folder the only server of the cluster in a backup
+    Restore {
+        #[command(flatten)]
+        backup: BackupFile,
+        #[command(flatten)]
+        args: RecoverArgs,
+    },
+}
+
+/// Subcommands of `swell cluster seal-key`
+#[derive(Debug, clap::Subcommand)]
+pub enum SealKeyCommand {
+    /// Saves the seal key unencrypted, for copies of a data folder that leave it out; backups hold it already
+    Export {
+        /// New file for the key
+        file: PathBuf,
+    },
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Status {
+    created_at: Option<u64>,
+    missing_objects: u64,
+    seal_key_exported_at: Option<u64>,
+}
+
+/// Runs `swell backup`.
+pub async fn run(context: &Context, command: BackupCommand) -> Result<Exit> {
+    match command {
+        BackupCommand::Keygen { file } => keygen(context, file).await,
+        BackupCommand::Create { file, to } => create(context, &file, &to).await,
+        BackupCommand::Verify(backup) => {
+            show(context, &locally(context, "verify", move |local| local.verify(&backup)).await?, "the backup is intact")
+        }
+        BackupCommand::Rehearse { backup, below } => rehearse(context, backup, below).await,
+        BackupCommand::Restore { backup, args } => recover::run(context, Some(backup), args).await,
+    }
+}
+
+/// Runs `swell cluster seal-key`.
+pub async fn seal_key(context: &Context, SealKeyCommand::Export { file }: SealKeyCommand) -> Result<Exit> {
+    let mut out = NewFile::create(&file)?;
+    let answer = context.client()?.post(&["v1", "cluster", "seal-key"], &json!({})).await?;
+    out.write(format!("{}\n", views::read::<String>(&answer["seal_key"])?).as_bytes())?;
+    out.finish()?;
+    context
+        .output
+        .result(&json!({ "file": file.to_string_lossy() }), || format!("wrote the seal key to {}\n", file.display()))?;
+    context.output.progress("keep it apart from copies of data folders; to use it, put it back as identity/seal.key");
+    Ok(Exit::Done)
+}
+
+async fn keygen(context: &Context, file: PathBuf) -> Result<Exit> {
+    let key = file.display().to_string();
+    let public = locally(context, "keygen", move |local| local.generate_key(&file)).await?.display().to_string();
+    context.output.progress("keep the recovery key away from the servers; without it no backup can be opened");
+    context
+        .output
+        .result(&json!({ "key": key, "public_key": public }), || info([("recovery key", key), ("public key", public)]))?;
+    Ok(Exit::Done)
+}
+
+async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> {
+    let mut recipients = Vec::new();
+    for path in to {
+        let text = fs::read_to_string(path).map_err(|error| file_error("read", path, &error))?;
+        let wrong = Failure::usage(format!("`{}` is no file of public keys", path.display()));
+        recipients.extend(recipients_in(&text).ok_or(wrong.hint("name the .pub file that `swell backup keygen` wrote"))?);
+    }
+    let (client, mut out, mut size) = (context.client()?, NewFile::create(file)?, 0);
+    let mut response = client.download(&["v1", "backup"], &json!({ "recipients": recipients })).await?;
+    loop {
+        let Ok(Ok(chunk)) = tokio::time::timeout(STALL_MAX, response.chunk()).await else {
+            let detail = format!("the backup broke off after {}", human::bytes(size));
+            return Err(Failure::new(Exit::Failed, "incomplete", detail).hint("the server's log says why; try again"));
+        };
+        let Some(chunk) = chunk else { break };
+        out.write(&chunk)?;
+        size += chunk.len() as u64;
+    }
+    out.finish()?;
+    let Status { missing_objects, .. } = views::read(&client.get(&["v1", "backup"], &[]).await?)?;
+    let value = json!({ "file": file.to_string_lossy(), "size_bytes": size, "missing_objects": missing_objects });
+    context.output.result(&value, || format!("wrote {} ({})\n", file.display(), human::bytes(size)))?;
+    Ok(exit_for(context, missing_objects))
+}
+
+async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Result<Exit> {
+    let (client, began) = (context.client()?, std::time::Instant::now());
+    let manifest = locally(context, "rehearse", move |local| local.rehearse(&backup, &below)).await?;
+    context.output.progress(format!("restored in {}", human::duration(began.elapsed().as_millis() as u64)));
+    // The restored tables have the manifest's hashes, and the cluster recorded the manifest's own when it had those tables.
+    let query = [("subject", "cluster".to_owned()), ("after", manifest.point.last_event.to_string())];
+    let digest = manifest.digest().to_string();
+    let is_its_end = |event: &Value| event["kind"] == EventKind::BackupCreated.as_str() && event["data"]["manifest"] == digest;
+    if !client.list(&["v1", "events"], &query, EVENTS_SEARCHED).await?.iter().any(is_its_end) {
+        let detail = format!("the backup can be restored, but the cluster at {} has no record of creating it", client.addr());
+        let hint = "it is of another cluster, from before a restore, or forged; create a new one";
+        return Err(Failure::new(Exit::Failed, "unknown_backup", detail).hint(hint));
+    }
+    show(context, &manifest, "the restored server took writes, and held what the cluster held at that time")
+}
+
+fn show(context: &Context, manifest: &BackupManifest, verdict: &str) -> Result<Exit> {
+    let BackupManifest { point, totals, .. } = manifest;
+    context.output.result(&json!({ "manifest": manifest.digest(), "point": point, "totals": totals }), || {
+        let (at, ago) = (human::date_time(point.at.0, &context.zone), human::ago(point.at.0, context.now_ms()));
+        let gaps = if totals.event_gaps > 0 { ", without some that its server did not have" } else { "" };
+        let details = info([
+            ("as of", format!("{at} ({ago}), log index {} of generation {}", point.index, point.generation)),
+            ("manifest", manifest.digest().to_string()),
+            ("state", human::bytes(totals.state_bytes)),
+            ("events", format!("{} beside the archive{gaps}", totals.events)),
+            ("content", format!("{}, {}", human::count(totals.objects, "object"), human::bytes(totals.object_bytes))),
+            ("left out", "logs, and artifacts that neither ran nor could be rolled back to".to_owned()),
+        ]);
+        format!("{details}{verdict}\n")
+    })?;
+    Ok(exit_for(context, totals.missing_objects))
+}
+
+fn exit_for(context: &Context, missing_objects: u64) -> Exit {
+    if missing_objects == 0 {
+        return Exit::Done;
+    }
+    context.output.error_line(format!("the backup {}; the server's log names them", lacks(missing_objects)));
+    Exit::Failed
+}
+
+fn lacks(objects: u64) -> String {
+    format!("lacks {} that no server could deliver", human::count(objects, "object"))
+}
+
+/// The checks of `swell doctor` on backups and the seal key.
+pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
+    let status: Status = match client.get_once(&["v1", "backup"]).await.and_then(|value| views::read(&value)) {
+        Ok(status) => status,
+        Err(failure) => return vec![Check::from_failure("backup", &failure)],
+    };
+    let (now, hint) = (context.now_ms(), "run `swell backup create`, or add `[backup]` to a server's file");
+    let newest = |at| format!("the newest was created {}", human::ago(at, now));
+    let backup = match status.created_at {
+        None => Check::warned("backup", "none was created", hint),
+        Some(_) if status.missing_objects > 0 => {
+            Check::failed("backup", format!("the newest {}", lacks(status.missing_objects)), "the server's log names them")
+        }
+        Some(at) if now.saturating_sub(at) > BACKUP_AGE_MS_MAX => Check::warned("backup", newest(at), hint),
+        Some(at) => Check::passed("backup", newest(at)),
+    };
+    let seal_key = match status.seal_key_exported_at {
+        None => Check::warned("seal key", "only the servers have it", "create a backup, or run `swell cluster seal-key export`"),
+        Some(at) => Check::passed("seal key", format!("saved {}", human::ago(at, now))),
+    };
+    vec![backup, seal_key]
+}
+
+/// A private file that gets its name once it is whole and on disk.
+struct NewFile<'a> {
+    path: &'a Path,
+    unfinished: PathBuf,
+    file: File,
+}
+
+impl<'a> NewFile<'a> {
+    fn create(path: &'a Path) -> Result<Self> {
+        if path.symlink_metadata().is_ok() {
+            return Err(Failure::usage(format!("`{}` exists", path.display())).hint("name a new file"));
+        }
+        let unfinished = path.with_added_extension(format!("unfinished-{:08x}", fastrand::u32(..)));
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished);
+        Ok(Self { path, unfinished, file: file.map_err(|error| file_error("create", path, &error))? })
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        self.file.write_all(bytes).map_err(|error| file_error("write", self.path, &error))
+    }
+
+    fn finish(self) -> Result<()> {
+        let renamed = self.file.sync_all().and_then(|()| fs::rename(&self.unfinished, self.path));
+        let synced = renamed.and_then(|()| File::open(self.path.with_file_name("."))?.sync_all());
+        synced.map_err(|error| file_error("write", self.path, &error))
+    }
+}
+
+impl Drop for NewFile<'_> {
+    fn drop(&mut self) {
+        // Gone already if it was finished.
+        fs::remove_file(&self.unfinished).ok();
+    }
+}

@@ -1,0 +1,105 @@
+//! `swell cluster token` and `swell cluster ca`: how machines join, and whom they trust.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use serde_json::json;
+
+use crate::{
+    context::Context,
+    failure::{Exit, Result},
+    flag_values::key_value,
+    human,
+    output::info,
+    views::{self, Authority, Token},
+};
+use swell_model::{principal::Role, units::Millis};
+
+/// Options of `swell cluster token`
+#[derive(Debug, clap::Args)]
+pub struct JoinTokenArgs {
+    /// Role of the machines that join with it
+    #[arg(long, value_name = "ROLE", value_parser = Role::JOINING.map(Role::name))]
+    pub role: String,
+    /// Number of machines that may join with it
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub uses: u32,
+    /// Time until it expires, at most 730d [default: 1h]
+    #[arg(long, alias = "lifetime", value_name = "DURATION")]
+    pub ttl: Option<Millis>,
+    /// Region that agents may name, or * for any; repeat it for each region [default: default]
+    #[arg(long = "region", value_name = "NAME")]
+    pub regions: Vec<String>,
+    /// Zone that agents may name, or * for any; repeat it for each zone [default: default]
+    #[arg(long = "zone", value_name = "NAME")]
+    pub zones: Vec<String>,
+    /// Label that agents may give themselves, with * for any value; repeat it for each label and value
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = key_value)]
+    pub labels: Vec<(String, String)>,
+    /// Address that agents may name; repeat it for each address [default: the one that each connects from]
+    #[arg(long = "address", value_name = "IP")]
+    pub addresses: Vec<IpAddr>,
+    /// Environment whose routes gateways get; repeat it for each environment
+    #[arg(long = "env", short = 'e', value_name = "NAME")]
+    pub environments: Vec<String>,
+    /// Give gateways the routes of every environment
+    #[arg(long, conflicts_with = "environments")]
+    pub all_envs: bool,
+    /// Reason, recorded in the event log
+    #[arg(long, value_name = "TEXT")]
+    pub why: Option<String>,
+}
+
+/// Subcommands of `swell cluster ca`
+#[derive(Debug, clap::Subcommand)]
+pub enum AuthorityCommand {
+    /// Shows the hash by which clients recognize the cluster
+    Show {
+        /// Print only the certificate, for curl, git and browsers
+        #[arg(long)]
+        pem: bool,
+    },
+    /// Replaces the CA; machines follow by themselves, also those that are off
+    Rotate {
+        /// Reason, recorded in the event log
+        #[arg(long, value_name = "TEXT")]
+        why: Option<String>,
+    },
+}
+
+/// Runs `swell cluster token`.
+pub async fn token(context: &Context, args: JoinTokenArgs) -> Result<Exit> {
+    let mut labels: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    args.labels.into_iter().for_each(|(name, value)| labels.entry(name).or_default().push(value));
+    let body = json!({
+        "role": args.role, "uses": args.uses, "lifetime_ms": args.ttl.map(|ttl| ttl.0), "why": args.why,
+        "regions": args.regions, "zones": args.zones, "labels": labels, "addresses": args.addresses,
+        "environments": args.environments, "all_environments": args.all_envs,
+    });
+    let value = context.client()?.post(&["v1", "join-tokens"], &body).await?;
+    let Token { id, token, role, expires_at, .. } = views::read(&value)?;
+    let (machines, until) = (human::count(u64::from(args.uses), &role), human::date_time(expires_at, &context.zone));
+    context
+        .output
+        .progress(format!("created join token {id} for {machines}, valid until {until}; start each with --join and this line"));
+    context.output.result(&value, || format!("{token}\n"))?;
+    Ok(Exit::Done)
+}
+
+/// Runs `swell cluster ca`.
+pub async fn authority(context: &Context, command: AuthorityCommand) -> Result<Exit> {
+    let client = context.client()?;
+    let (value, is_pem) = match command {
+        AuthorityCommand::Show { pem } => (client.get(&["v1", "cluster", "ca"], &[]).await?, pem),
+        AuthorityCommand::Rotate { why } => {
+            let value = client.post(&["v1", "cluster", "ca", "rotate"], &json!({ "why": why })).await?;
+            context.output.progress(
+                "machines stop trusting the former CA within a day; take a backup now, since earlier ones have only that CA",
+            );
+            (value, false)
+        }
+    };
+    let Authority { number, hash, certificate, created_at } = views::read(&value)?;
+    let facts = [("hash", hash), ("number", number.to_string()), ("created", human::date_time(created_at, &context.zone))];
+    context.output.result(&value, || if is_pem { certificate } else { info(facts) })?;
+    Ok(Exit::Done)
+}

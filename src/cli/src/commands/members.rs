@@ -1,0 +1,128 @@
+//! The servers in `swell cluster` and `swell doctor`: showing them, removing one, moving leadership, raising the feature level.
+
+use serde_json::json;
+
+use super::or_dash;
+use crate::{
+    check::Check,
+    client::Client,
+    context::Context,
+    failure::{Exit, Failure, Result},
+    human,
+    output::table,
+    views::{self, Cluster, Member, Members},
+};
+use swell_model::ids::ServerName;
+
+/// Options of `swell cluster leave` and `swell cluster remove`
+#[derive(Debug, clap::Args)]
+pub struct ServerRemovalArgs {
+    /// Go on even if the others are then no majority, or lack content that it has
+    #[arg(long)]
+    force: bool,
+}
+
+/// Runs `swell cluster leave`.
+pub async fn leave(context: &Context, args: ServerRemovalArgs) -> Result<Exit> {
+    let client = context.client()?;
+    if client.has_several_servers() {
+        let failure = Failure::usage("the address names several servers, and only one is to leave");
+        return Err(failure.hint("give one with --addr, or run `swell cluster remove NAME`"));
+    }
+    let cluster: Cluster = views::read(&client.get_once(&["v1", "cluster"]).await?)?;
+    remove(context, &cluster.server.to_string(), args).await
+}
+
+/// Runs `swell cluster remove`.
+pub async fn remove(context: &Context, server: &str, args: ServerRemovalArgs) -> Result<Exit> {
+    let value =
+        context.client()?.change(&["v1", "cluster", "servers", server], &[("force", args.force.to_string())], None).await?;
+    let state = if value["removed"] == true { "was removed" } else { "is leaving" };
+    context.output.result(&value, || format!("server {server} {state}\n"))?;
+    context.output.progress(
+        "Its process ends by itself. Then disable its unit and delete its data folder, which holds the cluster's keys.\n\
+         If somebody else may have that folder, run `swell cluster ca rotate`.",
+    );
+    Ok(Exit::Done)
+}
+
+/// Runs `swell cluster transfer-leader`.
+pub async fn transfer(context: &Context, to: Option<ServerName>) -> Result<Exit> {
+    let value = context.client()?.post(&["v1", "cluster", "leader"], &json!({ "to": to })).await?;
+    context.output.result(&value, || format!("server {} leads\n", value["leader"]))?;
+    Ok(Exit::Done)
+}
+
+/// Runs `swell cluster raise-feature-level`.
+pub async fn raise_feature_level(context: &Context, level: u32) -> Result<Exit> {
+    let value = context.client()?.post(&["v1", "cluster", "feature-level"], &json!({ "level": level })).await?;
+    context.output.result(&value, || format!("the feature level is {level}\n"))?;
+    Ok(Exit::Done)
+}
+
+/// A table of the servers, then their problems and what to do.
+pub fn text(members: &Members, leader: Option<u64>) -> String {
+    let row = |server: &Member| {
+        [
+            server.id.to_string(),
+            server.name.clone(),
+            if leader == Some(server.id) { format!("{}, leads", server.state) } else { server.state.clone() },
+            if server.problem.is_none() { "yes" } else { "no" }.to_owned(),
+            or_dash(server.applied.map(|index| index.to_string())),
+            server.version.clone(),
+            server.api_address.clone(),
+            server.peer_address.clone(),
+        ]
+    };
+    let header = ["ID", "NAME", "STATE", "HEALTHY", "APPLIED", "VERSION", "API", "PEER"];
+    let mut parts = vec![table(header, members.servers.iter().map(row), "This server has not heard from the others yet.")];
+    parts.push(content_text(members));
+    parts.extend(problems(members).map(|(problem, hint)| format!("{problem}\n  hint: {hint}\n")));
+    parts.extend(members.advice.iter().map(|advice| format!("{advice}\n")));
+    format!("\n{}", parts.join("\n"))
+}
+
+/// A table of the content on each server that answers.
+fn content_text(members: &Members) -> String {
+    let row = |server: &Member| {
+        let content = server.content.as_ref()?;
+        let copies = match content.debt {
+            None => "counting".to_owned(),
+            Some(0) => "complete".to_owned(),
+            Some(1) => "1 object lacks a copy".to_owned(),
+            Some(debt) => format!("{debt} objects lack a copy"),
+        };
+        Some([server.id.to_string(), content.store.clone(), human::bytes(content.free_bytes), content.level.clone(), copies])
+    };
+    table(
+        ["ID", "CONTENT", "FREE", "LEVEL", "COPIES"],
+        members.servers.iter().filter_map(row),
+        "No server has reported its content yet.",
+    )
+}
+
+/// A failed check for each server with a problem, or one that passed.
+pub async fn checks(client: &Client) -> Vec<Check> {
+    let members: Members = match client.get_once(&["v1", "cluster", "servers"]).await.and_then(|value| views::read(&value)) {
+        Ok(members) => members,
+        Err(failure) => return vec![Check::from_failure("servers", &failure)],
+    };
+    let mut checks: Vec<Check> = problems(&members).map(|(problem, hint)| Check::failed("servers", problem, hint)).collect();
+    if checks.is_empty() {
+        let (all, tolerance) = (members.servers.len(), members.failure_tolerance.unwrap_or_default());
+        checks.push(Check {
+            hint: members.advice,
+            ..Check::passed("servers", format!("{all} healthy, of which {tolerance} may fail"))
+        });
+    } else if members.failure_tolerance.is_none() {
+        checks.push(Check::failed("majority", "too few voters are healthy", members.advice.unwrap_or_default()));
+    }
+    checks
+}
+
+fn problems(members: &Members) -> impl Iterator<Item = (String, String)> {
+    members.servers.iter().filter_map(|server| {
+        let problem = format!("server {} ({}) {}", server.id, server.name, server.problem.as_ref()?);
+        Some((problem, server.hint.clone().unwrap_or_default()))
+    })
+}

@@ -1,0 +1,82 @@
+//! `swell cluster recover` and `swell backup restore`: say what a new generation means, ask, and begin it.
+
+use serde_json::json;
+
+use super::choose;
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Result},
+    human,
+    recovery::{BackupFile, Recovery},
+    roles::MemberArgs,
+};
+
+const OF_RESTORE: &str = "
+  - all that happened later is undone: pushes, builds, new tokens, revocations; machines that joined later must join again
+  - targets return to the releases of that time
+  - logs of builds are gone, and artifacts that neither ran nor could be rolled back to";
+
+const OF_RECOVERY: &str = "
+  - all that this server's log holds is kept; what only the others received is lost";
+
+/// Options of `swell cluster recover`
+#[derive(Debug, clap::Args)]
+pub struct RecoverArgs {
+    #[command(flatten)]
+    pub server: MemberArgs,
+    /// Say what would happen, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+}
+
+/// Restores `backup`, or without one recovers.
+pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArgs) -> Result<Exit> {
+    let (verb, consequences) = if backup.is_some() { ("restore", OF_RESTORE) } else { ("recover", OF_RECOVERY) };
+    let (planned, server) = (backup.clone(), args.server.clone());
+    let (data, point) = locally(context, verb, move |local| local.plan(planned.as_ref(), server)).await?;
+    let ids = point.servers.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
+    let addresses = point.servers.values().cloned().collect::<Vec<_>>().join(", ");
+    let plan = format!(
+        "{verb} the cluster in {} as of {} (log index {})
+  - this server becomes the only one, under a new id and in a new generation
+  - the former servers ({ids}) are refused from then on; make sure that they stay down, or there are two clusters{consequences}
+  - the fleet follows once it reaches this server at an address that it knows: {addresses}",
+        data.display(),
+        human::date_time(point.at.0, &context.zone),
+        point.index,
+    );
+    if args.dry_run {
+        context.output.result(&json!({ "data": data.to_string_lossy(), "point": point }), || format!("would {plan}\n"))?;
+        return Ok(Exit::Done);
+    }
+    context.output.error_line(format!("about to {plan}"));
+    choose::confirm(&format!("{verb} the cluster"), args.yes)?;
+    let begun = locally(context, verb, move |local| local.begin_generation(backup.as_ref(), args.server)).await?;
+    context
+        .output
+        .result(&json!(begun), || format!("server {} is the only one of generation {}\n", begun.server, begun.generation))?;
+    if begun.missing_objects > 0 {
+        context.output.error_line(format!(
+            "warning: this folder lacks {} that the cluster needs; unless its content is in S3, push and build again what fails",
+            human::count(begun.missing_objects, "object")
+        ));
+    }
+    context
+        .output
+        .progress("start it with `swell server`, then let others join on empty folders: `swell cluster token --role server`");
+    Ok(Exit::Done)
+}
+
+/// Does `work` on a thread that may block. `code` is that of its failure.
+pub async fn locally<T: Send + 'static>(
+    context: &Context,
+    code: &str,
+    work: impl FnOnce(&dyn Recovery) -> anyhow::Result<T> + Send + 'static,
+) -> Result<T> {
+    let local = context.hooks.recovery;
+    let done = tokio::task::spawn_blocking(move || work(local)).await.unwrap_or_else(|error| Err(error.into()));
+    done.map_err(|error| Failure::new(Exit::Failed, code, swell_system::error_chain::chain(&*error)))
+}

@@ -1,0 +1,35 @@
+//! Work on backups and data folders that always succeeds and touches nothing.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+
+use crate::{
+    recovery::{BackupFile, NewGeneration, Recovery},
+    roles::MemberArgs,
+};
+use swell_model::backup::{BackupManifest, RecoveryPoint};
+
+pub struct FakeRecovery;
+
+impl Recovery for FakeRecovery {
+    fn generate_key(&self, _: &Path) -> Result<PathBuf> {
+        Ok(Default::default())
+    }
+
+    fn verify(&self, _: &BackupFile) -> Result<BackupManifest> {
+        Ok(Default::default())
+    }
+
+    fn rehearse(&self, _: &BackupFile, _: &Path) -> Result<BackupManifest> {
+        Ok(Default::default())
+    }
+
+    fn plan(&self, _: Option<&BackupFile>, _: MemberArgs) -> Result<(PathBuf, RecoveryPoint)> {
+        Ok(Default::default())
+    }
+
+    fn begin_generation(&self, _: Option<&BackupFile>, _: MemberArgs) -> Result<NewGeneration> {
+        Ok(Default::default())
+    }
+}

@@ -1,0 +1,89 @@
+//! `/v1/backup` and `/v1/cluster/seal-key`: all that is needed to go on after the servers are lost.
+
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use hyper::{StatusCode, header::CONTENT_TYPE};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{app::App, caller::Caller, input::Body, problem::Problem};
+use swell_backup::{BackupError, Backups, Recipients};
+use swell_model::backup::BackupStatus;
+
+/// State of the cluster's backups.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct BackupStatusView {
+    /// Time at which the newest backup was finished.
+    created_at: Option<u64>,
+    /// Number of objects that the newest backup lacks, since no server could deliver them.
+    missing_objects: u64,
+    /// Last time at which the seal key was exported, alone or in a backup.
+    seal_key_exported_at: Option<u64>,
+}
+
+/// Shows when the cluster was last backed up.
+#[utoipa::path(
+    get, path = "/v1/backup", operation_id = "getBackupStatus", tag = "cluster",
+    responses((status = OK, body = BackupStatusView)),
+)]
+pub async fn status(State(app): State<App>) -> Result<Json<BackupStatusView>, Problem> {
+    let status = app.read_latest(|view| Ok(BackupStatus::load(view)?)).await?;
+    Ok(Json(BackupStatusView {
+        created_at: status.created_at.map(|at| at.0),
+        missing_objects: status.missing_objects,
+        seal_key_exported_at: status.seal_key_exported_at.map(|at| at.0),
+    }))
+}
+
+/// Request for a backup.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewBackup {
+    /// Public keys of age that begin with `age1pq1`, 1 to 16. The secret key of each opens the backup.
+    recipients: Vec<String>,
+}
+
+/// Streams an encrypted backup. If it fails on the way, the connection breaks.
+#[utoipa::path(
+    post, path = "/v1/backup", operation_id = "createBackup", tag = "cluster",
+    request_body = NewBackup, responses((status = OK, content_type = "application/octet-stream")),
+)]
+pub async fn create(State(app): State<App>, Caller(by): Caller, Body(request): Body<NewBackup>) -> Result<Response, Problem> {
+    let recipients = Recipients::parse(&request.recipients).map_err(problem)?;
+    let stream = backups(&app)?.stream(recipients, by).await.map_err(problem)?;
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], axum::body::Body::from_stream(stream)).into_response())
+}
+
+/// Key that encrypts the secrets in the cluster's state.
+#[derive(Serialize, ToSchema)]
+pub struct SealKeyView {
+    /// Content of the file `identity/seal.key` in a server's data folder.
+    seal_key: String,
+}
+
+/// Reveals the seal key, and records who asked.
+#[utoipa::path(
+    post, path = "/v1/cluster/seal-key", operation_id = "exportSealKey", tag = "cluster",
+    responses((status = OK, body = SealKeyView)),
+)]
+pub async fn export_seal_key(State(app): State<App>, Caller(by): Caller) -> Result<Json<SealKeyView>, Problem> {
+    Ok(Json(SealKeyView { seal_key: backups(&app)?.export_seal_key(by).await.map_err(problem)? }))
+}
+
+fn backups(app: &App) -> Result<&Backups, Problem> {
+    app.backups.as_ref().ok_or_else(|| Problem::unprocessable("this server has no seal key", "ask another server"))
+}
+
+fn problem(error: BackupError) -> Problem {
+    match error {
+        BackupError::Propose(error) => error.into(),
+        BackupError::Recipients(_) => Problem::unprocessable(error.to_string(), "send public keys, never a recovery key"),
+        BackupError::Busy => {
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", error.to_string(), "wait, or ask another server").retryable()
+        }
+        error => Problem::internal(error),
+    }
+}

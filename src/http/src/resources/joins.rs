@@ -1,0 +1,180 @@
+//! `/v1/join-tokens`, `/v1/join` and `/v1/renew`: how machines get their certificates. Only a key that the connection's handshake proved
+//! is certified, and no body is read before the secret of a join token is known.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use axum::{Extension, Json, extract::State};
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::{
+    authority::signer,
+    tokens::{TokenView, created, granted_environments, parsed},
+};
+use crate::{
+    app::{Answer, App},
+    authentication::token_of,
+    caller::Caller,
+    input::{Body, Guards},
+    peer::Peer,
+    problem::Problem,
+};
+use swell_model::{
+    cluster::Cluster,
+    identity::{Applicant, Claims, Credentials, IdentityAction, IdentityRejection, JoinAnswer, join::Join},
+    ids::TokenId,
+    interfaces::{Proposal, ProposeError},
+    principal::{Principal, Role},
+    rejection::{Rejection, RuleError},
+    server::Servers,
+    token::{Denial, JoinTerms},
+    units::Millis,
+};
+use swell_security::{JoinToken, certificate::PublicKey, tokens};
+
+const DEFAULT_LIFETIME: Millis = Millis::from_secs(3600);
+
+/// A join token to create. Among regions, zones and values of labels, `*` stands for any.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewJoinToken {
+    /// Role of the machines that join with it.
+    #[schema(value_type = String, pattern = "^(server|agent|gateway|runner)$")]
+    role: Role,
+    /// Number of machines that may join with it. Default: 1.
+    uses: Option<u32>,
+    /// Time until it expires, at most two years. Default: an hour.
+    lifetime_ms: Option<u64>,
+    /// Regions that agents may name. Default: only `default`.
+    #[serde(default)]
+    regions: Vec<String>,
+    /// Zones that agents may name. Default: only `default`.
+    #[serde(default)]
+    zones: Vec<String>,
+    /// Labels that agents may have, each with its allowed values.
+    #[serde(default)]
+    labels: BTreeMap<String, Vec<String>>,
+    /// IP addresses of which each agent must name one. Default: the one that it connects from.
+    #[serde(default)]
+    addresses: Vec<String>,
+    /// Environments whose routes gateways get. They need not exist yet.
+    #[serde(default)]
+    environments: Vec<String>,
+    /// Whether gateways get the routes of every environment, in place of `environments`.
+    #[serde(default)]
+    all_environments: bool,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Creates a token with which machines join. It is listed, renewed and revoked below `/v1/tokens`.
+#[utoipa::path(
+    post, path = "/v1/join-tokens", operation_id = "createJoinToken", tag = "tokens",
+    request_body = NewJoinToken, responses((status = CREATED, body = TokenView)),
+)]
+pub async fn create_token(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Body(new): Body<NewJoinToken>,
+) -> Result<Answer<TokenView>, Problem> {
+    let terms = Box::new(JoinTerms {
+        uses_left: new.uses.unwrap_or(1),
+        regions: BTreeSet::from_iter(new.regions),
+        zones: BTreeSet::from_iter(new.zones),
+        labels: new.labels.into_iter().map(|(name, values)| (name, BTreeSet::from_iter(values))).collect(),
+        addresses: parsed("addresses", &new.addresses)?,
+        environments: granted_environments(new.role, &new.environments, new.all_environments)?,
+    });
+    let secret = tokens::generate(new.role).map_err(Problem::internal)?;
+    let (hash, lifetime) = (tokens::hash(&secret), new.lifetime_ms.map_or(DEFAULT_LIFETIME, Millis));
+    let action = IdentityAction::CreateJoinToken { hash, role: new.role, terms, lifetime, why: new.why };
+    let outcome = app.propose(caller, guards, action).await?;
+    let (_, authority) = signer(&app).await?;
+    let token = JoinToken { secret, authority: authority.hash, servers: servers(&app)?.api_addresses() };
+    created(&app, &outcome, TokenId::of(&hash), token.to_string())
+}
+
+/// Lets a machine in, and certifies its key.
+pub async fn join(
+    State(app): State<App>,
+    Caller(sender): Caller,
+    Extension(peer): Extension<Arc<Peer>>,
+    Body(applicant): Body<Applicant>,
+) -> Result<Json<JoinAnswer>, Problem> {
+    let (key, role) = (proved_key(&peer)?, applicant.role());
+    // A token that has ended puts nothing into the log.
+    let view = app.node.linearizable_view().await?;
+    let token = token_of(&app, &sender)?;
+    let join = Join { token: &token, key: key.hash, applicant: &applicant, peer: peer.address };
+    if let Err(RuleError::Rejected(rejection)) = join.check(&view, app.node.now(), Cluster::load(&view)?.clock.uptime) {
+        return Err(refuse(&app, sender, rejection));
+    }
+    let action =
+        IdentityAction::Join { token: token.id(), key: key.hash, applicant: Box::new(applicant.clone()), peer: peer.address };
+    propose(&app, sender, action).await?;
+    let name = match applicant {
+        Applicant::Agent { name, .. } | Applicant::Runner { name } | Applicant::Gateway { name } => name,
+        Applicant::Server(_) => {
+            let removed = Rejection::from(IdentityRejection::KeyUsed(TokenId::of(&key.hash)));
+            servers(&app)?.with_key(key.hash).ok_or(removed)?.to_string()
+        }
+    };
+    let seal_key = app.options.identity.as_ref().filter(|_| role == Role::Server).map(|server| server.seal_key.to_hex());
+    Ok(Json(JoinAnswer { credentials: certify(&app, key, role, name).await?, seal_key }))
+}
+
+/// Certifies the key of a machine anew. The leader decides, so a server that has not heard of a revocation renews nothing.
+pub async fn renew(
+    State(app): State<App>,
+    Caller(sender): Caller,
+    Extension(peer): Extension<Arc<Peer>>,
+) -> Result<Json<Credentials>, Problem> {
+    let key = proved_key(&peer)?;
+    propose(&app, sender.clone(), IdentityAction::Renew { token: TokenId::of(&key.hash) }).await?;
+    Ok(Json(certify(&app, key, sender.role, sender.name).await?))
+}
+
+fn proved_key(peer: &Peer) -> Result<&PublicKey, Problem> {
+    let hint = "connect by TLS with a client certificate, which may be self-signed";
+    peer.key
+        .as_ref()
+        .filter(|key| key.is_certifiable())
+        .ok_or_else(|| Problem::invalid("the connection proves no P-256 key", hint))
+}
+
+/// Proposes `action`, and waits until this server has applied it, with or without an event.
+async fn propose(app: &App, sender: Principal, action: IdentityAction) -> Result<(), Problem> {
+    let outcome = match app.proposer.propose(Proposal::new(action, sender.clone())).await {
+        Err(ProposeError::Rejected(rejection)) => return Err(refuse(app, sender, rejection)),
+        proposed => proposed?,
+    };
+    app.node.wait_applied(outcome.index).await?;
+    Ok(())
+}
+
+fn refuse(app: &App, sender: Principal, rejection: Rejection) -> Problem {
+    let denial = match rejection {
+        Rejection::TokenRevoked(_) => Denial::TokenRevoked,
+        Rejection::Identity(IdentityRejection::Expired(_)) => Denial::TokenExpired,
+        Rejection::Identity(IdentityRejection::UsedUp(_)) => Denial::TokenUsedUp,
+        Rejection::Identity(IdentityRejection::Lapsed(_)) => Denial::CertificateExpired,
+        _ => Denial::Forbidden,
+    };
+    app.denials.record(sender, denial, &format!("certificate: {rejection}"));
+    rejection.into()
+}
+
+async fn certify(app: &App, key: &PublicKey, role: Role, name: String) -> Result<Credentials, Problem> {
+    let (server, authority) = signer(app).await?;
+    let credentials =
+        server.certify(&authority, key, &Claims { role, name, generation: server.generation }).map_err(Problem::internal)?;
+    Ok(Credentials { servers: servers(app)?.api_addresses(), ..credentials })
+}
+
+fn servers(app: &App) -> Result<Servers, Problem> {
+    app.read_here(|view| Ok(Servers::load(view)?))
+}

@@ -1,0 +1,172 @@
+//! The servers below `/v1/cluster`: their health, their removal, who leads, and the feature level.
+
+use std::time::Duration;
+
+use axum::{Json, extract::State};
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::{
+    app::App,
+    caller::Caller,
+    input::{At, Body, Guards, Params},
+    problem::Problem,
+    views::members::MembersView,
+};
+use swell_model::{
+    apply::dry_run,
+    ids::ServerName,
+    rejection::Rejection,
+    server::{ServerAction, ServerRejection, Servers, majority::successor},
+};
+
+/// How long an answer waits for the end of a removal.
+const REMOVED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Lists the servers after asking each how it is. Needs no leader, and takes two seconds while a server is silent.
+#[utoipa::path(
+    get, path = "/v1/cluster/servers", operation_id = "listClusterServers", tag = "cluster",
+    responses((status = OK, body = MembersView)),
+)]
+pub async fn list(State(app): State<App>) -> Result<Json<MembersView>, Problem> {
+    Ok(Json(MembersView::of(&app.node.survey().await?, app.content.usage_by_server())))
+}
+
+/// Conditions of a server's removal.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct ServerRemovalQuery {
+    /// Removes it even if the others are then no majority, or lack content that it has.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Progress of a server's removal.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ServerRemovalView {
+    /// Whether it is out already. If not, the leader goes on with it.
+    removed: bool,
+}
+
+/// Removes a server for good, running or not. Its process ends when it learns of that.
+#[utoipa::path(
+    delete, path = "/v1/cluster/servers/{name}", operation_id = "removeClusterServer", tag = "cluster",
+    params(("name" = String, Path, description = "Name or id of the server"), ServerRemovalQuery),
+    responses((status = OK, body = ServerRemovalView)),
+)]
+pub async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<ServerName>,
+    Params(ServerRemovalQuery { force }): Params<ServerRemovalQuery>,
+) -> Result<Json<ServerRemovalView>, Problem> {
+    let is_retry = app.remembered(&guards).await?.is_some();
+    let found = find(&latest(&app).await?, &name);
+    if is_retry {
+        return Ok(Json(ServerRemovalView { removed: found.is_err() }));
+    }
+    let server = found?;
+    if !force {
+        // No content is moved for a removal that will be refused.
+        let action = removal(&app, server, force).await?;
+        dry_run(&app.node.view(), action.into(), caller.0.clone(), None)?;
+        app.content.hand_over(server).await?;
+    }
+    app.propose(caller, guards, removal(&app, server, force).await?).await?;
+    // The log no longer reaches a server that is out.
+    let removed = server != app.node.id()
+        && tokio::time::timeout(REMOVED_WITHIN, until_removed(&app, server)).await.unwrap_or(Ok(false))?;
+    Ok(Json(ServerRemovalView { removed }))
+}
+
+async fn removal(app: &App, server: u64, force: bool) -> Result<ServerAction, Problem> {
+    Ok(ServerAction::Remove { server, healthy: app.node.survey().await?.healthy(), force })
+}
+
+async fn until_removed(app: &App, server: u64) -> Result<bool, Problem> {
+    let mut events = app.node.last_event();
+    while !Servers::load(&app.node.view())?.is_removed(server) {
+        if events.changed().await.is_err() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Request for another leader.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TransferRequest {
+    /// Name or id of the server that is to lead; without it, any other healthy voter.
+    #[schema(value_type = Option<String>)]
+    to: Option<ServerName>,
+}
+
+/// Result of a transfer of leadership.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct TransferView {
+    /// Id of the server that leads now.
+    leader: u64,
+}
+
+/// Hands leadership to a healthy voter.
+#[utoipa::path(
+    post, path = "/v1/cluster/leader", operation_id = "transferLeadership", tag = "cluster",
+    request_body = TransferRequest,
+    responses((status = OK, body = TransferView)),
+)]
+pub async fn transfer(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Body(request): Body<TransferRequest>,
+) -> Result<Json<TransferView>, Problem> {
+    let servers = latest(&app).await?;
+    let wanted = request.to.map(|name| find(&servers, &name)).transpose()?;
+    let healthy = app.node.survey().await?.healthy();
+    let before = app.node.leadership().borrow().leader.unwrap_or_default();
+    let leader = successor(&servers, before, wanted, &healthy).map_err(Rejection::from)?;
+    app.propose(caller, guards, ServerAction::RecordTransfer { server: leader }).await?;
+    app.node.transfer_leadership(leader).await.map_err(|error| {
+        let detail = format!("server {leader} did not take over: {error}");
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "transfer_failed", detail, "see `swell cluster status`, and try again")
+            .retryable()
+    })?;
+    Ok(Json(TransferView { leader }))
+}
+
+/// Feature level of the cluster.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FeatureLevel {
+    /// Level that the programs of all servers support.
+    level: u32,
+}
+
+/// Raises the feature level for good: programs that lack it can no longer be servers.
+#[utoipa::path(
+    post, path = "/v1/cluster/feature-level", operation_id = "raiseFeatureLevel", tag = "cluster",
+    request_body = FeatureLevel,
+    responses((status = OK, body = FeatureLevel)),
+)]
+pub async fn raise_feature_level(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Body(request): Body<FeatureLevel>,
+) -> Result<Json<FeatureLevel>, Problem> {
+    app.propose(caller, guards, ServerAction::RaiseFeatureLevel { level: request.level }).await?;
+    Ok(Json(request))
+}
+
+async fn latest(app: &App) -> Result<Servers, Problem> {
+    app.read_latest(|view| Ok(Servers::load(view)?)).await
+}
+
+fn find(servers: &Servers, name: &ServerName) -> Result<u64, Rejection> {
+    let found = servers.members.iter().find(|(id, server)| server.info.name == *name || name.as_str().parse() == Ok(**id));
+    found.map(|(id, _)| *id).ok_or_else(|| ServerRejection::Unknown(name.to_string()).into())
+}

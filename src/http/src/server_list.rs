@@ -1,0 +1,42 @@
+//! The addresses of the cluster's servers, as sessions pass them on to machines. Knows nothing of sessions.
+
+use std::{
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use axum::extract::ws::Utf8Bytes;
+
+use swell_model::server::Servers;
+use swell_raft::Node;
+
+/// Time for which one read of state serves all sessions.
+const READ_EVERY: Duration = Duration::from_millis(100);
+
+/// The list as this server last read it.
+pub struct ServerList {
+    node: Node,
+    last: Mutex<(Option<Instant>, Utf8Bytes)>,
+}
+
+impl ServerList {
+    /// A list that is read when it is first asked for.
+    pub fn new(node: Node) -> Self {
+        Self { node, last: Mutex::default() }
+    }
+
+    /// Returns the addresses, a line for each, unless they are `sent` already; notes them there.
+    pub fn news(&self, sent: &mut Utf8Bytes) -> Option<Utf8Bytes> {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let (read_at, list) = &mut *last;
+        if read_at.is_none_or(|at| at.elapsed() >= READ_EVERY)
+            && let Ok(servers) = Servers::load(&self.node.view())
+        {
+            (*read_at, *list) = (Some(Instant::now()), servers.api_addresses().join("\n").into());
+        }
+        (list.as_str() != sent.as_str()).then(|| {
+            *sent = list.clone();
+            list.clone()
+        })
+    }
+}

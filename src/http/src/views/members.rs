@@ -1,0 +1,146 @@
+//! The servers as people see them: how each is, and what to do about it.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use swell_artifacts::store::ServerUsage;
+use swell_model::server::{
+    Server, ServerState,
+    health::{ServerProblem, Survey},
+    majority::failure_tolerance,
+};
+
+/// Servers of the cluster, as the one that answers finds them.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MembersView {
+    /// All members, by id.
+    servers: Vec<MemberView>,
+    /// Number of further voters that may fail; none while the healthy ones are no majority.
+    failure_tolerance: Option<usize>,
+    /// Level up to which features are in use. A program that lacks it cannot be a server.
+    feature_level: u32,
+    /// Next step for the cluster as a whole, if one is due.
+    advice: Option<String>,
+}
+
+/// Server of the cluster.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MemberView {
+    /// Number of the server, which no other one ever gets.
+    id: u64,
+    /// Name of the server.
+    name: String,
+    /// `learner`, `voter` or `leaving`.
+    state: String,
+    /// Address at which clients reach it.
+    api_address: String,
+    /// Address at which other servers reach it.
+    peer_address: String,
+    /// Version of its program.
+    version: String,
+    /// Highest feature level that its program supports.
+    feature_level_max: u32,
+    /// Last log index that it has applied, if it answers.
+    applied: Option<u64>,
+    /// Whether it answers, follows a leader and has caught up.
+    healthy: bool,
+    /// Reason for which it is not healthy.
+    problem: Option<String>,
+    /// Way out of that problem.
+    hint: Option<String>,
+    /// Its part of the content store, if it answers.
+    content: Option<MemberContentView>,
+}
+
+/// Part of the content store on one server.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MemberContentView {
+    /// `disks`, or the address of a bucket. All servers must have the same.
+    store: String,
+    /// Free space on its disk.
+    free_bytes: u64,
+    /// `normal`, `low-water` or `high-water`.
+    level: String,
+    /// Number of its objects that lack a copy elsewhere, once they are counted.
+    debt: Option<u64>,
+}
+
+impl MembersView {
+    /// Puts `survey` into words.
+    pub fn of(survey: &Survey, mut content: BTreeMap<u64, ServerUsage>) -> Self {
+        let tolerance = failure_tolerance(&survey.servers.in_state(ServerState::Voter), &survey.healthy());
+        Self {
+            servers: survey.servers.members.iter().map(|(id, server)| member(survey, *id, server, content.remove(id))).collect(),
+            failure_tolerance: tolerance,
+            feature_level: survey.servers.feature_level,
+            advice: advice(survey, tolerance),
+        }
+    }
+}
+
+fn member(survey: &Survey, id: u64, server: &Server, content: Option<ServerUsage>) -> MemberView {
+    let info = server.info.clone();
+    let (problem, hint) = survey.problem(id).map(|problem| explain(id, &info.peer_address, problem)).unzip();
+    MemberView {
+        id,
+        name: info.name.to_string(),
+        state: server.state.name().to_owned(),
+        api_address: info.api_address,
+        peer_address: info.peer_address,
+        version: info.version,
+        feature_level_max: info.feature_levels.max,
+        applied: survey.reports.get(&id).and_then(|report| report.as_ref().ok()?.applied),
+        healthy: problem.is_none(),
+        problem,
+        hint,
+        content: content.map(|ServerUsage { store, usage }| MemberContentView {
+            store,
+            free_bytes: usage.free_bytes,
+            level: usage.level.name().to_owned(),
+            debt: usage.debt,
+        }),
+    }
+}
+
+fn explain(id: u64, address: &str, problem: ServerProblem) -> (String, String) {
+    match problem {
+        ServerProblem::Diverged => (
+            "has other events than the rest, so its state cannot be trusted".into(),
+            format!(
+                "run `swell cluster remove {id}`, keep its folder for a report of this defect, and join it with an empty one"
+            ),
+        ),
+        ServerProblem::OutOfSpace => ("stepped aside: its disk is full".into(), "free space there; it returns by itself".into()),
+        ServerProblem::Unreachable(cause) => (
+            format!("does not answer: {cause}"),
+            format!("start it, or open the way to {address}; if it is gone for good, run `swell cluster remove {id}`"),
+        ),
+        ServerProblem::Stopping => ("is stopping".into(), "start it again before you stop another".into()),
+        ServerProblem::NoLeader => ("knows no leader".into(), "it needs to reach a majority of the voters".into()),
+        ServerProblem::Behind(entries) => (format!("is {entries} log entries behind"), "wait until it has caught up".into()),
+    }
+}
+
+fn advice(survey: &Survey, tolerance: Option<usize>) -> Option<String> {
+    let voters = survey.servers.in_state(ServerState::Voter);
+    let answering = voters.iter().filter(|voter| survey.reports.get(voter).is_some_and(Result::is_ok)).count();
+    let (all, needed) = (voters.len(), voters.len() / 2 + 1);
+    let level = survey.servers.members.values().map(|server| server.info.feature_levels.max).min()?;
+    Some(match tolerance {
+        None if answering < needed => format!(
+            "This server reaches {answering} of {all} voters, and changes need {needed}; services keep running. Bring the others back. \
+             Only if they are lost for good, stop this server and run `swell cluster recover` on its machine."
+        ),
+        None => {
+            "Enough voters answer, but too few are healthy. An election takes seconds; if this lasts, read their logs.".into()
+        }
+        Some(0) if all == 2 => "With two voters, each is needed. Join a third: `swell cluster token --role server`.".into(),
+        Some(0) if all > 2 => "Each healthy voter is needed now: stop none of them.".into(),
+        _ if level > survey.servers.feature_level => {
+            format!("Once you will not go back to the former version, run `swell cluster raise-feature-level {level}`.")
+        }
+        _ => return None,
+    })
+}

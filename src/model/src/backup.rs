@@ -1,0 +1,141 @@
+//! Backups: the content that they hold, their description, and the cluster's record of them. Knows nothing of files or encryption.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    archive::ArchiveSegment,
+    digest::Digest,
+    event::EventSeq,
+    release::{Artifact, ArtifactUse},
+    repository::Bundle,
+    tables::{Key, ReadTables, Record, Scan, Table, TablesError},
+    units::Timestamp,
+};
+
+/// The moment of a cluster that a backup or a data folder holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveryPoint {
+    /// Time of the last command, by the cluster's clock.
+    pub at: Timestamp,
+    pub generation: u64,
+    /// Index of the last log entry.
+    pub index: u64,
+    pub last_event: EventSeq,
+    /// The chain's hash over all events.
+    pub event_head: Digest,
+    /// Addresses of the servers' APIs, at which the fleet looks for the cluster.
+    pub servers: BTreeMap<u64, String>,
+}
+
+/// The last part of a backup, which vouches for all others.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupManifest {
+    pub point: RecoveryPoint,
+    /// Hash of each section, such as a table of state, by its name.
+    pub sections: BTreeMap<String, Digest>,
+    pub totals: BackupTotals,
+}
+
+impl BackupManifest {
+    /// The name of the backup in the event `backup.created`.
+    pub fn digest(&self) -> Digest {
+        // A struct of plain fields always serializes.
+        Digest::of(&rmp_serde::to_vec_named(self).unwrap_or_default())
+    }
+}
+
+/// Amounts that a backup holds, before compression.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupTotals {
+    pub state_bytes: u64,
+    pub events: u64,
+    /// Ranges of events that are not archived yet and that the server did not have.
+    pub event_gaps: u64,
+    pub objects: u64,
+    pub object_bytes: u64,
+    /// Objects of [`essential_content`] that no server could deliver.
+    pub missing_objects: u64,
+}
+
+/// Record of the cluster's preparations for the loss of its servers. There is one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupStatus {
+    /// Time at which the newest backup was finished.
+    pub created_at: Option<Timestamp>,
+    /// Objects that the newest backup lacks.
+    pub missing_objects: u64,
+    /// Last time at which the seal key left the servers, alone or in a backup.
+    pub seal_key_exported_at: Option<Timestamp>,
+}
+
+impl BackupStatus {
+    /// Reads the record, which is the default one until something is recorded.
+    pub fn load<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
+        Ok(tables.get(&Key::all())?.unwrap_or_default())
+    }
+}
+
+impl Record for BackupStatus {
+    const TABLE: Table = Table::BackupStatus;
+
+    fn key(&self) -> Key {
+        Key::all()
+    }
+}
+
+/// The generation that follows `former`: the time in seconds, so that a second restore of one backup outranks the first, of which the backup
+/// knows nothing.
+pub fn next_generation(former: u64, now: Timestamp) -> u64 {
+    former.saturating_add(1).max(now.0 / 1000)
+}
+
+/// The content without which a cluster cannot go on: bundles of hosted repositories, segments of the archive, and the artifacts that run or
+/// could be rolled back to. The caller adds the segments that other segments list.
+pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, TablesError> {
+    let mut needed = BTreeSet::new();
+    tables.for_each(Scan::all(), |uses: ArtifactUse| needed.extend((uses.needed > 0).then_some(uses.digest)))?;
+    let mut content = BTreeSet::new();
+    tables.for_each(Scan::all(), |artifact: Artifact| {
+        if artifact.deleted_at.is_none() && needed.contains(&artifact.digest) {
+            content.extend([artifact.digest, artifact.manifest]);
+        }
+    })?;
+    tables.for_each(Scan::all(), |bundle: Bundle| content.extend([bundle.digest]))?;
+    tables.for_each(Scan::all(), |segment: ArchiveSegment| content.extend([segment.summary.digest]))?;
+    Ok(content)
+}
+
+/// The artifacts that only retention keeps, and that a backup leaves out.
+pub fn left_out_artifacts<T: ReadTables>(tables: &T) -> Result<Vec<Digest>, TablesError> {
+    let (essential, mut left_out) = (essential_content(tables)?, Vec::new());
+    tables.for_each(Scan::all(), |artifact: Artifact| {
+        left_out.extend((artifact.deleted_at.is_none() && !essential.contains(&artifact.digest)).then_some(artifact.digest));
+    })?;
+    Ok(left_out)
+}
+
+/// The public keys in a file of recipients. None if it holds none, or anything else, such as a secret key, which must not be sent anywhere.
+pub fn recipients_in(text: &str) -> Option<Vec<String>> {
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let keys: Option<Vec<String>> = lines.map(|line| line.starts_with("age1").then(|| line.to_owned())).collect();
+    keys.filter(|keys| !keys.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_restore_of_one_backup_has_the_later_generation_and_no_clock_lowers_it() {
+        assert!(next_generation(1, Timestamp(9000)) > next_generation(1, Timestamp(8000)));
+        assert_eq!(next_generation(50, Timestamp(0)), 51);
+    }
+
+    #[test]
+    fn secret_key_is_no_recipient() {
+        assert_eq!(recipients_in("# ada\nage1pq1a\n\n age1pq1b\n").unwrap(), ["age1pq1a", "age1pq1b"]);
+        assert_eq!((recipients_in("age1pq1a\nAGE-SECRET-KEY-PQ-1A\n"), recipients_in("# nobody")), (None, None));
+    }
+}

@@ -1,0 +1,214 @@
+//! Rules for the copies of content on several servers: their number, their places, and when the store counts as full. Knows nothing of bytes.
+
+use std::{cmp::Reverse, collections::BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::digest::Digest;
+
+/// Copies of each object, where there are as many servers.
+pub const COPIES: usize = 3;
+
+/// Usage of a disk, or of all servers' disks, against the water marks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Level {
+    /// Below both water marks.
+    #[default]
+    Normal,
+    /// At the low mark: artifacts that nothing needs are deleted before their time.
+    Low,
+    /// At the high mark: builds wait; rollouts and rollbacks go on.
+    High,
+}
+
+impl Level {
+    /// The stable name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Normal => "normal",
+            Self::Low => "low-water",
+            Self::High => "high-water",
+        }
+    }
+}
+
+/// Whether a server answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    Answering,
+    /// It may be restarting, so nobody takes its place.
+    Silent,
+    /// Silent for so long that its copies are made again elsewhere.
+    Lost,
+}
+
+/// A server that may keep copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Candidate {
+    pub server: u64,
+    pub is_voter: bool,
+    pub level: Level,
+    pub reach: Reach,
+}
+
+/// The servers that keep copies, as one of them sees it. Readers ask all servers, so no two need to see the same.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Placement(Vec<Candidate>);
+
+impl Placement {
+    /// Takes the members that are not leaving. Learners keep copies only while there are too few voters.
+    pub fn new(mut members: Vec<Candidate>) -> Self {
+        if members.iter().filter(|member| member.is_voter).count() >= COPIES {
+            members.retain(|member| member.is_voter);
+        }
+        Self(members)
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Candidate> {
+        self.0.iter().filter(|candidate| candidate.is_voter)
+    }
+
+    /// Copies on voters that acknowledge an upload. Never more than consensus needs, so content is stored whenever state can change.
+    pub fn quorum(&self) -> usize {
+        self.voters().count().min(COPIES) / 2 + 1
+    }
+
+    /// Counts the voters among `servers`.
+    pub fn voters_among(&self, servers: &BTreeSet<u64>) -> usize {
+        self.voters().filter(|voter| servers.contains(&voter.server)).count()
+    }
+
+    /// The servers in the order in which they get a copy: those with space first, and among equals by rendezvous hashing.
+    pub fn ranked(&self, digest: Digest) -> Vec<Candidate> {
+        let mut ranked = self.0.clone();
+        ranked.sort_by_cached_key(|one| (one.reach == Reach::Lost, !one.is_voter, one.level, Reverse(score(digest, one.server))));
+        ranked
+    }
+
+    /// Counts the copies that an object on `holders` lacks.
+    pub fn missing(&self, holders: &BTreeSet<u64>) -> usize {
+        self.0.len().min(COPIES).saturating_sub(self.0.iter().filter(|one| holders.contains(&one.server)).count())
+    }
+
+    /// The servers that should get the missing copies and can take them now.
+    pub fn repairs(&self, digest: Digest, holders: &BTreeSet<u64>) -> Vec<u64> {
+        let next = self.ranked(digest).into_iter().filter(|one| !holders.contains(&one.server)).take(self.missing(holders));
+        next.filter(|one| one.reach == Reach::Answering && one.level < Level::High).map(|one| one.server).collect()
+    }
+
+    /// Whether `server` may drop its copy. The hash alone decides, on which all agree: the three best holders never drop theirs.
+    pub fn is_surplus(&self, digest: Digest, holders: &BTreeSet<u64>, server: u64) -> bool {
+        let is_better =
+            |voter: &&Candidate| holders.contains(&voter.server) && score(digest, voter.server) > score(digest, server);
+        self.voters().filter(is_better).count() >= COPIES
+    }
+
+    /// The level of the emptiest quorum, so that one full disk stops no build. `None` while too few voters answer.
+    pub fn level(&self) -> Option<Level> {
+        let mut levels: Vec<Level> =
+            self.voters().filter(|voter| voter.reach == Reach::Answering).map(|voter| voter.level).collect();
+        levels.sort_unstable();
+        levels.get(self.quorum() - 1).copied()
+    }
+}
+
+/// The weight of rendezvous hashing. Servers of different versions must compute the same.
+fn score(digest: Digest, server: u64) -> Digest {
+    Digest::of(&[&digest.0[..], &server.to_be_bytes()[..]].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*, sample::select};
+
+    use super::*;
+
+    fn voter(server: u64) -> Candidate {
+        Candidate { server, is_voter: true, level: Level::Normal, reach: Reach::Answering }
+    }
+
+    fn voters(count: u64) -> Placement {
+        Placement::new((0..count).map(voter).collect())
+    }
+
+    fn placements() -> impl Strategy<Value = Placement> {
+        let levels = select(vec![Level::Normal, Level::Low, Level::High]);
+        let reaches = select(vec![Reach::Answering, Reach::Silent, Reach::Lost]);
+        vec((prop::bool::weighted(0.8), levels, reaches), 1..8).prop_map(|members| {
+            let numbered = members.into_iter().zip(0..);
+            Placement::new(
+                numbered.map(|((is_voter, level, reach), server)| Candidate { server, is_voter, level, reach }).collect(),
+            )
+        })
+    }
+
+    #[test]
+    fn quorum_is_a_majority_of_the_copies_on_voters() {
+        assert_eq!([1, 2, 3, 5].map(|count| voters(count).quorum()), [1, 2, 2, 2]);
+        let growing = Placement::new(vec![voter(0), Candidate { is_voter: false, ..voter(1) }]);
+        assert_eq!((growing.quorum(), growing.voters_among(&[1].into())), (1, 0));
+        assert_eq!(growing.repairs(Digest::of(b"a"), &[0].into()), [1]);
+    }
+
+    #[test]
+    fn store_is_full_when_no_quorum_has_space() {
+        let full = |server| Candidate { level: Level::High, ..voter(server) };
+        let silent = |server| Candidate { reach: Reach::Silent, ..voter(server) };
+        assert_eq!(Placement::new(vec![full(0), voter(1), voter(2)]).level(), Some(Level::Normal));
+        assert_eq!(Placement::new(vec![full(0), silent(1), voter(2)]).level(), Some(Level::High));
+        assert_eq!(Placement::new(vec![silent(0), silent(1), voter(2)]).level(), None);
+    }
+
+    #[test]
+    fn place_of_a_server_is_taken_when_it_is_lost_or_short_of_space() {
+        let digest = Digest::of(b"a");
+        let ranked = voters(4).ranked(digest);
+        let repairs = |first| {
+            Placement::new(vec![first, ranked[1], ranked[2], ranked[3]])
+                .repairs(digest, &[ranked[1].server, ranked[2].server].into())
+        };
+        assert_eq!(repairs(ranked[0]), [ranked[0].server]);
+        assert!(repairs(Candidate { reach: Reach::Silent, ..ranked[0] }).is_empty());
+        assert_eq!(repairs(Candidate { reach: Reach::Lost, ..ranked[0] }), [ranked[3].server]);
+        assert_eq!(repairs(Candidate { level: Level::Low, ..ranked[0] }), [ranked[3].server]);
+    }
+
+    #[test]
+    fn copies_spread_evenly() {
+        let mut copies = [0; 5];
+        for number in 0..1000_u32 {
+            for server in voters(5).repairs(Digest::of(&number.to_be_bytes()), &BTreeSet::new()) {
+                copies[server as usize] += 1;
+            }
+        }
+        assert!(copies.iter().all(|count| (540..660).contains(count)), "{copies:?}");
+    }
+
+    proptest! {
+        #[test]
+        fn new_server_keeps_the_order_of_the_others(digest in any::<[u8; 32]>(), count in 1..8_u64) {
+            let mut grown = voters(count + 1).ranked(Digest(digest));
+            grown.retain(|one| one.server != count);
+            prop_assert_eq!(grown, voters(count).ranked(Digest(digest)));
+        }
+
+        #[test]
+        fn one_repair_is_enough_and_makes_no_surplus(placement in placements(), digest in any::<[u8; 32]>(), held in vec(0..7_u64, 1..3)) {
+            let (digest, mut holders) = (Digest(digest), BTreeSet::from_iter(held));
+            let (missing, repairs) = (placement.missing(&holders), placement.repairs(digest, &holders));
+            holders.extend(&repairs);
+            prop_assert_eq!(placement.missing(&holders) + repairs.len(), missing);
+            prop_assert!(placement.repairs(digest, &holders).is_empty());
+            prop_assert!(placement.0.iter().all(|one| !holders.contains(&one.server) || !placement.is_surplus(digest, &holders, one.server)));
+        }
+
+        #[test]
+        fn three_copies_stay_whatever_each_holder_believes(views in vec(placements(), 7), digest in any::<[u8; 32]>(), held in vec(0..7_u64, 1..12)) {
+            let (digest, holders) = (Digest(digest), BTreeSet::from_iter(held));
+            let kept = holders.iter().filter(|server| !views[**server as usize].is_surplus(digest, &holders, **server));
+            prop_assert!(kept.count() >= holders.len().min(COPIES));
+            let agreed = holders.iter().filter(|server| !voters(7).is_surplus(digest, &holders, **server));
+            prop_assert_eq!(agreed.count(), holders.len().min(COPIES));
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Applies commands on identities.
+
+use super::{
+    action::IdentityAction,
+    authority::{AUTHORITIES_KEPT, Authority},
+    join::{Join, Joiner},
+    messages::certificate_lifetime,
+    rejection::IdentityRejection,
+};
+use crate::{
+    apply::context::{Context, invalid},
+    digest::Digest,
+    event::{DataKey, EventKind, Subject},
+    fleet::join_apply::check_property,
+    principal::Role,
+    rejection::RuleError,
+    server::{ServerRejection, Servers, apply::admit},
+    tables::Tables,
+    token::{
+        Credential, Grant, JoinTerms, RENEWAL_GRACE,
+        apply::{LISTED_MAX, create, extend, unrevoked},
+    },
+    units::Millis,
+};
+
+/// The name under which join tokens are listed.
+const JOIN_TOKEN_NAME: &str = "join";
+
+pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &IdentityAction) -> Result<Subject, RuleError> {
+    if let Some(own) = context.origin.and_then(|origin| origin.token) {
+        unrevoked(context, own)?;
+    }
+    match action {
+        IdentityAction::SetAuthority { authority, why } => set_authority(context, authority, why.as_ref()),
+        IdentityAction::SetServerKey { server, key } => set_server_key(context, *server, *key),
+        IdentityAction::CreateJoinToken { hash, role, terms, lifetime, why } => {
+            check_terms(*role, terms)?;
+            create(context, *hash, &Grant::new(*role, JOIN_TOKEN_NAME), Credential::Join(terms.clone()), *lifetime, why.as_ref())
+        }
+        IdentityAction::Join { token, key, applicant, peer } => {
+            let mut token = unrevoked(context, *token)?;
+            let join = Join { token: &token, key: *key, applicant, peer: *peer };
+            let subject = match join.check(context.tables, context.wall, context.cluster.clock.uptime)? {
+                None => return Ok(Subject::Cluster),
+                Some(Joiner::Machine(grant)) => {
+                    create(context, *key, &grant, Credential::Key, certificate_lifetime(grant.role), None)?
+                }
+                Some(Joiner::Server(info)) => {
+                    let server = admit(context, info)?;
+                    set_server_key(context, server, *key)?
+                }
+            };
+            if let Credential::Join(terms) = &mut token.credential {
+                terms.uses_left = terms.uses_left.saturating_sub(1);
+            }
+            context.tables.put(&token)?;
+            Ok(subject)
+        }
+        IdentityAction::Renew { token } => {
+            let before = unrevoked(context, *token)?;
+            if before.credential != Credential::Key {
+                return Err(invalid("token", "only certificates renew themselves"));
+            }
+            if before.has_lapsed(context.cluster.clock.uptime) {
+                return Err(IdentityRejection::Lapsed(*token).into());
+            }
+            let lifetime = certificate_lifetime(before.grant.role);
+            extend(context, before, lifetime)?;
+            Ok(Subject::Token(*token))
+        }
+    }
+}
+
+fn set_authority<T: Tables>(
+    context: &mut Context<'_, T>,
+    authority: &Authority,
+    why: Option<&String>,
+) -> Result<Subject, RuleError> {
+    let (before, uptime) = (Authority::read(context.tables)?, context.cluster.clock.uptime);
+    if authority.number != before.as_ref().map_or(1, |before| before.number + 1) {
+        return Err(IdentityRejection::AuthorityChanged.into());
+    }
+    let former = before.as_ref().map_or_else(|| "none".to_owned(), |before| before.hash.to_string());
+    let mut replaced_at = before.map(|before| [vec![uptime], before.replaced_at].concat()).unwrap_or_default();
+    if let Some(dropped) = replaced_at.get(AUTHORITIES_KEPT - 1) {
+        let needed_until = dropped.0 + certificate_lifetime(Role::Agent).0 + RENEWAL_GRACE.0;
+        if uptime.0 < needed_until {
+            return Err(IdentityRejection::RotatedTooOften { wait: Millis(needed_until - uptime.0) }.into());
+        }
+        replaced_at.pop();
+    }
+    context.tables.put(&Authority { replaced_at, ..authority.clone() })?;
+    let event = context.event(Subject::Cluster, EventKind::ClusterCaCreated).moved(former, authority.hash);
+    event.data(DataKey::Count, authority.number).why_given(why);
+    Ok(Subject::Cluster)
+}
+
+fn set_server_key<T: Tables>(context: &mut Context<'_, T>, server: u64, key: Digest) -> Result<Subject, RuleError> {
+    let mut servers = Servers::load(context.tables)?;
+    servers.members.get_mut(&server).ok_or_else(|| ServerRejection::Unknown(server.to_string()))?.key = Some(key);
+    context.tables.put(&servers)?;
+    Ok(Subject::Cluster)
+}
+
+fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
+    let JoinTerms { uses_left, regions, zones, labels, addresses, environments } = terms;
+    if !Role::JOINING.contains(&role) {
+        return Err(invalid("role", "only servers, agents, runners and gateways join; `swell token create` is for people"));
+    }
+    if *uses_left == 0 {
+        return Err(invalid("uses", "there must be one at least"));
+    }
+    if environments.as_ref().is_some_and(|listed| role != Role::Gateway || !(1..=LISTED_MAX).contains(&listed.len())) {
+        return Err(invalid("environments", format!("only tokens of gateways name them, between 1 and {LISTED_MAX}")));
+    }
+    let counts = [regions.len(), zones.len(), labels.len(), labels.values().flatten().count(), addresses.len()];
+    if counts.into_iter().any(|count| count > if role == Role::Agent { LISTED_MAX } else { 0 }) {
+        return Err(invalid(
+            "join token",
+            format!("only those of agents name regions, zones, labels and addresses, up to {LISTED_MAX} of each"),
+        ));
+    }
+    let values = labels.values().flatten().filter(|value| !value.is_empty());
+    regions
+        .iter()
+        .chain(zones)
+        .chain(labels.keys())
+        .chain(values)
+        .try_for_each(|text| check_property("region, zone or label", text))
+}

@@ -1,0 +1,66 @@
+//! Decides whether the other side of the peer port is a server of this cluster. Reads no clock and needs no leader, so servers find each
+//! other however long they were off, and with state that lags or is empty.
+
+use super::messages::Claims;
+use crate::{
+    check::{Check, is_enforced},
+    digest::Digest,
+    principal::Role,
+    server::Servers,
+    token::Denial,
+};
+
+/// Reason for which a server does not speak to the holder of a certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum PeerRefusal {
+    #[error("the certificate does not belong to this cluster; check the addresses, or join with an empty data folder")]
+    Foreign,
+    #[error("the certificate has the role {0}, and the peer port is for servers; use the API port")]
+    Role(Role),
+    #[error(
+        "server {server} is of generation {theirs}, not {own}: the cluster was restored or recovered; a server of the earlier generation must join again with an empty data folder"
+    )]
+    Generation { server: u64, theirs: u64, own: u64 },
+    #[error("server {0} was removed from the cluster; it can join again with an empty data folder")]
+    Removed(u64),
+    #[error("server {0} has another key; if somebody else has the key of the CA, run `swell cluster ca rotate`")]
+    OtherKey(u64),
+}
+
+impl PeerRefusal {
+    /// The reason as the event has it.
+    pub fn denial(self) -> Denial {
+        match self {
+            Self::Foreign => Denial::UnknownCertificate,
+            Self::Role(_) | Self::OtherKey(_) => Denial::Forbidden,
+            Self::Generation { .. } => Denial::OtherGeneration,
+            Self::Removed(_) => Denial::TokenRevoked,
+        }
+    }
+}
+
+/// The id of the server that proved `key`. `is_signed`: whether its certificate is from the newest CA known here, or from a successor.
+/// A member that missed a rotation is known by its key, and one that joined while this server was away by the signature.
+///
+/// # Errors
+/// When it is no server of this cluster and `generation`.
+pub fn identify(
+    servers: &Servers,
+    generation: u64,
+    claims: &Claims,
+    key: Digest,
+    is_signed: impl FnOnce() -> bool,
+) -> Result<u64, PeerRefusal> {
+    let server = claims.server().ok_or(PeerRefusal::Role(claims.role))?;
+    let is_known = servers.with_key(key) == Some(server) && is_enforced(Check::KnownServerKey);
+    if !is_known && !is_signed() {
+        return Err(PeerRefusal::Foreign);
+    }
+    if claims.generation != generation {
+        return Err(PeerRefusal::Generation { server, theirs: claims.generation, own: generation });
+    }
+    if servers.members.get(&server).and_then(|member| member.key).is_some_and(|recorded| recorded != key) {
+        return Err(PeerRefusal::OtherKey(server));
+    }
+    if servers.is_removed(server) && is_enforced(Check::RemovedServer) { Err(PeerRefusal::Removed(server)) } else { Ok(server) }
+}

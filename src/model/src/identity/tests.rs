@@ -1,0 +1,151 @@
+//! Joining, renewal and the CA.
+
+use super::{
+    peer::{PeerRefusal, identify},
+    testing::{DAY, agent, hash, id, join, join_token, set_authority, uses},
+    *,
+};
+use crate::{
+    apply::testing::{World, server_info},
+    ids::TokenId,
+    principal::Role,
+    server::{ServerAction, Servers},
+    token::{
+        Denial, Grant, JoinTerms, TokenAction, next_machine_expiry,
+        proof::{Finding, Proof, Usage},
+    },
+};
+
+fn denial(world: &World, proof: Proof, usage: Usage) -> Option<Denial> {
+    match proof.check(&world.tables, usage, world.now).unwrap() {
+        Finding::Valid(_) => None,
+        Finding::Denied(_, denial) => Some(denial),
+        Finding::Unknown => Some(Denial::UnknownToken),
+    }
+}
+
+/// A cluster that the agent `web` has joined with key 10. The join token 1 has one use left.
+fn joined() -> World {
+    let mut world = World::new();
+    world.ok(join_token(1, Role::Agent, uses(2)));
+    world.ok(join(1, 10, agent("web")));
+    world
+}
+
+#[test]
+fn repeated_join_costs_no_use_and_name_is_free_only_after_revocation() {
+    let mut world = joined();
+    assert!(world.ok(join(1, 10, agent("web"))).events.is_empty());
+    assert_eq!(world.refused(join(1, 10, agent("other"))), "key_used");
+    assert_eq!(world.refused(join(1, 11, agent("web"))), "name_taken");
+    assert_eq!(world.refused(join(1, 11, agent("no\0name"))), "invalid");
+    world.ok(TokenAction::Revoke { token: id(10), why: None });
+    assert_eq!(world.refused(join(1, 10, agent("web"))), "key_used");
+    world.ok(join(1, 11, agent("web")));
+    assert_eq!(world.refused(join(1, 12, agent("db"))), "join_token_used_up");
+    assert_eq!(world.refused(join(11, 12, agent("db"))), "not_found");
+    world.wall_offset = DAY.0 as i64;
+    assert_eq!(world.refused(join(1, 12, agent("db"))), "join_token_expired");
+    world.ok(join(1, 11, agent("web")));
+    world.ok(TokenAction::Revoke { token: id(1), why: None });
+    assert_eq!(world.refused(join(1, 11, agent("web"))), "token_revoked");
+}
+
+#[test]
+fn joiner_claims_only_what_its_token_allows() {
+    let mut world = World::new();
+    let labels = [("role", "web"), ("rack", "*")].map(|(name, value)| (name.to_owned(), [value.to_owned()].into())).into();
+    let terms = JoinTerms { labels, zones: ["a".to_owned()].into(), ..uses(9) };
+    world.ok(join_token(1, Role::Agent, terms.clone()));
+    world.ok(join_token(2, Role::Agent, JoinTerms { addresses: [[192, 0, 2, 7].into()].into(), ..terms.clone() }));
+    let claims = [
+        (1, "a", "role", "web", 1, true),
+        (1, "a", "rack", "7", 1, true),
+        (2, "a", "role", "web", 7, true),
+        (1, "default", "role", "web", 1, false),
+        (1, "a", "role", "db", 1, false),
+        (1, "a", "tier", "web", 1, false),
+        (1, "a", "role", "web", 7, false),
+        (2, "a", "role", "web", 1, false),
+    ];
+    for (key, (token, zone, label, value, host, is_allowed)) in (10..).zip(claims) {
+        let (labels, address) = ([(label.to_owned(), value.to_owned())].into(), Some([192_u8, 0, 2, host].into()));
+        let applicant =
+            Applicant::Agent { name: format!("web-{key}"), region: None, zone: Some(zone.to_owned()), labels, address };
+        let refused = world.try_apply(join(token, key, applicant)).err().map(|rejection| rejection.code());
+        assert_eq!(refused, (!is_allowed).then_some("not_granted"), "{key}");
+    }
+    assert_eq!(world.refused(join(1, 30, Applicant::Server(server_info(2).into()))), "not_granted");
+    for (role, terms) in [(Role::Admin, uses(1)), (Role::System, uses(1)), (Role::Agent, uses(0)), (Role::Runner, terms)] {
+        assert_eq!(world.refused(join_token(3, role, terms)), "invalid");
+    }
+}
+
+#[test]
+fn each_credential_proves_only_its_own_kind_of_request() {
+    let mut world = joined();
+    assert_eq!(next_machine_expiry(&world.tables, world.now).unwrap(), None, "nobody is asked to renew these");
+    world.ok(TokenAction::Create { hash: hash(2), grant: Grant::new(Role::Runner, "r1").into(), lifetime: DAY, why: None });
+    let local = |secret| Proof::Secret(hash(secret), [127, 0, 0, 1].into());
+    let denials = |proof| [Usage::Join, Usage::Renewal, Usage::Other].map(|usage| denial(&world, proof, usage));
+    let forbidden = Some(Denial::Forbidden);
+    assert_eq!(denials(local(1)), [None, forbidden, forbidden]);
+    assert_eq!(denials(local(2)), [forbidden, forbidden, None]);
+    assert_eq!(denials(Proof::Secret(hash(2), [192, 0, 2, 1].into()))[2], Some(Denial::CertificateNeeded));
+    assert_eq!(denials(Proof::Key(hash(10))), [forbidden, None, None]);
+    assert_eq!(denials(local(10)), [Some(Denial::UnknownToken); 3], "a public key is no secret");
+    assert_eq!(world.refused(IdentityAction::Renew { token: id(2) }), "invalid");
+    assert_eq!(TokenId::of_serial(&hex::encode_upper(id(10).serial(7))), Some(id(10)));
+}
+
+#[test]
+fn expired_key_renews_for_90_days_then_needs_an_administrator_and_then_is_forgotten() {
+    let (mut world, renew) = (joined(), || IdentityAction::Renew { token: id(10) });
+    let after = |world: &mut World, days: u64| {
+        world.now.0 += days * DAY.0;
+        let number = world.now.0;
+        world.ok(join_token(number, Role::Agent, uses(1)));
+        world.ok(join(number, number + 1, agent(&format!("web-{number}"))));
+        denial(world, Proof::Key(hash(10)), Usage::Other)
+    };
+    assert_eq!(after(&mut world, 29), None);
+    assert_eq!(after(&mut world, 90), Some(Denial::CertificateExpired));
+    assert!(world.ok(renew()).events.is_empty());
+    assert_eq!(after(&mut world, 0), None);
+    after(&mut world, 120);
+    assert_eq!(world.refused(renew()), "certificate_lapsed");
+    world.ok(TokenAction::Renew { token: id(10), lifetime: None, why: None });
+    world.ok(renew());
+    assert_eq!(after(&mut world, 149), Some(Denial::CertificateExpired));
+    assert_eq!(after(&mut world, 1), Some(Denial::UnknownToken));
+}
+
+#[test]
+fn rotation_is_refused_while_it_would_strand_a_machine_that_may_renew() {
+    let mut world = World::new();
+    for number in 1..=6 {
+        world.ok(set_authority(number));
+    }
+    assert_eq!(world.refused(set_authority(6)), "ca_changed");
+    world.now.0 += 119 * DAY.0;
+    assert_eq!(world.refused(set_authority(7)), "rotated_too_often");
+    world.now.0 += DAY.0;
+    world.ok(set_authority(7));
+    assert_eq!(Authority::read(&world.tables).unwrap().unwrap().replaced_at.len(), AUTHORITIES_KEPT - 1);
+}
+
+#[test]
+fn server_joins_once_and_is_known_by_its_key_or_by_the_signature() {
+    let mut world = World::new();
+    world.ok(ServerAction::Found { server: 1, info: server_info(1).into() });
+    world.ok(join_token(1, Role::Server, uses(1)));
+    for _ in 0..2 {
+        world.ok(join(1, 10, Applicant::Server(server_info(2).into())));
+    }
+    let servers = Servers::load(&world.tables).unwrap();
+    let found =
+        |server, generation, is_signed| identify(&servers, 5, &Claims::of_server(server, generation), hash(10), || is_signed);
+    assert_eq!([found(2, 5, false), found(3, 5, true), found(1, 5, false)], [Ok(2), Ok(3), Err(PeerRefusal::Foreign)]);
+    assert_eq!(identify(&servers, 5, &Claims::of_server(2, 5), hash(11), || true), Err(PeerRefusal::OtherKey(2)));
+    assert_eq!(found(2, 4, true), Err(PeerRefusal::Generation { server: 2, theirs: 4, own: 5 }));
+}

@@ -1,0 +1,73 @@
+//! Judges servers by what they report when asked. Nothing of it is stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::state::Servers;
+use crate::digest::Digest;
+
+/// Log entries by which a server may trail the foremost and count as caught up: a fraction of a second under full load.
+const LAG_ENTRIES_MAX: u64 = 1000;
+
+/// The answer of a server that is asked how it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerReport {
+    /// Last log index that it has applied. None until it has applied its own joining.
+    pub applied: Option<u64>,
+    /// Whether it leads a majority, or hears from a leader.
+    pub is_in_touch: bool,
+    pub is_stopping: bool,
+}
+
+/// Reason for which the cluster cannot count on a server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ServerProblem {
+    Diverged,
+    OutOfSpace,
+    /// It did not answer, for this cause.
+    Unreachable(String),
+    Stopping,
+    NoLeader,
+    /// It has yet to apply so many entries.
+    Behind(u64),
+}
+
+/// The members, and the report of each or the cause for which there is none.
+#[derive(Debug, Clone)]
+pub struct Survey {
+    pub servers: Servers,
+    pub reports: BTreeMap<u64, Result<ServerReport, String>>,
+}
+
+impl Survey {
+    /// The gravest problem of `server`, unless it is healthy.
+    pub fn problem(&self, server: u64) -> Option<ServerProblem> {
+        let foremost = self.reports.values().flatten().filter_map(|report| report.applied).max().unwrap_or_default();
+        match (self.servers.members.get(&server)?, self.reports.get(&server)?) {
+            (member, _) if member.has_diverged => Some(ServerProblem::Diverged),
+            (member, _) if member.is_out_of_space => Some(ServerProblem::OutOfSpace),
+            (_, Err(cause)) => Some(ServerProblem::Unreachable(cause.clone())),
+            (_, Ok(report)) if report.is_stopping => Some(ServerProblem::Stopping),
+            (_, Ok(report)) if !report.is_in_touch => Some(ServerProblem::NoLeader),
+            (_, Ok(report)) => {
+                let lag = foremost - report.applied.unwrap_or_default();
+                (report.applied.is_none() || lag > LAG_ENTRIES_MAX).then_some(ServerProblem::Behind(lag))
+            }
+        }
+    }
+
+    /// The members without a problem.
+    pub fn healthy(&self) -> BTreeSet<u64> {
+        self.reports.keys().copied().filter(|server| self.problem(*server).is_none()).collect()
+    }
+}
+
+/// The servers whose head of the event chain, at one and the same event, is not that of most; in a tie, not that of `leader`. Nobody is
+/// blamed while those of all `members` that did not answer could turn the count.
+pub fn diverged(heads: &BTreeMap<u64, Digest>, members: usize, leader: u64) -> Vec<u64> {
+    let holders = |head: &Digest| heads.values().filter(|other| *other == head).count();
+    let common = heads.iter().max_by_key(|(server, head)| (holders(head), **server == leader)).map(|(_, head)| head);
+    let Some(common) = common.filter(|head| holders(head) > members / 2 || heads.len() == members) else { return Vec::new() };
+    heads.iter().filter(|(_, head)| *head != common).map(|(server, _)| *server).collect()
+}

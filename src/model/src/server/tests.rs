@@ -1,0 +1,208 @@
+//! The rules of servers: each refusal, and that no order of requests and steps loses the majority.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+
+use super::{
+    apply::admit,
+    decide::{MembershipStep, RaftMembers, needs_health, next_step},
+    feature_level::check_needed,
+    health::{ServerProblem, ServerReport, Survey, diverged},
+    majority::successor,
+    *,
+};
+use crate::{
+    apply::{
+        context::Context,
+        testing::{World, name, server_info},
+    },
+    cluster::Cluster,
+    digest::Digest,
+    event::EventSeq,
+    rejection::RuleError,
+};
+
+fn servers(world: &World) -> Servers {
+    Servers::load(&world.tables).unwrap()
+}
+
+fn join(world: &mut World, info: &ServerInfo) -> Result<u64, &'static str> {
+    let command = world.command(ServerAction::Promote { server: 0 });
+    admit(&mut Context::new(&mut world.tables, Cluster::default(), &command, EventSeq::default()), info).map_err(|error| {
+        match error {
+            RuleError::Rejected(rejection) => rejection.code(),
+            RuleError::Tables(error) => panic!("{error}"),
+        }
+    })
+}
+
+fn with_voters(count: u64) -> World {
+    let mut world = World::new();
+    world.ok(ServerAction::Found { server: 1, info: server_info(1).into() });
+    for number in 2..=count {
+        let server = join(&mut world, &server_info(number)).unwrap();
+        world.ok(ServerAction::Promote { server });
+    }
+    world
+}
+
+fn remove(server: u64, healthy: &[u64], force: bool) -> ServerAction {
+    ServerAction::Remove { server, healthy: healthy.iter().copied().collect(), force }
+}
+
+#[test]
+fn id_of_a_removed_server_never_returns() {
+    let mut world = with_voters(3);
+    assert_eq!(world.refused(ServerAction::FinishRemoval { server: 3 }), "illegal_transition");
+    world.ok(remove(3, &[1, 2], false));
+    assert_eq!(world.refused(ServerAction::Promote { server: 3 }), "illegal_transition");
+    world.ok(ServerAction::FinishRemoval { server: 3 });
+    assert!(servers(&world).is_removed(3) && !servers(&world).is_removed(4));
+    assert_eq!(join(&mut world, &server_info(3)), Ok(4));
+    assert_eq!(world.refused(ServerAction::Announce { server: 3, info: server_info(9).into() }), "not_found");
+    assert_eq!(world.refused(ServerAction::Found { server: 3, info: server_info(9).into() }), "not_found");
+    world.ok(ServerAction::Found { server: 5, info: server_info(1).into() });
+    assert!((1..=4).all(|server| servers(&world).is_removed(server)));
+}
+
+#[test]
+fn joiner_that_does_not_fit_is_refused() {
+    let mut world = with_voters(2);
+    for (info, code) in [
+        (ServerInfo { name: name("server-1"), ..server_info(3) }, "exists"),
+        (ServerInfo { name: name("other"), ..server_info(2) }, "exists"),
+        (ServerInfo { name: name("2"), ..server_info(3) }, "invalid"),
+        (ServerInfo { api_address: "a/b:1".into(), ..server_info(3) }, "invalid"),
+        (ServerInfo { version: "\u{1b}".into(), ..server_info(3) }, "invalid"),
+        (ServerInfo { peer_address: "127.0.0.1:7401".into(), ..server_info(3) }, "unreachable_address"),
+        (ServerInfo { feature_levels: FeatureLevels { min: 7, max: 8 }, ..server_info(3) }, "feature_level"),
+    ] {
+        assert_eq!(join(&mut world, &info), Err(code), "{info:?}");
+    }
+    assert_eq!(join(&mut with_voters(9), &server_info(10)), Err("too_many_servers"));
+}
+
+#[test]
+fn removal_that_loses_the_majority_takes_force_and_the_last_voter_stays() {
+    let mut world = with_voters(3);
+    assert_eq!(world.refused(remove(2, &[1, 2], false)), "majority_at_risk");
+    world.ok(remove(2, &[1, 2], true));
+    world.ok(remove(3, &[1, 2], false));
+    assert_eq!(world.refused(remove(1, &[1, 2, 3], true)), "last_voter");
+}
+
+#[test]
+fn of_disks_that_fill_together_only_a_minority_steps_aside() {
+    let mut world = with_voters(3);
+    let aside = |server, has_stopped| ServerAction::StepAside { server, healthy: [1, 2, 3].into(), has_stopped };
+    world.ok(aside(1, false));
+    assert_eq!(world.refused(aside(2, false)), "majority_at_risk");
+    world.ok(ServerAction::Announce { server: 1, info: server_info(1).into() });
+    world.ok(aside(2, false));
+    world.ok(aside(3, true));
+}
+
+#[test]
+fn feature_level_rises_once_all_support_it_and_then_keeps_older_programs_out() {
+    let (mut world, level) = (with_voters(2), FeatureLevels::SUPPORTED.max + 1);
+    for server in [1, 2] {
+        assert_eq!(world.refused(ServerAction::RaiseFeatureLevel { level }), "feature_level");
+        let info = ServerInfo { feature_levels: FeatureLevels { min: 1, max: level }, ..server_info(server) };
+        assert_eq!(world.ok(ServerAction::Announce { server, info: info.into() }).events.len(), 1);
+    }
+    assert!(check_needed(level, || servers(&world).feature_level).is_err());
+    world.ok(ServerAction::RaiseFeatureLevel { level });
+    assert!(check_needed(level, || servers(&world).feature_level).is_ok());
+    assert_eq!(world.refused(ServerAction::RaiseFeatureLevel { level: level - 1 }), "feature_level");
+    assert_eq!(world.refused(ServerAction::Announce { server: 1, info: server_info(1).into() }), "feature_level");
+    assert_eq!(join(&mut world, &server_info(3)), Err("feature_level"));
+}
+
+#[test]
+fn server_is_healthy_only_if_it_answers_follows_and_has_caught_up() {
+    let at = |applied| ServerReport { applied, is_in_touch: true, is_stopping: false };
+    for (report, problem) in [
+        (Ok(at(Some(4000))), None),
+        (Ok(at(Some(3999))), Some(ServerProblem::Behind(1001))),
+        (Ok(at(None)), Some(ServerProblem::Behind(5000))),
+        (Ok(ServerReport { is_in_touch: false, ..at(Some(5000)) }), Some(ServerProblem::NoLeader)),
+        (Ok(ServerReport { is_stopping: true, ..at(Some(5000)) }), Some(ServerProblem::Stopping)),
+        (Err("off".to_owned()), Some(ServerProblem::Unreachable("off".to_owned()))),
+    ] {
+        let survey = Survey { servers: servers(&with_voters(2)), reports: [(1, Ok(at(Some(5000)))), (2, report)].into() };
+        assert_eq!(survey.healthy().contains(&2), problem.is_none());
+        assert_eq!(survey.problem(2), problem);
+    }
+}
+
+#[test]
+fn minority_is_blamed_for_another_chain_also_when_it_leads() {
+    let heads = |heads: &[u8]| (1..).zip(heads.iter().map(|head| Digest::of(&[*head]))).collect::<BTreeMap<u64, _>>();
+    assert_eq!(diverged(&heads(b"abb"), 3, 1), [1]);
+    assert_eq!(diverged(&heads(b"ab"), 2, 1), [2]);
+    assert!(diverged(&heads(b"ab"), 3, 1).is_empty() && diverged(&heads(b"aaa"), 3, 1).is_empty());
+}
+
+/// Takes the leader's next step, if one is due.
+fn step(world: &mut World, raft: &mut RaftMembers, healthy: &BTreeSet<u64>) -> bool {
+    let (servers, nobody) = (servers(world), BTreeSet::new());
+    let Some(step) = next_step(&servers, raft, if needs_health(&servers, raft.leader) { healthy } else { &nobody }) else {
+        return false;
+    };
+    match step {
+        MembershipStep::AddLearner { server, address } => assert!(raft.addresses.insert(server, address).is_none()),
+        MembershipStep::SetAddress { server, address } => assert!(raft.addresses.insert(server, address).is_some()),
+        MembershipStep::Promote(server) => assert!(healthy.contains(&server) && raft.voters.insert(server)),
+        MembershipStep::Remove(server) => {
+            raft.addresses.remove(&server).unwrap();
+            raft.voters.remove(&server);
+        }
+        MembershipStep::TransferLeadership(server) => raft.leader = server,
+        MembershipStep::Record(action) => drop(world.ok(action)),
+    }
+    assert!(2 * (&raft.voters & healthy).len() > raft.voters.len(), "no majority: {raft:?}");
+    assert!((&raft.voters & healthy).contains(&raft.leader), "unfit leader: {raft:?}");
+    true
+}
+
+proptest! {
+    #[test]
+    fn requests_without_force_keep_a_healthy_majority_and_raft_comes_to_follow_state(
+        voters in 1..=7_u64,
+        dead in prop::collection::btree_set(2..12_u64, 0..5),
+        requests in prop::collection::vec((0..7, 1..12_u64), 0..60),
+    ) {
+        let healthy: BTreeSet<u64> = (1..100).filter(|server| !dead.contains(server)).collect();
+        prop_assume!(2 * healthy.range(..=voters).count() as u64 > voters);
+        let mut world = with_voters(voters);
+        let addresses = |world: &World| -> BTreeMap<u64, String> {
+            servers(world).members.into_iter().map(|(id, server)| (id, server.info.peer_address)).collect()
+        };
+        let mut raft = RaftMembers { leader: 1, addresses: addresses(&world), voters: (1..=voters).collect() };
+        for (fresh, (kind, server)) in (100..).zip(requests) {
+            let action = match kind {
+                0 | 1 => ServerAction::Remove { server, healthy: healthy.clone(), force: false },
+                2 => ServerAction::Announce { server, info: server_info(fresh).into() },
+                3 => {
+                    join(&mut world, &server_info(fresh)).ok();
+                    continue;
+                }
+                _ => {
+                    raft.leader = successor(&servers(&world), raft.leader, Some(server), &healthy).unwrap_or(raft.leader);
+                    step(&mut world, &mut raft, &healthy);
+                    continue;
+                }
+            };
+            let command = world.command(action);
+            world.propose(command).ok();
+        }
+        prop_assert!((0..100).any(|_| !step(&mut world, &mut raft, &healthy)));
+        prop_assert_eq!(raft.addresses, addresses(&world));
+        prop_assert_eq!(raft.voters, servers(&world).in_state(ServerState::Voter));
+        prop_assert!(servers(&world).in_state(ServerState::Leaving).is_empty());
+        prop_assert!(servers(&world).in_state(ServerState::Learner).is_disjoint(&healthy));
+    }
+}

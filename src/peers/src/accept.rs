@@ -1,0 +1,146 @@
+//! Connections from other servers. Anybody may connect, so what happens before a certificate is accepted has bounds of its own.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    convert::Infallible,
+    io,
+    sync::{Arc, PoisonError, RwLock},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use http_body_util::{Either, Full};
+use hyper::{Request, Response, StatusCode, body::Incoming, server::conn::http2, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use swell_system::sockets;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    runtime::Handle,
+    task::{AbortHandle, JoinSet},
+};
+use tokio_rustls::TlsAcceptor;
+
+use crate::{
+    authenticator::Authenticator,
+    wire::{self, Body, PeerStream},
+};
+
+/// Most connections that have not shown the certificate of a server. The oldest gives way, so silent ones keep no server out.
+const STRANGERS_MAX: usize = 128;
+/// Delay after a failed accept, such as for too many open files.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+pub(crate) type Handler = Arc<dyn Fn(u64, Incoming) -> BoxFuture<'static, io::Result<Body>> + Send + Sync>;
+type MeshHandler = Arc<dyn Fn(u64, PeerStream) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// The receivers of requests and connections.
+#[derive(Default)]
+pub(crate) struct Handlers {
+    pub methods: BTreeMap<&'static str, Handler>,
+    pub mesh: Option<MeshHandler>,
+    pub consensus_threads: Option<Handle>,
+}
+
+pub(crate) struct Acceptor {
+    pub authenticator: Arc<dyn Authenticator>,
+    pub handlers: RwLock<Handlers>,
+}
+
+impl Acceptor {
+    /// Accepts until it is dropped, which ends all connections.
+    pub async fn run(self: Arc<Self>, listener: TcpListener) -> Infallible {
+        let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
+        let mut strangers = VecDeque::<AbortHandle>::new();
+        loop {
+            tokio::select! {
+                accepted = listener.accept() => match accepted {
+                    Ok((socket, _)) => {
+                        strangers.retain(|stranger| !stranger.is_finished());
+                        if strangers.len() >= STRANGERS_MAX && let Some(oldest) = strangers.pop_front() {
+                            oldest.abort();
+                        }
+                        let admitted = tokio::time::timeout(wire::CONNECT_TIMEOUT, Arc::clone(&self).admit(socket));
+                        strangers.push_back(handshakes.spawn(async { admitted.await? }));
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to accept a connection on the peer port");
+                        tokio::time::sleep(ACCEPT_RETRY).await;
+                    }
+                },
+                Some(admitted) = handshakes.join_next() => match admitted.map_err(io::Error::other).flatten() {
+                    Ok((server, stream)) => {
+                        let threads = self.threads(stream.get_ref().1.alpn_protocol().unwrap_or_default());
+                        connections.spawn_on(Arc::clone(&self).serve(server, stream), &threads);
+                    }
+                    Err(error) => tracing::debug!(%error, "refused a connection on the peer port"),
+                },
+                Some(ended) = connections.join_next() => tracing::debug!(?ended, "connection from a server ended"),
+            }
+        }
+    }
+
+    /// The threads that carry connections of `protocol`.
+    pub fn threads(&self, protocol: &[u8]) -> Handle {
+        let consensus = self.handlers(|handlers| handlers.consensus_threads.clone());
+        consensus.filter(|_| protocol == wire::CONSENSUS).unwrap_or_else(Handle::current)
+    }
+
+    fn handlers<T>(&self, read: impl FnOnce(&Handlers) -> T) -> T {
+        read(&self.handlers.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Finds out which server connects. Whoever passes the handshake and is none gets the reason for each request.
+    async fn admit(self: Arc<Self>, socket: TcpStream) -> io::Result<(u64, PeerStream)> {
+        sockets::prepare(&socket, wire::SILENCE_MAX)?;
+        let mut config = self.authenticator.server_config();
+        config.alpn_protocols = [wire::CONSENSUS, wire::MESH, wire::HTTP2].map(<[u8]>::to_vec).into();
+        let stream = PeerStream::from(TlsAcceptor::from(Arc::new(config)).accept(socket).await?);
+        let reason = match wire::identifier(&*self.authenticator, &stream)?() {
+            Ok(server) => return Ok((server, stream)),
+            Err(reason) => reason,
+        };
+        let told = reason.clone();
+        let refuse = service_fn(move |_| std::future::ready(Ok::<_, Infallible>(failure(StatusCode::FORBIDDEN, &told))));
+        http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), refuse).await.ok();
+        Err(io::Error::other(reason))
+    }
+
+    async fn serve(self: Arc<Self>, server: u64, mut stream: PeerStream) -> io::Result<()> {
+        wire::watch_here(&mut stream)?;
+        let identify = wire::identifier(&*self.authenticator, &stream)?;
+        tokio::select! {
+            served = Arc::clone(&self).dispatch(server, stream) => served,
+            () = wire::until_refused(identify) => Ok(()),
+        }
+    }
+
+    async fn dispatch(self: Arc<Self>, server: u64, stream: PeerStream) -> io::Result<()> {
+        if stream.get_ref().1.alpn_protocol() == Some(wire::MESH) {
+            if let Some(mesh) = self.handlers(|handlers| handlers.mesh.clone()) {
+                mesh(server, stream).await;
+            }
+            return Ok(());
+        }
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        builder.timer(TokioTimer::new()).keep_alive_interval(wire::CHECK_EVERY).keep_alive_timeout(wire::SILENCE_MAX);
+        builder.initial_stream_window_size(wire::STREAM_WINDOW).initial_connection_window_size(wire::CONNECTION_WINDOW);
+        builder.max_concurrent_streams(wire::STREAMS_MAX);
+        let service = service_fn(move |request| Arc::clone(&self).answer(server, request));
+        builder.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+    }
+
+    async fn answer(self: Arc<Self>, server: u64, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+        let name = request.uri().path().trim_start_matches('/');
+        let Some(handler) = self.handlers(|handlers| handlers.methods.get(name).cloned()) else {
+            return Ok(failure(StatusCode::NOT_FOUND, "no such method"));
+        };
+        let answer = handler(server, request.into_body()).await;
+        Ok(answer.map_or_else(|error| failure(StatusCode::BAD_REQUEST, &error.to_string()), Response::new))
+    }
+}
+
+fn failure(status: StatusCode, reason: &str) -> Response<Body> {
+    let mut response = Response::new(Either::Left(Full::from(reason.to_owned())));
+    *response.status_mut() = status;
+    response
+}

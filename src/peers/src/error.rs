@@ -1,0 +1,26 @@
+//! Failures of a request to another server.
+
+/// Why a request to another server has no answer.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum PeerError {
+    /// Nothing was sent.
+    #[error("failed to connect to server {server}: {cause}")]
+    Unreachable { server: u64, cause: String },
+    /// It does not accept this server's certificate.
+    #[error("server {server} refuses this server: {reason}")]
+    Refused { server: u64, reason: String },
+    /// It is starting, stopping, or of a version that lacks the method.
+    #[error("server {server} does not answer `{method}`")]
+    Unsupported { server: u64, method: &'static str },
+    #[error("server {server} did not answer `{method}` in time")]
+    TimedOut { server: u64, method: &'static str },
+    #[error("the request to server {server} failed: {cause}")]
+    Broken { server: u64, cause: String },
+}
+
+impl PeerError {
+    /// Whether the other server may have acted on the request.
+    pub fn may_have_arrived(&self) -> bool {
+        matches!(self, Self::TimedOut { .. } | Self::Broken { .. })
+    }
+}

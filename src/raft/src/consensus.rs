@@ -1,0 +1,216 @@
+//! The running instance of openraft, with what its callers share: who leads, and when that leader was last heard of. Holds no database, so
+//! tasks and handlers may keep it beyond a shutdown.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
+use serde::{Serialize, de::DeserializeOwned};
+use swell_model::interfaces::ProposeError;
+use swell_peers::{Method, Peers};
+use tokio::sync::watch;
+
+use crate::{health::Health, machine::Raft, options::Options, progress::Progress, status::Leadership, types::Metrics};
+
+/// Election time-outs without a leader after which a server is out of touch. An election, and a second one, end sooner.
+const IN_TOUCH_TIMEOUTS: u32 = 6;
+
+/// The longest pause before a leader is asked again.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// The part of a node that its tasks and handlers share.
+pub struct Consensus {
+    pub options: Options,
+    pub raft: Raft,
+    pub peers: Option<Peers>,
+    pub health: Arc<Health>,
+    pub progress: Arc<Progress>,
+    pub leadership: watch::Receiver<Leadership>,
+    pub in_touch: watch::Sender<bool>,
+    /// The last sign of a leader with a majority, which may be this server; at first, the start.
+    heard: Mutex<Instant>,
+}
+
+impl Consensus {
+    /// Begins to follow the metrics of `raft`, until it ends.
+    pub fn start(options: Options, raft: Raft, peers: Option<Peers>, health: Arc<Health>, progress: Arc<Progress>) -> Arc<Self> {
+        let (leads, leadership) = watch::channel(Leadership::default());
+        let (in_touch, heard) = (watch::Sender::new(false), Mutex::new(Instant::now()));
+        let consensus = Arc::new(Self { options, raft, peers, health, progress, leadership, in_touch, heard });
+        consensus.publish_addresses();
+        tokio::spawn(Arc::clone(&consensus).follow_metrics(leads));
+        consensus
+    }
+
+    /// Reads openraft's latest metrics.
+    pub fn metrics<T>(&self, read: impl FnOnce(&Metrics) -> T) -> T {
+        read(&self.raft.metrics().borrow_watched())
+    }
+
+    /// Runs `task` until the node stops.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let health = Arc::clone(&self.health);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = task => {}
+                _ = health.until_stopped() => {}
+            }
+        });
+    }
+
+    /// Has `handler` answer `method` with a clone of `state`, if there is a network.
+    pub fn answer<S, Q, A, F>(&self, method: &Method<Q, A>, state: &S, handler: fn(S, u64, Q) -> F)
+    where
+        S: Clone + Send + Sync + 'static,
+        Q: DeserializeOwned + Send + 'static,
+        A: Serialize + 'static,
+        F: Future<Output = A> + Send + 'static,
+    {
+        if let Some(peers) = &self.peers {
+            let state = state.clone();
+            peers.answer(method, move |server, request| handler(state.clone(), server, request));
+        }
+    }
+
+    /// Asks another server once. Replication logs who is unreachable, so the reason of a failure is not returned.
+    pub async fn call<Q: Serialize, A: DeserializeOwned>(&self, server: u64, method: &Method<Q, A>, request: &Q) -> Option<A> {
+        let answer = self.peers.as_ref()?.call(server, method, request).await;
+        answer.inspect_err(|error| tracing::debug!(%error, "request to a server failed")).ok()
+    }
+
+    /// Waits until the leader of a term later than `after` is known, and returns that term and leader.
+    pub async fn leader_after(&self, after: u64) -> (u64, u64) {
+        let mut leadership = self.leadership.clone();
+        let known = leadership.wait_for(|now| now.term > after && now.leader.is_some()).await.ok().map(|now| *now);
+        match known {
+            Some(Leadership { term, leader: Some(leader), .. }) => (term, leader),
+            // The node has stopped, which ends whoever waits.
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Waits until there is another member, so that a single server at rest wakes up for nobody.
+    pub async fn until_others(&self) {
+        let Some(peers) = &self.peers else { return std::future::pending().await };
+        peers.addresses().wait_for(|members| members.keys().any(|member| *member != peers.id())).await.ok();
+    }
+
+    /// Bounds `work` by the time-out of proposals, and by the life of the node.
+    pub async fn bounded<T>(&self, work: impl Future<Output = T>) -> Result<T, ProposeError> {
+        if let Some(why) = self.health.stopped() {
+            return Err(ProposeError::Stopped(why));
+        }
+        tokio::select! {
+            biased;
+            done = tokio::time::timeout(self.options.propose_timeout, work) => {
+                done.map_err(|_| if *self.in_touch.borrow() { ProposeError::TimedOut } else { ProposeError::NoLeader })
+            }
+            why = self.health.until_stopped() => Err(ProposeError::Stopped(why)),
+        }
+    }
+
+    /// Notes a sign, `ago`, of a leader that has a majority.
+    pub fn hear(&self, ago: Duration) {
+        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        *heard = Instant::now().checked_sub(ago).map_or(*heard, |at| at.max(*heard));
+        if ago < self.silence_max() && self.health.stopped().is_none() {
+            self.set_in_touch(true);
+        }
+    }
+
+    /// Time since the last sign of a leader that has a majority.
+    pub fn silence(&self) -> Duration {
+        self.heard.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+    }
+
+    /// The silence that puts this server out of touch.
+    pub fn silence_max(&self) -> Duration {
+        self.options.election_timeout_min * IN_TOUCH_TIMEOUTS
+    }
+
+    /// Brings `in_touch` up to date.
+    pub fn check_contact(&self) {
+        if let Some(ago) = self.metrics(since_majority) {
+            self.hear(ago);
+        }
+        if self.silence() >= self.silence_max() && self.set_in_touch(false) {
+            tracing::warn!("lost touch with the majority of servers");
+        }
+    }
+
+    /// Returns whether it changed.
+    fn set_in_touch(&self, now: bool) -> bool {
+        self.in_touch.send_if_modified(|before| std::mem::replace(before, now) != now)
+    }
+
+    /// Tells the peers who is a member. One whose removal is not committed still is.
+    fn publish_addresses(&self) {
+        let Some(peers) = &self.peers else { return };
+        let addresses: BTreeMap<u64, String> = self.metrics(|metrics| {
+            let nodes = metrics.committed_membership_config.nodes().chain(metrics.membership_config.nodes());
+            nodes.map(|(id, node)| (*id, node.addr.clone())).collect()
+        });
+        peers.set_addresses(addresses);
+    }
+
+    async fn follow_metrics(self: Arc<Self>, leadership: watch::Sender<Leadership>) {
+        let mut metrics = self.raft.metrics();
+        let mut published = None;
+        loop {
+            let (now, members, running) = self.metrics(|metrics| {
+                let now = Leadership {
+                    term: metrics.current_term,
+                    is_leader: metrics.state.is_leader(),
+                    leader: metrics.current_leader,
+                };
+                let members = (*metrics.committed_membership_config.log_id(), *metrics.membership_config.log_id());
+                (now, members, metrics.running_state.clone())
+            });
+            if let Err(fatal) = running {
+                self.health.stop(&fatal);
+                break;
+            }
+            if published.replace(members) != Some(members) {
+                self.publish_addresses();
+            }
+            if *leadership.borrow() != now {
+                if now.is_leader {
+                    self.hear(Duration::ZERO);
+                }
+                if let Some(leader) = now.leader {
+                    tracing::info!(leader, term = now.term, "leader elected");
+                }
+                leadership.send_replace(now);
+            }
+            if metrics.changed().await.is_err() {
+                self.health.stop(&"consensus panicked");
+                break;
+            }
+        }
+        self.set_in_touch(false);
+        leadership.send_modify(|last| (last.is_leader, last.leader) = (false, None));
+    }
+}
+
+/// Time since a majority last answered this server as its leader. `None` where it does not lead, or none has yet.
+pub fn since_majority(metrics: &Metrics) -> Option<Duration> {
+    if metrics.state.is_leader() && metrics.membership_config.voter_ids().eq([metrics.id]) {
+        return Some(Duration::ZERO);
+    }
+    metrics.last_quorum_acked.map(|at| at.into_inner().elapsed())
+}
+
+/// Repeats `attempt` until it gives something; the caller bounds that. A new leader is ready within milliseconds, so the first pauses are short.
+pub async fn retry<T, F: Future<Output = Option<T>>>(mut attempt: impl FnMut() -> F) -> T {
+    let mut pause = Duration::from_millis(1);
+    loop {
+        if let Some(done) = attempt().await {
+            return done;
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+}

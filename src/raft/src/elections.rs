@@ -1,0 +1,157 @@
+//! Sends heartbeats, decides when a leader counts as gone, and answers candidates. openraft alone would wait for a lease and then for its
+//! time-out. Ending a lease early is safe, since no read trusts one (docs/adr/0021-raft-between-servers.md).
+
+use std::{
+    io,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use tokio::net::TcpStream;
+
+use crate::{
+    consensus::Consensus,
+    format::{id_of, id_record, vote_record},
+    messages::{Ballot, Candidacy, TRANSFER, Transfer, VOTE},
+    types::Vote,
+};
+
+/// This server's part in elections.
+pub struct Elections {
+    consensus: Arc<Consensus>,
+    may_campaign: AtomicBool,
+    /// Until then an earlier campaign, its own or one that it supports, has its chance.
+    next_campaign: Mutex<Instant>,
+    /// The beginning of its own last campaign.
+    campaigned: Mutex<Option<Instant>>,
+}
+
+impl Elections {
+    /// Begins to watch the leader and to answer candidates.
+    pub fn start(consensus: &Arc<Consensus>) -> Arc<Self> {
+        let (may_campaign, next_campaign) = (AtomicBool::new(true), Mutex::new(Instant::now()));
+        let elections =
+            Arc::new(Self { consensus: Arc::clone(consensus), may_campaign, next_campaign, campaigned: Mutex::default() });
+        consensus.answer(&VOTE, &elections, Self::vote);
+        consensus.answer(&TRANSFER, &elections, Self::transfer);
+        consensus.spawn(Arc::clone(&elections).watch());
+        consensus.spawn(Arc::clone(&elections).beat());
+        elections
+    }
+
+    /// From now on this server only votes for others.
+    pub fn stop_campaigning(&self) {
+        self.may_campaign.store(false, Ordering::Relaxed);
+        self.consensus.raft.runtime_config().elect(false);
+    }
+
+    async fn beat(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(self.consensus.options.heartbeat).await;
+            self.consensus.until_others().await;
+            if self.consensus.leadership.borrow().is_leader {
+                self.consensus.raft.trigger().heartbeat().await.ok();
+            }
+        }
+    }
+
+    async fn watch(self: Arc<Self>) {
+        let Consensus { options, raft, in_touch, .. } = &*self.consensus;
+        loop {
+            // At random, so that two followers seldom campaign at once.
+            tokio::time::sleep(options.heartbeat.mul_f64(0.1 + 0.4 * fastrand::f64())).await;
+            self.consensus.until_others().await;
+            self.consensus.check_contact();
+            if self.is_due() && self.is_leader_gone().await && self.end_lease().await && self.is_due() {
+                self.hold_back(if *in_touch.borrow() { options.heartbeat } else { options.election_timeout_min });
+                *self.campaigned.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+                raft.trigger().elect(true).await.ok();
+            }
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        self.may_campaign.load(Ordering::Relaxed)
+            && *self.next_campaign.lock().unwrap_or_else(PoisonError::into_inner) <= Instant::now()
+    }
+
+    fn is_campaigning(&self) -> bool {
+        let began = *self.campaigned.lock().unwrap_or_else(PoisonError::into_inner);
+        began.is_some_and(|began| began.elapsed() < self.consensus.options.heartbeat)
+    }
+
+    fn hold_back(&self, time: Duration) {
+        *self.next_campaign.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + time;
+    }
+
+    /// Whether no leader was heard of for an election time-out, or a heartbeat is late and nothing listens at the leader's address.
+    async fn is_leader_gone(&self) -> bool {
+        let Consensus { options, peers, leadership, .. } = &*self.consensus;
+        let (silence, leader) = (self.consensus.silence(), leadership.borrow().leader);
+        let Some(leader) = leader.filter(|_| silence < options.election_timeout_min) else { return true };
+        if silence < options.heartbeat * 3 / 2 || leader == options.node_id {
+            return false;
+        }
+        let Some(address) = peers.as_ref().and_then(|peers| peers.addresses().borrow().get(&leader).cloned()) else {
+            return false;
+        };
+        let connected = tokio::time::timeout(options.heartbeat / 3, TcpStream::connect(address)).await;
+        matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
+    }
+
+    /// Ends the lease of the leader that this server follows. Returns false where it follows none: openraft repeats an election that failed.
+    async fn end_lease(&self) -> bool {
+        let Consensus { raft, options, .. } = &*self.consensus;
+        let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await else { return false };
+        let leader = vote.leader_id.voted_for;
+        // openraft ends a lease only when it hears of a transfer. One from the leader to itself has no other effect.
+        vote.committed
+            && leader != options.node_id
+            && raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.is_ok()
+    }
+
+    async fn vote(self: Arc<Self>, candidate: u64, candidacy: Candidacy) -> Option<Ballot> {
+        let Consensus { raft, health, options, .. } = &*self.consensus;
+        // Every voter had entries once. One without has lost them, and would elect a server that lacks them too.
+        if health.stopped().is_some() || self.consensus.metrics(|metrics| metrics.last_log_index.is_none()) {
+            return None;
+        }
+        let (vote, last_log_id) = (Vote::new(candidacy.term, candidate), candidacy.last.map(id_of));
+        let request = VoteRequest { vote, last_log_id, leadership_transfer: candidacy.is_transfer };
+        let response = if !candidacy.is_pre_vote {
+            raft.vote(request).await.ok()?
+        } else if self.is_leader_gone().await {
+            self.end_lease().await;
+            let response = raft.pre_vote(request).await.ok()?;
+            // Of two equal servers that campaign at once only the lower id goes on, or each would vote for itself.
+            if response.last_log_id == last_log_id && options.node_id < candidate && self.is_campaigning() {
+                return None;
+            }
+            response
+        } else {
+            return None;
+        };
+        if response.vote_granted {
+            self.hold_back(options.heartbeat);
+        }
+        Some(Ballot {
+            granted: response.vote_granted,
+            vote: vote_record(&response.vote),
+            last: response.last_log_id.map(id_record),
+        })
+    }
+
+    async fn transfer(self: Arc<Self>, leader: u64, Transfer { term, to, last }: Transfer) {
+        if to == self.consensus.options.node_id && !self.may_campaign.load(Ordering::Relaxed) {
+            return;
+        }
+        let request = TransferLeaderRequest::new(Vote::new_committed(term, leader), to, last.map(id_of));
+        if let Ok(Err(error)) = self.consensus.raft.handle_transfer_leader(request).await {
+            tracing::warn!(leader, %error, "failed to take over the leadership");
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The folder of a node that does not run, for a restore or a recovery: applies what its log holds, and makes one server the only voter without
+//! asking any other. Blocking. Knows nothing of why.
+
+use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
+
+use futures::executor::block_on;
+use openraft::BasicNode;
+
+use super::{
+    error::Error,
+    folder::{OUTDATED, Opened, open_parts},
+    format::{Position, decode_entry, decode_vote, encode_id, encode_position, encode_vote},
+    machine::{apply_entry, position},
+    types::{LogId, Membership, Vote},
+};
+use swell_model::{change::AppliedBatch, cluster::Cluster};
+use swell_storage::{EventStore, StateStore, state::Applied};
+
+/// Bytes of log entries in one transaction.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The open databases of a folder, on which no node can start meanwhile.
+pub struct OfflineFolder(Opened);
+
+impl OfflineFolder {
+    /// Opens the databases as a node does, and creates those that are missing.
+    ///
+    /// # Errors
+    /// When a node runs on them, or they are damaged.
+    pub fn open(data_dir: &Path) -> Result<Self, Error> {
+        open_parts(data_dir).map(Self)
+    }
+
+    /// Returns the database of state.
+    pub fn state(&self) -> &StateStore {
+        &self.0.state
+    }
+
+    /// Returns the event log.
+    pub fn events(&self) -> &EventStore {
+        &self.0.events
+    }
+
+    /// Index of the newest entry that the log or state holds.
+    pub fn last_index(&self) -> u64 {
+        self.0.log.bounds().0.end.saturating_sub(1).max(self.0.state.view().applied())
+    }
+
+    /// Applies the rest of the log, committed or not: a lost leader may have acknowledged any of it. Afterwards the folder must never meet
+    /// its former cluster again.
+    ///
+    /// # Errors
+    /// When the folder cannot be read or written.
+    pub fn apply_log(&self) -> io::Result<()> {
+        let Opened { log, state, events, .. } = &self.0;
+        let db = state.current();
+        let mut position = position(&db)?;
+        loop {
+            let (before, mut tx, mut batch) = (position.last, db.transaction(), AppliedBatch::default());
+            for bytes in log.read(before.map_or(0, |last| last.index + 1)..u64::MAX, BATCH_BYTES)? {
+                let entry = decode_entry(&bytes)?;
+                // Of an earlier term than a snapshot that was installed over it, so no majority had it.
+                if Some(entry.log_id) <= position.last {
+                    break;
+                }
+                apply_entry(&mut tx, &mut position, &mut batch, entry)?;
+            }
+            if position.last == before {
+                return Ok(());
+            }
+            events.append(batch.events.iter().map(Arc::as_ref))?;
+            tx.commit(&applied(&position)?)?;
+        }
+    }
+
+    /// Makes `node` the only voter, by an entry after the index `after` and in a later term than any known. The log begins anew behind a
+    /// snapshot, which servers that join receive. May be repeated after a crash.
+    ///
+    /// # Errors
+    /// When the folder cannot be read or written.
+    pub fn make_sole_voter(self, node: u64, peer_address: &str, after: u64) -> io::Result<()> {
+        let Opened { log, state, snapshots, events, .. } = &self.0;
+        let (db, cluster) = (state.current(), Cluster::load(&state.view()).map_err(io::Error::other)?);
+        let voted = log.vote().as_deref().map(decode_vote).transpose()?.map_or(0, |vote| vote.leader_id.term);
+        let term = position(&db)?.last.map_or(0, |last| last.leader_id.term).max(voted).max(cluster.epoch.0);
+        let index = after.max(self.last_index());
+        if term.max(index) > u64::MAX / 2 {
+            return Err(io::Error::other("no cluster reaches this term or log index"));
+        }
+        let id = LogId::new_term_index(term + 1, index + 1);
+        let membership = Membership::new(Some(id), BTreeMap::from([(node, BasicNode::new(peer_address))]).into());
+        events.discard_after(cluster.last_event)?;
+        events.sync()?;
+        block_on(log.save_vote(encode_vote(&Vote::new(term + 1, node))?))?;
+        db.transaction().commit(&applied(&Position { last: Some(id), membership })?)?;
+        db.sync()?;
+        snapshots.finish(&snapshots.begin(&db)?)?;
+        block_on(log.purge(id.index, encode_id(id)?))?;
+        let outdated = log.path().join(OUTDATED);
+        if outdated.exists() { fs::remove_file(outdated) } else { Ok(()) }
+    }
+}
+
+fn applied(position: &Position) -> io::Result<Applied> {
+    Ok(Applied { index: position.last.map_or(0, |last| last.index), log_flushed: None, details: encode_position(position)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+
+    use super::*;
+    use crate::{
+        Node, Options,
+        format::encode_entry,
+        types::{Commands, Entry},
+    };
+    use swell_model::{
+        command::{ClusterAction, Command},
+        event::{EventSeq, follow_chain},
+        principal::Principal,
+    };
+
+    #[tokio::test]
+    async fn sole_voter_keeps_entries_that_it_did_not_know_to_be_committed() {
+        let dir = tempfile::tempdir().unwrap();
+        let command = Command {
+            action: ClusterAction::BeginBackup.into(),
+            principal: Principal::system("test"),
+            at: Default::default(),
+            monotonic: Default::default(),
+            idempotency_key: None,
+            fingerprint: None,
+            epoch: None,
+            if_revision: None,
+        };
+        let three: BTreeMap<u64, BasicNode> = (1..=3).map(|id| (id, BasicNode::default())).collect();
+        let normal = || EntryPayload::Normal(Commands { ticket: Default::default(), commands: Arc::new(vec![command.clone()]) });
+        let encoded =
+            |(index, payload)| (index, encode_entry(&Entry { log_id: LogId::new_term_index(7, index), payload }).unwrap());
+        let entries = (0..).zip([EntryPayload::Membership(three.into()), normal(), normal()]).map(encoded).collect();
+        let folder = OfflineFolder::open(dir.path()).unwrap();
+        folder.0.log.append_here(entries, Box::new(|written| written.unwrap())).await.unwrap();
+        folder.apply_log().unwrap();
+        // An event of an entry that reached neither the log nor state.
+        folder.events().show_up_to(EventSeq { index: 2, ordinal: 0 });
+        let mut orphan = folder.events().range(EventSeq::default(), 1).unwrap();
+        orphan[0].seq.index = 3;
+        folder.events().append(&orphan).unwrap();
+        folder.make_sole_voter(4, "127.0.0.1:1", 0).unwrap();
+
+        let node = Node::start(Options::new(dir.path(), 4)).await.unwrap();
+        assert!(node.leadership().wait_for(|now| now.is_leader).await.unwrap().term > 7);
+        let (events, cluster) = (node.events().range(EventSeq::default(), 9).unwrap(), Cluster::load(&node.view()).unwrap());
+        assert_eq!((events.len(), follow_chain(Default::default(), &events)), (2, Ok(cluster.event_head)));
+        assert_eq!(node.events().last_written().unwrap(), cluster.last_event);
+        node.shutdown().await.unwrap();
+    }
+}

@@ -1,0 +1,111 @@
+//! How far this server has applied the log, and what became of the entries that it proposed. Every server computes the same answers, so the
+//! one that proposed takes them from its own state machine, whoever leads and whichever message was lost.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use tokio::sync::{oneshot, watch};
+
+use crate::types::{Answers, LogId, Ticket};
+
+/// The end of an entry that was proposed for one term.
+pub enum Fate {
+    Applied(Answers),
+    /// A later term began without it, so it never will be applied.
+    Dropped,
+    /// A later term began, and a snapshot may have held it.
+    Unknown,
+}
+
+struct Expected {
+    term: u64,
+    /// Whether entries were passed over since it was proposed.
+    has_gap: bool,
+    fate: oneshot::Sender<Fate>,
+}
+
+/// Written by the state machine, read by whoever waits for it.
+#[derive(Default)]
+pub struct Progress {
+    applied: watch::Sender<Option<LogId>>,
+    expected: Mutex<BTreeMap<Ticket, Expected>>,
+}
+
+impl Progress {
+    /// Waits until views show the entry at `index`.
+    pub async fn reached(&self, index: u64) {
+        // The sender is our own field, so the wait does not fail.
+        self.applied.subscribe().wait_for(|last| last.map_or(0, |last| last.index) >= index).await.ok();
+    }
+
+    /// The last entry that views show.
+    pub fn last(&self) -> Option<LogId> {
+        *self.applied.borrow()
+    }
+
+    /// Watches for an entry that is about to be proposed to the leader of `term`.
+    pub fn expect(&self, ticket: Ticket, term: u64) -> oneshot::Receiver<Fate> {
+        let (fate, told) = oneshot::channel();
+        let mut expected = self.expected();
+        expected.retain(|_, entry| !entry.fate.is_closed());
+        expected.insert(ticket, Expected { term, has_gap: false, fate });
+        end_earlier_terms(&mut expected, self.last());
+        told
+    }
+
+    /// Notes that views show the entries up to `last`, of which those with commands got `answers`.
+    pub fn applied(&self, last: Option<LogId>, answers: Vec<(Ticket, Answers)>) {
+        let mut expected = self.expected();
+        self.applied.send_replace(last);
+        for (ticket, answers) in answers {
+            if let Some(entry) = expected.remove(&ticket) {
+                entry.fate.send(Fate::Applied(answers)).ok();
+            }
+        }
+        end_earlier_terms(&mut expected, last);
+    }
+
+    /// Notes that views show a state up to `last` whose entries were not applied here.
+    pub fn skipped(&self, last: Option<LogId>) {
+        self.expected().values_mut().for_each(|entry| entry.has_gap = true);
+        self.applied(last, Vec::new());
+    }
+
+    fn expected(&self) -> MutexGuard<'_, BTreeMap<Ticket, Expected>> {
+        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Terms never fall along the log: no entry of an earlier term follows `last`.
+fn end_earlier_terms(expected: &mut BTreeMap<Ticket, Expected>, last: Option<LogId>) {
+    let term = last.map_or(0, |last| last.leader_id.term);
+    for (_, entry) in expected.extract_if(.., |_, entry| entry.term < term) {
+        entry.fate.send(if entry.has_gap { Fate::Unknown } else { Fate::Dropped }).ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entry_is_dropped_only_where_every_entry_of_its_term_was_seen() {
+        let progress = Progress::default();
+        let ticket = |number| Ticket { run: 1, number };
+        let at = |term, index| Some(LogId::new_term_index(term, index));
+        let (mut kept, mut lost) = (progress.expect(ticket(1), 2), progress.expect(ticket(2), 2));
+        progress.applied(at(2, 5), vec![(Ticket { run: 9, number: 1 }, Vec::new())]);
+        assert!(kept.try_recv().is_err() && lost.try_recv().is_err());
+        progress.applied(at(3, 7), vec![(ticket(1), Vec::new())]);
+        assert!(matches!((kept.try_recv(), lost.try_recv()), (Ok(Fate::Applied(_)), Ok(Fate::Dropped))));
+        assert!(matches!(progress.expect(ticket(3), 2).try_recv(), Ok(Fate::Dropped)));
+
+        let mut unsure = progress.expect(ticket(4), 3);
+        progress.skipped(at(3, 90));
+        assert!(unsure.try_recv().is_err(), "it may still follow the snapshot");
+        progress.applied(at(4, 91), Vec::new());
+        assert!(matches!(unsure.try_recv(), Ok(Fate::Unknown)));
+    }
+}

@@ -1,0 +1,83 @@
+//! Linearizable reads on any server: the leader names an index once a majority has confirmed that it leads, and the reader waits until its own
+//! server has applied that. All who come while one question is under way share the next.
+
+use std::sync::Arc;
+
+use openraft::ReadPolicy;
+use swell_peers::{Channel, Method};
+use tokio::sync::watch;
+
+use crate::consensus::{Consensus, retry};
+
+/// Answered with `None` by a server that cannot confirm that it leads.
+const READ_INDEX: Method<(), Option<u64>> = Method::new("raft/read-index", Channel::Consensus);
+
+/// The readers of one server.
+pub struct Reads {
+    consensus: Arc<Consensus>,
+    /// The number of the last reader.
+    asked: watch::Sender<u64>,
+    /// The last reader that came before a question, and the index that answered it.
+    answered: watch::Sender<(u64, u64)>,
+}
+
+impl Reads {
+    /// Begins to ask for readers, and to answer other servers.
+    pub fn start(consensus: &Arc<Consensus>) -> Arc<Self> {
+        let (asked, answered) = Default::default();
+        let reads = Arc::new(Self { consensus: Arc::clone(consensus), asked, answered });
+        consensus.answer(&READ_INDEX, &reads, |reads, _, ()| async move { reads.confirm().await });
+        consensus.spawn(Arc::clone(&reads).keep_asking());
+        reads
+    }
+
+    /// Waits until views show everything that was acknowledged before the call. The caller bounds the wait.
+    pub async fn catch_up(&self) {
+        if self.is_alone() {
+            return;
+        }
+        let mut number = 0;
+        self.asked.send_modify(|last| {
+            *last += 1;
+            number = *last;
+        });
+        let index = self.answered.subscribe().wait_for(|(last, _)| *last >= number).await.map_or(u64::MAX, |answer| answer.1);
+        self.consensus.progress.reached(index).await;
+    }
+
+    /// Whether nobody else can have acknowledged anything, and all that this server acknowledged before its start is applied.
+    fn is_alone(&self) -> bool {
+        self.consensus.metrics(|metrics| {
+            metrics.state.is_leader()
+                && metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id])
+                && metrics.last_applied >= *metrics.membership_config.log_id()
+                && metrics.last_applied.is_some_and(|last| last.leader_id.term == metrics.current_term)
+        })
+    }
+
+    async fn keep_asking(self: Arc<Self>) {
+        let (mut asked, mut served) = (self.asked.subscribe(), 0);
+        loop {
+            let Ok(last) = asked.wait_for(|last| *last > served).await.map(|last| *last) else { return };
+            let (term, leader) = self.consensus.leader_after(0).await;
+            tokio::select! {
+                index = retry(|| self.ask(leader)) => {
+                    served = last;
+                    self.answered.send_replace((last, index));
+                }
+                _ = self.consensus.leader_after(term) => {}
+            }
+        }
+    }
+
+    async fn ask(&self, leader: u64) -> Option<u64> {
+        if leader == self.consensus.options.node_id {
+            return self.confirm().await;
+        }
+        self.consensus.call(leader, &READ_INDEX, &()).await?
+    }
+
+    async fn confirm(&self) -> Option<u64> {
+        Some(self.consensus.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?.read_log_id().index())
+    }
+}

@@ -1,0 +1,58 @@
+//! The files of a snapshot as one stream of bytes, a chunk at a time. Knows nothing of who sends or receives it.
+
+use std::{io, path::PathBuf};
+
+use futures::{StreamExt as _, stream};
+use swell_peers::ByteStream;
+use swell_storage::checkpoint::{Manifest, SnapshotDir};
+use tokio::{
+    fs::File,
+    io::{AsyncReadExt as _, BufWriter},
+    task::spawn_blocking,
+};
+use tokio_util::io::{ReaderStream, StreamReader};
+
+/// Bytes that are read or written at once.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// The bytes of all files. They are opened first, since newer snapshots may replace this one before a slow server has it.
+pub async fn read(snapshot: &SnapshotDir) -> io::Result<ByteStream> {
+    let mut files = Vec::new();
+    for record in &snapshot.manifest().files {
+        files.push(File::open(snapshot.file(&record.name)).await?.take(record.size));
+    }
+    Ok(stream::iter(files).flat_map(|file| ReaderStream::with_capacity(file, CHUNK_BYTES)).boxed())
+}
+
+/// Stores the files in a new folder, synced, and compares them with their checksums.
+pub async fn write(folder: PathBuf, manifest: Manifest, bytes: ByteStream) -> io::Result<SnapshotDir> {
+    let snapshot = spawn_blocking(move || SnapshotDir::create(&folder, &manifest)).await??;
+    let mut bytes = StreamReader::new(bytes);
+    for record in &snapshot.manifest().files {
+        let mut file = BufWriter::with_capacity(CHUNK_BYTES, File::create_new(snapshot.file(&record.name)).await?);
+        tokio::io::copy_buf(&mut (&mut bytes).take(record.size), &mut file).await?;
+        file.get_ref().sync_all().await?;
+    }
+    Ok(spawn_blocking(move || snapshot.verify().and_then(|()| snapshot.sync_folders()).map(|()| snapshot)).await??)
+}
+
+#[cfg(test)]
+mod tests {
+    use swell_model::digest::Digest;
+    use swell_storage::checkpoint::FileRecord;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn snapshot_with_other_bytes_or_a_path_as_a_name_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let cases = [("a", "state", true), ("a", "stale", false), ("a", "sta", false), ("../../a", "state", false)];
+        for (number, (name, sent, is_accepted)) in cases.into_iter().enumerate() {
+            let files = vec![FileRecord { name: name.to_owned(), size: 5, sha256: Digest::of(b"state") }];
+            let bytes = stream::iter([Ok(bytes::Bytes::from(sent))]).boxed();
+            let written = write(dir.path().join(number.to_string()), Manifest { format: 1, applied: 1, files }, bytes).await;
+            assert_eq!(written.is_ok(), is_accepted, "{name}: {sent}: {written:?}");
+        }
+        assert!(!dir.path().join("a").exists());
+    }
+}

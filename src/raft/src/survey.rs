@@ -1,0 +1,92 @@
+//! Asks the servers how they are, and answers them. Needs no leader, and judges nothing: `model::server` does.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::{join_all, ready};
+use serde::{Serialize, de::DeserializeOwned};
+use swell_model::{
+    cluster::Cluster,
+    digest::Digest,
+    event::EventSeq,
+    server::{
+        Servers,
+        health::{ServerReport, Survey},
+    },
+    tables::TablesError,
+};
+use swell_peers::{Channel, Method, PeerError};
+
+use crate::node::Node;
+
+/// A person waits this long for the status while a server is silent.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+const REPORT: Method<(), ServerReport> = Method::new("servers/report", Channel::Calls).timeout(ANSWER_WITHIN);
+const CHAIN_HEAD: Method<EventSeq, Option<Digest>> = Method::new("servers/chain-head", Channel::Calls).timeout(ANSWER_WITHIN);
+
+impl Node {
+    /// Answers the surveys of others from now on. Until the first call, they take this server for one that is starting.
+    pub fn answer_surveys(&self, is_stopping: bool) {
+        let Some(peers) = self.peers() else { return };
+        let node = self.clone();
+        peers.answer(&REPORT, move |_, ()| ready(ServerReport { is_stopping, ..node.report() }));
+        let node = self.clone();
+        peers.answer(&CHAIN_HEAD, move |_, at| ready(node.chain_head(at)));
+    }
+
+    /// Asks all members that this server knows of how they are.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub async fn survey(&self) -> Result<Survey, TablesError> {
+        let servers = Servers::load(&self.view())?;
+        let answers = self.ask_members(&servers, &REPORT, &(), self.report()).await;
+        let cause = |error| match error {
+            PeerError::Unsupported { .. } => "it is starting".to_owned(),
+            PeerError::TimedOut { .. } => format!("no answer within {ANSWER_WITHIN:?}"),
+            PeerError::Unreachable { cause, .. } | PeerError::Broken { cause, .. } => cause,
+            refused => refused.to_string(),
+        };
+        Ok(Survey { servers, reports: answers.into_iter().map(|(server, answer)| (server, answer.map_err(cause))).collect() })
+    }
+
+    /// The hash over all events up to `at`, on each of `servers` that answers and knows it.
+    pub async fn chain_heads(&self, servers: &Servers, at: EventSeq) -> BTreeMap<u64, Digest> {
+        let answers = self.ask_members(servers, &CHAIN_HEAD, &at, self.chain_head(at)).await;
+        answers.into_iter().filter_map(|(server, head)| Some((server, head.ok()??))).collect()
+    }
+
+    async fn ask_members<Q: Serialize, A: DeserializeOwned + Copy>(
+        &self,
+        servers: &Servers,
+        method: &Method<Q, A>,
+        request: &Q,
+        own: A,
+    ) -> Vec<(u64, Result<A, PeerError>)> {
+        let ask = |server: u64| async move {
+            match self.peers() {
+                Some(peers) if peers.id() != server => (server, peers.call(server, method, request).await),
+                _ => (server, Ok(own)),
+            }
+        };
+        let asked: Vec<_> = servers.members.keys().copied().map(ask).collect();
+        join_all(asked).await
+    }
+
+    fn report(&self) -> ServerReport {
+        let view = self.view();
+        let has_joined = Servers::load(&view).is_ok_and(|servers| servers.members.contains_key(&self.id()));
+        let is_in_touch = *self.in_touch().borrow();
+        ServerReport { applied: has_joined.then(|| view.applied()), is_in_touch, is_stopping: false }
+    }
+
+    /// Does not look for the event `at` itself, which a server that has diverged may lack.
+    fn chain_head(&self, at: EventSeq) -> Option<Digest> {
+        if swell_system::crash::setting("survey::other_chain") != 0 {
+            return Some(Digest::default());
+        }
+        let view = self.view();
+        let cluster = Cluster::load(&view).ok().filter(|_| view.applied() >= at.index)?;
+        if cluster.last_event <= at { Some(cluster.event_head) } else { Some(self.events().range(at, 1).ok()?.first()?.previous) }
+    }
+}

@@ -1,0 +1,216 @@
+//! Gets a group of commands into the log exactly once, whoever leads. An attempt has a ticket and is for one term, whose leader appends each
+//! ticket once. The next attempt begins only when this server's own log shows that the term ended without it.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use openraft::{alias::WriteResponderOf, errors::ClientWriteError};
+use serde::{Deserialize, Serialize};
+use swell_model::{
+    cluster::Epoch,
+    command::{Action, ClusterAction, Command, Outcome},
+    interfaces::ProposeError,
+    rejection::Rejection,
+};
+use swell_peers::{Channel, Method};
+
+use crate::{
+    clocks::Clocks,
+    consensus::{Consensus, retry},
+    messages::COMMANDS_BYTES_MAX,
+    progress::Fate,
+    types::{Commands, LogId, Ticket, Types},
+};
+
+/// Runs of other servers whose tickets a leader remembers; the one that was silent the longest gives way.
+const RUNS_MAX: usize = 64;
+/// Tickets that it remembers of each. It refuses older ones.
+const TICKETS_MAX: u64 = 1024;
+
+/// Answered with whether this request appended the entry.
+pub const FORWARD: Method<Attempt, bool> = Method::new("raft/forward", Channel::Consensus).bytes_max(COMMANDS_BYTES_MAX);
+
+/// The answer to one command.
+pub type Answer = Result<Outcome, ProposeError>;
+
+/// An entry for the leader of `term`, and for no other.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Attempt {
+    pub term: u64,
+    pub entry: Commands,
+}
+
+/// The way of commands into the log and back.
+pub struct Writer {
+    consensus: Arc<Consensus>,
+    clocks: Arc<Clocks>,
+    next_ticket: AtomicU64,
+    taken: Mutex<TakenTickets>,
+}
+
+impl Writer {
+    /// Begins to take the entries of other servers.
+    pub fn start(consensus: &Arc<Consensus>, clocks: Arc<Clocks>) -> Arc<Self> {
+        let (next_ticket, taken) = (AtomicU64::new(0), Mutex::default());
+        let writer = Arc::new(Self { consensus: Arc::clone(consensus), clocks, next_ticket, taken });
+        // A task of its own, which frees the ticket of a refused entry also when the connection broke.
+        consensus.answer(&FORWARD, &writer, |writer, _, attempt| async move {
+            tokio::spawn(writer.append_forwarded(attempt)).await.unwrap_or(false)
+        });
+        writer
+    }
+
+    /// The answers to the commands, in their order, once this server has applied them. The caller bounds the wait.
+    pub async fn write(&self, commands: Vec<Command>) -> Vec<Answer> {
+        let mut fenced = vec![None; commands.len()];
+        let (mut commands, mut ended_term) = (Arc::new(commands), 0);
+        let answers = loop {
+            let (term, leader) = self.consensus.leader_after(ended_term).await;
+            fence(Arc::make_mut(&mut commands), &mut fenced, Epoch(term));
+            if commands.is_empty() {
+                break Vec::new();
+            }
+            // Here, where nobody shares them yet. Another leader stamps them anew.
+            self.stamp(&mut commands);
+            let ticket = Ticket { run: self.clocks.run, number: self.next_ticket.fetch_add(1, Ordering::Relaxed) };
+            match self.attempt(leader, Attempt { term, entry: Commands { ticket, commands: Arc::clone(&commands) } }).await {
+                Fate::Applied(answers) => break answers,
+                Fate::Dropped if swell_system::crash::setting("bug::forward_once") != 0 => break Vec::new(),
+                Fate::Dropped => ended_term = term,
+                Fate::Unknown => break Vec::new(),
+            }
+        };
+        let mut answers = answers.into_iter();
+        let answer = |fenced: Option<Rejection>| match fenced.map(Err).or_else(|| answers.next()) {
+            Some(answer) => answer.map_err(ProposeError::from),
+            None => Err(ProposeError::TimedOut),
+        };
+        fenced.into_iter().map(answer).collect()
+    }
+
+    async fn attempt(&self, leader: u64, attempt: Attempt) -> Fate {
+        let mut fate = self.consensus.progress.expect(attempt.entry.ticket, attempt.term);
+        let fate = tokio::select! {
+            biased;
+            fate = &mut fate => fate,
+            () = retry(|| self.send(leader, attempt.clone())) => fate.await,
+        };
+        fate.unwrap_or(Fate::Unknown)
+    }
+
+    /// `None` unless the leader is known to have appended the entry.
+    async fn send(&self, leader: u64, attempt: Attempt) -> Option<()> {
+        if leader == self.consensus.options.node_id {
+            return self.append(attempt).await.then_some(());
+        }
+        // The entry is often applied here before the leader's answer comes. A request that is dropped resets its stream, and HTTP/2 takes
+        // many resets for an attack.
+        let consensus = Arc::clone(&self.consensus);
+        tokio::spawn(async move { consensus.call(leader, &FORWARD, &attempt).await }).await.ok()??.then_some(())
+    }
+
+    fn stamp(&self, commands: &mut Arc<Vec<Command>>) {
+        let now = self.clocks.now();
+        Arc::make_mut(commands).iter_mut().for_each(|command| (command.at, command.monotonic) = now);
+    }
+
+    /// Returns false only where the entry certainly is not in the log.
+    async fn append(&self, Attempt { term, entry }: Attempt) -> bool {
+        let (responder, written) = WriteResponderOf::<Types>::complete_only();
+        let leader = LogId::new_term_index(term, 0).leader_id;
+        if self.consensus.raft.write(entry).with_leader(leader).responder(responder).await.is_err() {
+            return false;
+        }
+        !matches!(written.await, Ok(Err(ClientWriteError::ForwardToLeader(_))))
+    }
+
+    async fn append_forwarded(self: Arc<Self>, mut attempt: Attempt) -> bool {
+        let ticket = attempt.entry.ticket;
+        if !self.taken().take(ticket) {
+            return false;
+        }
+        self.stamp(&mut attempt.entry.commands);
+        let is_appended = self.append(attempt).await;
+        if !is_appended {
+            self.taken().free(ticket);
+        }
+        is_appended
+    }
+
+    fn taken(&self) -> MutexGuard<'_, TakenTickets> {
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Takes out the commands of an earlier leader's actors. The rules would accept them until the new leader has begun its epoch. `fenced` has
+/// an empty place for each of `commands`.
+fn fence(commands: &mut Vec<Command>, fenced: &mut [Option<Rejection>], now: Epoch) {
+    let mut places = fenced.iter_mut().filter(|place| place.is_none());
+    commands.retain(|command| {
+        let epoch = match &command.action {
+            Action::Cluster(ClusterAction::BeginEpoch { epoch, .. }) => Some(*epoch),
+            _ => command.epoch,
+        };
+        let stale = epoch.filter(|sent| *sent < now);
+        if let Some(place) = places.next() {
+            *place = stale.map(|sent| Rejection::StaleEpoch { sent, now });
+        }
+        stale.is_none()
+    });
+}
+
+/// The numbers of the newest tickets that were appended for each run, the last active run first. Memory suffices: a restart ends the term.
+#[derive(Default)]
+struct TakenTickets(VecDeque<TicketsOfRun>);
+
+#[derive(Default)]
+struct TicketsOfRun {
+    run: u64,
+    /// Lower numbers are forgotten.
+    first: u64,
+    numbers: BTreeSet<u64>,
+}
+
+impl TakenTickets {
+    /// Returns false where the ticket may have been taken before.
+    fn take(&mut self, Ticket { run, number }: Ticket) -> bool {
+        let known = self.0.iter().position(|tickets| tickets.run == run).and_then(|place| self.0.remove(place));
+        let mut tickets = known.unwrap_or_else(|| TicketsOfRun { run, ..TicketsOfRun::default() });
+        tickets.first = tickets.first.max(number.saturating_sub(TICKETS_MAX));
+        while tickets.numbers.first().is_some_and(|oldest| *oldest < tickets.first) {
+            tickets.numbers.pop_first();
+        }
+        let is_new = number >= tickets.first && tickets.numbers.insert(number);
+        self.0.push_front(tickets);
+        self.0.truncate(RUNS_MAX);
+        is_new
+    }
+
+    fn free(&mut self, ticket: Ticket) {
+        if let Some(tickets) = self.0.iter_mut().find(|tickets| tickets.run == ticket.run) {
+            tickets.numbers.remove(&ticket.number);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticket_is_taken_once_also_after_it_was_forgotten() {
+        let mut taken = TakenTickets::default();
+        let ticket = |number| Ticket { run: 1, number };
+        assert!(taken.take(ticket(1)) && taken.take(ticket(0)) && !taken.take(ticket(1)));
+        assert!(taken.take(Ticket { run: 2, number: 1 }));
+        taken.free(ticket(1));
+        assert!((1..3 * TICKETS_MAX).all(|number| taken.take(ticket(number))));
+        assert!((0..3 * TICKETS_MAX).all(|number| !taken.take(ticket(number))));
+        assert!(taken.0[0].numbers.len() as u64 <= TICKETS_MAX + 1);
+    }
+}

@@ -1,0 +1,44 @@
+//! Two servers with a cache each, and one state.
+
+use super::*;
+use swell_model::units::Timestamp;
+
+#[tokio::test]
+async fn server_takes_in_what_was_pushed_elsewhere_once_also_when_its_branch_is_gone() {
+    let one = World::new().await;
+    let two = World::of(Arc::clone(&one.cluster), |_| {}).await;
+    let (work, shop) = (one.work_tree("work").await, "shop".parse().unwrap());
+    for server in [&one, &two, &one] {
+        commit(&work, "readme", &server.url("shop")).await;
+        ok(&work, &["push", &server.url("shop"), "main"]).await;
+        server.hosted.refresh(&shop).await.unwrap();
+    }
+    two.hosted.refresh(&shop).await.unwrap();
+    assert_eq!(one.cluster.fetched.lock().unwrap().len(), 3, "no server fetches what was pushed to it");
+
+    commit(&work, "readme", "short-lived").await;
+    ok(&work, &["push", "swell", "main:gone"]).await;
+    ok(&work, &["push", "swell", ":gone"]).await;
+    let cache = two.hosted.refresh(&shop).await.unwrap();
+    ok(&cache, &["cat-file", "-e", &ok(&work, &["rev-parse", "HEAD"]).await]).await;
+}
+
+#[tokio::test]
+async fn server_that_missed_a_removal_keeps_no_object_of_that_repository() {
+    let world = World::new().await;
+    let (work, cache) = (world.work_tree("work").await, world.path("hosted/shop.git"));
+    ok(&work, &["push", "swell", "main"]).await;
+    let secret = ok(&work, &["rev-parse", "HEAD"]).await;
+    world.hosted.remove_stale(|_| None).await.unwrap();
+    ok(&cache, &["cat-file", "-e", &secret]).await;
+
+    let namesake =
+        RepositoryState { default_branch: "main".to_owned(), revision: 9, created_at: Timestamp(9), ..Default::default() };
+    world.cluster.repositories.lock().unwrap().insert("shop".to_owned(), namesake);
+    world.hosted.remove_stale(|_| Some(Timestamp(9))).await.unwrap();
+    fails(&cache, &["cat-file", "-e", &secret]).await;
+
+    world.cluster.repositories.lock().unwrap().clear();
+    world.hosted.remove_stale(|_| None).await.unwrap();
+    assert!(!cache.exists());
+}

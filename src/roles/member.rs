@@ -1,0 +1,213 @@
+//! A server as a member of its cluster: its identity, its node and its peer port.
+
+use std::{
+    fs::{self, File},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, anyhow};
+use nix::fcntl::Flock;
+use swell_model::{
+    identity::Applicant,
+    ids::ServerName,
+    interfaces::{Proposal, Proposer as _},
+    principal::Principal,
+    server::{FeatureLevels, ServerAction, ServerInfo, Servers, feature_level::check_program},
+};
+use swell_peers::Peers;
+use swell_raft::Node;
+use swell_security::{JoinToken, MachineKey, ServerIdentity};
+use swell_system::crash;
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{bind, lock_folder, misconfigured, private_folder, server_identity::PeerAuthenticator};
+
+/// Exists from before a join until the log does. It tells a new server from one that has lost its log.
+const JOINING_FILE: &str = "joining";
+
+/// How long a sole voter may take to lead and to apply its log.
+const LEADS_WITHIN: Duration = Duration::from_secs(600);
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
+
+/// The peer port, unless another is named.
+pub const PEER_PORT: u16 = 7401;
+
+/// The folder, name and addresses of a server.
+#[derive(Debug, Clone)]
+pub struct MemberOptions {
+    pub data: PathBuf,
+    pub name: ServerName,
+    /// This machine's name, by which others reach a port that listens on all addresses.
+    pub host: String,
+    pub listen: SocketAddr,
+    pub advertise: Option<String>,
+    pub peer_listen: SocketAddr,
+    pub peer_advertise: Option<String>,
+}
+
+impl MemberOptions {
+    /// The facts that this server states about itself.
+    pub fn info(&self) -> ServerInfo {
+        let host = self.advertise.as_deref().and_then(|address| address.rsplit_once(':')).map_or(&*self.host, |(host, _)| host);
+        let reached = |at: SocketAddr| if at.ip().is_unspecified() { format!("{host}:{}", at.port()) } else { at.to_string() };
+        ServerInfo {
+            name: self.name.clone(),
+            api_address: self.advertise.clone().unwrap_or_else(|| reached(self.listen)),
+            peer_address: self.peer_advertise.clone().unwrap_or_else(|| reached(self.peer_listen)),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            feature_levels: feature_levels(),
+        }
+    }
+}
+
+/// A server that takes part in consensus.
+pub struct Member {
+    pub id: u64,
+    pub node: Node,
+    pub peers: Peers,
+    pub info: ServerInfo,
+    pub identity: ServerIdentity,
+    authenticator: Arc<PeerAuthenticator>,
+    /// Ends the peer port, which outlives the API: the last requests are forwarded over it.
+    closing: CancellationToken,
+    peer_port: JoinHandle<()>,
+    _lock: Flock<File>,
+}
+
+impl Member {
+    /// Starts the server of the folder, whose API listens on `api`. An empty folder first joins with the token `join`. Waits for a leader
+    /// only where that can be nobody else.
+    pub async fn start(options: &MemberOptions, join: Option<&str>, api: SocketAddr) -> Result<Self> {
+        let data = &options.data;
+        private_folder(data)?;
+        let lock = lock_folder(data, "server")?;
+        let listener = bind(options.peer_listen, "--peer-listen")?;
+        let mut info = MemberOptions { listen: api, peer_listen: listener.local_addr()?, ..options.clone() }.info();
+        let identity = match ServerIdentity::load(data)? {
+            Some(identity) => identity,
+            None => join_cluster(data, join, &info).await?,
+        };
+        let (id, is_new) = (identity.id, data.join(JOINING_FILE).exists());
+        if !is_new && !has_log(data) {
+            let hint = format!("run `swell cluster remove {id}` on another server, empty this folder, and join again");
+            return Err(misconfigured(anyhow!(
+                "{} has lost its log, and with it the votes that it gave; {hint}",
+                data.display()
+            )));
+        }
+        let authenticator = PeerAuthenticator::new(&identity);
+        let peers = Peers::new(id, Arc::<PeerAuthenticator>::clone(&authenticator));
+        let node = Node::start_with_peers(swell_raft::Options::new(data, id), peers.clone()).await?;
+        if is_new {
+            fs::remove_file(data.join(JOINING_FILE)).with_context(|| format!("failed to write in {}", data.display()))?;
+        }
+        if let Some(recorded) = Servers::load(&node.view())?.members.remove(&id) {
+            info.name = recorded.info.name;
+        }
+        let closing = CancellationToken::new();
+        authenticator.attach(&node, &info.api_address, &closing).await?;
+        let (serving, closed) = (peers.clone(), closing.clone().cancelled_owned());
+        let peer_port = tokio::spawn(async move { serving.serve(listener, closed).await });
+        let member = Self { id, node, peers, info, identity, authenticator, closing, peer_port, _lock: lock };
+        if let Err(error) = member.prepare().await {
+            member.shutdown().await.ok();
+            return Err(error);
+        }
+        Ok(member)
+    }
+
+    async fn prepare(&self) -> Result<()> {
+        self.check_feature_level()?;
+        if self.is_sole_voter() {
+            until_leading(&self.node).await?;
+            self.authenticator.record(&self.node).await?;
+            self.announce().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether it is a majority by itself.
+    pub fn is_sole_voter(&self) -> bool {
+        self.node.local_members().servers.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).eq([self.id])
+    }
+
+    /// Fails if this program cannot run at the cluster's feature level.
+    pub fn check_feature_level(&self) -> Result<()> {
+        let servers = Servers::load(&self.node.view())?;
+        if servers.members.is_empty() {
+            return Ok(());
+        }
+        check_program(&self.info, servers.feature_level)
+            .map_err(|refusal| misconfigured(anyhow!("{refusal}; {}", refusal.hint())))
+    }
+
+    /// Brings this server's record up to date, if it is not.
+    pub async fn announce(&self) -> Result<()> {
+        let recorded = Servers::load(&self.node.view())?.members.remove(&self.id);
+        if recorded.is_some_and(|recorded| recorded.info != self.info || recorded.is_out_of_space) {
+            let action = ServerAction::Announce { server: self.id, info: self.info.clone().into() };
+            self.node.propose(Proposal::new(action, Principal::system("server"))).await?;
+        }
+        Ok(())
+    }
+
+    /// Closes the peer port and the node.
+    pub async fn shutdown(self) -> Result<()> {
+        self.closing.cancel();
+        if self.peer_port.await.is_err() {
+            tracing::warn!("peer port panicked");
+        }
+        Ok(self.node.shutdown().await?)
+    }
+}
+
+/// Whether a node has ever started on the folder.
+pub fn has_log(data: &Path) -> bool {
+    data.join("raft").exists()
+}
+
+/// Waits until a sole voter has applied its log.
+pub async fn until_leading(node: &Node) -> Result<()> {
+    let caught_up = async {
+        while node.linearizable_view().await.is_err_and(|error| error.retryable()) {
+            sleep(ASK_AGAIN_AFTER).await;
+        }
+    };
+    timeout(LEADS_WITHIN, caught_up).await.context("this server did not begin to lead; its log above says why")
+}
+
+/// A join that was interrupted is repeated with the same key, and gets the same id.
+async fn join_cluster(data: &Path, token: Option<&str>, info: &ServerInfo) -> Result<ServerIdentity> {
+    let folder = data.display();
+    if has_log(data) {
+        let hint = "if `swell cluster init` was interrupted, repeat it; else put identity/ back, or join with an empty folder";
+        return Err(misconfigured(anyhow!("{folder} has state but no identity; {hint}")));
+    }
+    let Some(token) = token.map(str::trim).filter(|token| !token.is_empty()) else {
+        return Err(misconfigured(anyhow!(
+            "{folder} belongs to no cluster; if it should, check --data and that its disk is mounted\n  \
+             to join one: `swell server --join TOKEN`, with the token of `swell cluster token --role server`\n  \
+             to found a new one: `swell cluster init`"
+        )));
+    };
+    let token: JoinToken = token.parse().context("--join").map_err(misconfigured)?;
+    let marked = File::create(data.join(JOINING_FILE)).and_then(|_| File::open(data)?.sync_all());
+    marked.with_context(|| format!("failed to write in {folder}"))?;
+    let joined = swell_session::join(MachineKey::open(data)?, &token, Applicant::Server(info.clone().into())).await;
+    joined.map_err(|error| if error.needs_change() { misconfigured(error.into()) } else { error.into() })?;
+    crash::point("member::joined");
+    ServerIdentity::load(data)?.with_context(|| format!("the identity in {folder} is gone"))
+}
+
+/// Tests let this program pass for a later one.
+fn feature_levels() -> FeatureLevels {
+    let further = u32::try_from(crash::setting("member::further_levels")).unwrap_or_default();
+    FeatureLevels { max: FeatureLevels::SUPPORTED.max + further, ..FeatureLevels::SUPPORTED }
+}

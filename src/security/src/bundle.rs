@@ -1,0 +1,78 @@
+//! An unpacked bundle of `cargo xtask dist`: files, their hashes in `SHA256SUMS`, and a signature of that list by Ed25519. Blocking. Knows
+//! nothing of what the files are.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Read as _},
+    path::{Path, PathBuf},
+};
+
+use aws_lc_rs::{
+    digest::{Context, SHA256},
+    signature::{ED25519, UnparsedPublicKey},
+};
+use rustls::pki_types::{SubjectPublicKeyInfoDer, pem::PemObject as _};
+use swell_system::files::{FileError, failed};
+
+/// The bytes before the key in the DER of every public key of Ed25519 (RFC 8410).
+const KEY_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Why a bundle is not trusted.
+#[derive(Debug, thiserror::Error)]
+pub enum BundleError {
+    #[error("{} is no public key of Ed25519 in PEM", .0.display())]
+    Key(PathBuf),
+    #[error("the bundle was changed, or not signed with the key in {}", .0.display())]
+    Signature(PathBuf),
+    #[error("{0} in the bundle is not the file that was signed")]
+    Changed(String),
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// The signed hashes of a bundle's files, by name.
+pub struct SignedFiles(BTreeMap<String, String>);
+
+impl SignedFiles {
+    /// Checks the signature and every listed file of the bundle in `folder`.
+    pub fn verify(folder: &Path, public_key: &Path) -> Result<Self, BundleError> {
+        let der = SubjectPublicKeyInfoDer::from_pem_slice(&read_small(public_key)?).ok();
+        let key = der.as_deref().and_then(|der| der.strip_prefix(&KEY_PREFIX[..])).ok_or(BundleError::Key(public_key.to_owned()))?;
+        let (sums, signature) = (read_small(&folder.join("SHA256SUMS"))?, read_small(&folder.join("SHA256SUMS.sig"))?);
+        UnparsedPublicKey::new(&ED25519, key).verify(&sums, &signature).map_err(|_| BundleError::Signature(public_key.to_owned()))?;
+        let sums = String::from_utf8_lossy(&sums);
+        let lines = sums.lines().filter_map(|line| line.split_once("  "));
+        let signed = Self(lines.map(|(hash, name)| (name.to_owned(), hash.to_owned())).collect());
+        signed.0.keys().try_for_each(|name| signed.check(name, &folder.join(name)))?;
+        Ok(signed)
+    }
+
+    /// Checks that the file at `path` is the one that was signed as `name`.
+    pub fn check(&self, name: &str, path: &Path) -> Result<(), BundleError> {
+        let found = hash(path).map_err(failed("read", path))?;
+        if self.0.get(name) == Some(&found) { Ok(()) } else { Err(BundleError::Changed(name.to_owned())) }
+    }
+}
+
+/// A pipe or a device would never end.
+fn open(path: &Path) -> io::Result<File> {
+    if fs::metadata(path)?.is_file() { File::open(path) } else { Err(io::Error::other("it is no regular file")) }
+}
+
+fn read_small(path: &Path) -> Result<Vec<u8>, FileError> {
+    let mut bytes = Vec::new();
+    open(path).and_then(|file| file.take(SMALL_FILE_BYTES_MAX).read_to_end(&mut bytes)).map_err(failed("read", path))?;
+    Ok(bytes)
+}
+
+fn hash(path: &Path) -> io::Result<String> {
+    let (mut file, mut hash, mut buffer) = (open(path)?, Context::new(&SHA256), vec![0; 64 << 10]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(hex::encode(hash.finish())),
+            read => hash.update(&buffer[..read]),
+        }
+    }
+}

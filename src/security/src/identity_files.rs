@@ -1,0 +1,28 @@
+//! The files in `DATA/identity/`, which only their owner reads. Knows nothing of what they hold.
+
+use std::path::{Path, PathBuf};
+
+use swell_system::files::{create_folder, failed};
+use zeroize::Zeroizing;
+
+use crate::{error::IdentityError, tokens};
+
+pub(crate) fn folder(data: &Path) -> PathBuf {
+    data.join("identity")
+}
+
+/// None if there is no such file.
+pub(crate) fn read(data: &Path, name: &str) -> Result<Option<Zeroizing<String>>, IdentityError> {
+    Ok(tokens::read(&folder(data).join(name))?.map(Zeroizing::new))
+}
+
+/// Replaces a file atomically and durably.
+pub(crate) fn write(data: &Path, name: &str, text: &str) -> Result<(), IdentityError> {
+    let folder = folder(data);
+    create_folder(&folder).map_err(failed("create", &folder))?;
+    Ok(tokens::write(&folder.join(name), text.trim_end())?)
+}
+
+pub(crate) fn damaged(data: &Path, name: &str) -> IdentityError {
+    IdentityError::Damaged(folder(data).join(name))
+}

@@ -1,0 +1,137 @@
+//! TLS 1.3 for both ports and their clients. A handshake proves the key of a client and no more, so that one that is refused can be told
+//! why. Knows nothing of where certificates are kept, nor of ALPN.
+
+use std::{fmt::Debug, sync::Arc};
+
+use rustls::{
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, ServerConfig,
+    SignatureScheme,
+    client::{
+        Resumption, WantsClientCert,
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    },
+    crypto::{WebPkiSupportedAlgorithms, aws_lc_rs::default_provider, verify_tls13_signature},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    server::{
+        ResolvesServerCert,
+        danger::{ClientCertVerified, ClientCertVerifier},
+    },
+    version::TLS13,
+};
+use swell_model::digest::Digest;
+
+use crate::certificate::verify_server;
+
+/// TLS of the API port. A client may show any certificate whose key it has, or none.
+pub fn server_config(certificates: Arc<dyn ResolvesServerCert>) -> ServerConfig {
+    accepting(certificates, false)
+}
+
+/// TLS of a client without a certificate, which trusts the servers of the CA with this hash at whatever address.
+pub fn pinned_client_config(authority: Digest) -> ClientConfig {
+    connecting(authority, |builder| builder.with_no_client_auth())
+}
+
+pub(crate) fn accepting(certificates: Arc<dyn ResolvesServerCert>, is_key_mandatory: bool) -> ServerConfig {
+    let verifier =
+        KeyVerifier { is_mandatory: is_key_mandatory, algorithms: default_provider().signature_verification_algorithms };
+    let builder = ServerConfig::builder_with_protocol_versions(&[&TLS13]);
+    let mut config = builder.with_client_cert_verifier(Arc::new(verifier)).with_cert_resolver(certificates);
+    config.send_tls13_tickets = 0;
+    config
+}
+
+pub(crate) fn connecting(
+    trust: impl Trust,
+    with_certificate: impl FnOnce(ConfigBuilder<ClientConfig, WantsClientCert>) -> ClientConfig,
+) -> ClientConfig {
+    let verifier = ServerVerifier { trust, algorithms: default_provider().signature_verification_algorithms };
+    let builder = ClientConfig::builder_with_protocol_versions(&[&TLS13]);
+    let mut config = with_certificate(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)));
+    // Without a name, a server shows the cluster's certificate also if it was given another.
+    config.enable_sni = false;
+    config.resumption = Resumption::disabled();
+    config
+}
+
+/// A client's judgment of a server's certificates.
+pub(crate) trait Trust: Debug + Send + Sync + 'static {
+    fn check(&self, leaf: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Result<(), Error>;
+}
+
+impl Trust for Digest {
+    fn check(&self, leaf: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Result<(), Error> {
+        verify_server(leaf, issuers, *self)
+    }
+}
+
+type Signed = Result<HandshakeSignatureValid, Error>;
+
+#[derive(Debug)]
+struct ServerVerifier<T> {
+    trust: T,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl<T: Trust> ServerCertVerifier for ServerVerifier<T> {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.trust.check(leaf, issuers).map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &DigitallySignedStruct) -> Signed {
+        Err(PeerIncompatible::Tls12NotOffered.into())
+    }
+
+    fn verify_tls13_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signature: &DigitallySignedStruct) -> Signed {
+        verify_tls13_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// Accepts each client that has the key of its certificate.
+#[derive(Debug)]
+struct KeyVerifier {
+    is_mandatory: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ClientCertVerifier for KeyVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &DigitallySignedStruct) -> Signed {
+        Err(PeerIncompatible::Tls12NotOffered.into())
+    }
+
+    fn verify_tls13_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signature: &DigitallySignedStruct) -> Signed {
+        verify_tls13_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

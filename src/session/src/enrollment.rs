@@ -1,0 +1,99 @@
+//! Joining a cluster, and renewing the certificate. Knows nothing of when either is due.
+
+use std::time::Duration;
+
+use reqwest::RequestBuilder;
+use serde::de::DeserializeOwned;
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+use crate::{credential, error::SessionError};
+use swell_model::identity::{Applicant, JoinAnswer};
+use swell_security::{Identity, IdentityError, JoinToken, MachineKey};
+
+/// Time for which a join is repeated while no server takes it.
+const JOIN_WITHIN: Duration = Duration::from_secs(60);
+/// First and longest pause after all servers were asked.
+const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+const ANSWER_BYTES_MAX: usize = 256 << 10;
+
+/// The reason why a machine did not join.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    #[error("failed to join: {0}")]
+    Refused(SessionError),
+    #[error("failed to join within a minute: {0}; check that the servers run, and that this machine reaches them")]
+    Unavailable(SessionError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error("failed to set up the HTTP client for joining")]
+    Client(#[from] reqwest::Error),
+    #[error("the process stopped while it joined; start it again")]
+    Stopped(#[from] tokio::task::JoinError),
+}
+
+impl JoinError {
+    /// Whether a person must change something before another try can succeed.
+    pub fn needs_change(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::Identity(_))
+    }
+}
+
+/// Joins the cluster of `token` with `key`, and saves the identity where the key is kept. The secret goes only to a server of that cluster.
+///
+/// # Errors
+/// At once when the cluster refuses, and after a minute in which no server answered.
+pub async fn join(key: MachineKey, token: &JoinToken, applicant: Applicant) -> Result<Identity, JoinError> {
+    let http = credential::http().tls_backend_preconfigured(key.client_config(token.authority)?).build()?;
+    let (deadline, mut pause, mut servers) = (Instant::now() + JOIN_WITHIN, RETRY_AFTER.0, token.servers.clone());
+    fastrand::shuffle(&mut servers);
+    loop {
+        let mut failed = None;
+        for server in &servers {
+            match ask::<JoinAnswer>(
+                server,
+                http.post(format!("https://{server}/v1/join")).bearer_auth(&token.secret).json(&applicant),
+            )
+            .await
+            {
+                Ok(answer) => return Ok(spawn_blocking(move || key.joined(answer)).await??),
+                Err(error @ SessionError::Refused { .. }) => return Err(JoinError::Refused(error)),
+                Err(error) => failed = Some(error.or(failed)),
+            }
+        }
+        match failed.ok_or(IdentityError::JoinToken)? {
+            error if error.needs_change() => return Err(JoinError::Refused(error)),
+            error if Instant::now() >= deadline => return Err(JoinError::Unavailable(error)),
+            error => tracing::warn!(%error, "failed to join, trying again"),
+        }
+        sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
+        pause = (pause * 2).min(RETRY_AFTER.1);
+    }
+}
+
+/// Asks `server` for a new certificate, over a client that shows `identity`.
+pub(crate) async fn renew(http: &reqwest::Client, identity: Identity, server: &str) -> Result<(), SessionError> {
+    let credentials = ask(server, http.post(format!("https://{server}/v1/renew"))).await?;
+    match spawn_blocking(move || identity.renewed(credentials)).await {
+        Ok(Err(error)) => tracing::warn!(%error, "failed to keep the renewed certificate"),
+        _ => tracing::info!(%server, "certificate renewed"),
+    }
+    Ok(())
+}
+
+async fn ask<T: DeserializeOwned>(server: &str, request: RequestBuilder) -> Result<T, SessionError> {
+    let failed = |error| SessionError::of_request(server, error);
+    let (mut response, mut body) = (request.timeout(ANSWER_WITHIN).send().await.map_err(failed)?, Vec::new());
+    while body.len() <= ANSWER_BYTES_MAX
+        && let Some(chunk) = response.chunk().await.map_err(failed)?
+    {
+        body.extend_from_slice(&chunk);
+    }
+    if !response.status().is_success() {
+        return Err(SessionError::of_answer(server, response.status(), &body));
+    }
+    serde_json::from_slice(&body).map_err(|error| SessionError::message(server, error.to_string()))
+}

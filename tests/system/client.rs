@@ -1,0 +1,296 @@
+//! One server of a test's cluster as a user drives it: by `swell` and by the API. Must not know how the cluster was started.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    net::SocketAddr,
+    os::unix::fs::PermissionsExt as _,
+    path::PathBuf,
+    process::{Command, Output, Stdio},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use reqwest::{Method, RequestBuilder};
+use serde_json::Value;
+
+/// The program under test.
+pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
+
+/// How long a build, a rollout or a change of state may take before a test gives up.
+pub const PATIENCE: Duration = Duration::from_secs(360);
+
+/// A user of one server. Cheap to clone; the cluster's folder goes with the last clone.
+#[derive(Clone)]
+pub struct Client {
+    pub folder: Arc<tempfile::TempDir>,
+    pub api: SocketAddr,
+    pub gateway: SocketAddr,
+    /// The first of 1,400 ports that no other test uses.
+    pub first_port: u16,
+    pub admin_token_file: PathBuf,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    _ports: nix::fcntl::Flock<File>,
+    tokens: Mutex<BTreeMap<String, String>>,
+    has_failed: AtomicBool,
+    http: reqwest::Client,
+    runtime: tokio::runtime::Runtime,
+}
+
+/// Service ports of one test: a range that no other test holds, whichever process it runs in.
+fn service_ports() -> (u16, nix::fcntl::Flock<std::fs::File>) {
+    let folder = std::env::temp_dir().join("swell-test-ports");
+    std::fs::create_dir_all(&folder).unwrap();
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        for slot in 0..14 {
+            let file = std::fs::File::create(folder.join(slot.to_string())).unwrap();
+            if let Ok(held) = nix::fcntl::Flock::lock(file, nix::fcntl::FlockArg::LockExclusiveNonblock) {
+                return (10_000 + slot * 1_400, held);
+            }
+        }
+        assert!(Instant::now() < deadline, "every range of test ports is held by another test");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+impl Client {
+    /// Makes the folder of a cluster that will listen at these addresses.
+    pub fn new(api: SocketAddr, gateway: SocketAddr) -> Self {
+        let folder = Arc::new(tempfile::Builder::new().prefix("swell-").tempdir().unwrap());
+        // Services run as users of their own: they must be able to pass through the folders above theirs.
+        std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+        std::fs::create_dir(folder.path().join("logs")).unwrap();
+        let (first_port, ports) = service_ports();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        // A connection that was kept may be one to a server that was killed since.
+        let http = reqwest::Client::builder().timeout(Duration::from_secs(10)).pool_max_idle_per_host(0).build().unwrap();
+        let shared = Arc::new(Shared { _ports: ports, tokens: Mutex::default(), has_failed: false.into(), http, runtime });
+        Self { admin_token_file: folder.path().join("data/server/tokens/admin"), folder, api, gateway, first_port, shared }
+    }
+
+    pub fn data(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
+    /// The first administrator's token, or that of `ada` in another role of people.
+    pub fn token(&self, role: &str) -> String {
+        if role != "admin" {
+            return self.create_token(&["ada", "--role", role]);
+        }
+        std::fs::read_to_string(&self.admin_token_file).unwrap().trim().to_owned()
+    }
+
+    /// The secret that `swell token create` prints for `arguments`; for the same ones always the same, also while no server runs.
+    pub fn create_token(&self, arguments: &[&str]) -> String {
+        let create = || {
+            let mut secret = String::new();
+            self.wait_until("a token is created", |dev| {
+                let output = dev.swell(&[&["token", "create"], arguments].concat());
+                // Tests kill the server at any time: then it does not answer, or its first answer is lost.
+                assert!(matches!(output.status.code(), Some(0 | 7 | 9)), "{}", text(&output.stderr));
+                secret = text(&output.stdout).trim().to_owned();
+                output.status.success()
+            });
+            secret
+        };
+        self.shared.tokens.lock().unwrap().entry(arguments.join(" ")).or_insert_with(create).clone()
+    }
+
+    /// The output of `swell`, as an admin.
+    pub fn swell(&self, arguments: &[&str]) -> Output {
+        self.command().args(arguments).output().unwrap()
+    }
+
+    /// `swell`, as an admin, in an empty home.
+    pub fn command(&self) -> Command {
+        let mut command = Command::new(SWELL);
+        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", self.folder.path());
+        command.env("SWELL_ADDR", format!("http://{}", self.api)).env("SWELL_TOKEN", self.token("admin"));
+        command.stdin(Stdio::null()).current_dir(self.folder.path());
+        command
+    }
+
+    /// `swell` must succeed; its standard output.
+    #[track_caller]
+    pub fn ok(&self, arguments: &[&str]) -> String {
+        let output = self.swell(arguments);
+        assert!(
+            output.status.success(),
+            "swell {} failed: {}{}",
+            arguments.join(" "),
+            text(&output.stdout),
+            text(&output.stderr)
+        );
+        text(&output.stdout)
+    }
+
+    /// `swell` must end with `code`; everything it printed.
+    #[track_caller]
+    pub fn fails(&self, arguments: &[&str], code: i32) -> String {
+        let output = self.swell(arguments);
+        let said = text(&output.stdout) + &text(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "swell {}: {said}", arguments.join(" "));
+        said
+    }
+
+    /// Sends a request as an admin, once; `complete` adds to it. Returns the status and the body, as a string unless it is JSON.
+    pub fn request(
+        &self,
+        method: Method,
+        path: &str,
+        complete: impl FnOnce(RequestBuilder) -> RequestBuilder,
+    ) -> reqwest::Result<(u16, Value)> {
+        let token = std::fs::read_to_string(&self.admin_token_file).unwrap_or_default();
+        let request = self.shared.http.request(method, format!("http://{}{path}", self.api)).bearer_auth(token.trim());
+        self.shared.runtime.block_on(async {
+            let answer = complete(request).send().await?;
+            let (status, body) = (answer.status().as_u16(), answer.bytes().await?);
+            Ok((status, serde_json::from_slice(&body).unwrap_or_else(|_| Value::String(text(&body)))))
+        })
+    }
+
+    /// The body of a successful answer.
+    pub fn try_get(&self, path: &str) -> Option<Value> {
+        let (status, body) = self.request(Method::GET, path, |request| request).ok()?;
+        (200..300).contains(&status).then_some(body)
+    }
+
+    #[track_caller]
+    pub fn get(&self, path: &str) -> Value {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        loop {
+            if let Some(value) = self.try_get(path) {
+                return value;
+            }
+            assert!(Instant::now() < deadline, "GET {path} does not succeed\n{}", self.log_tail());
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    /// Waits for a condition, with a deadline.
+    #[track_caller]
+    pub fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
+        let patience = std::env::var("PATIENCE_S").map_or(PATIENCE, |secs| Duration::from_secs(secs.parse().unwrap()));
+        let deadline = Instant::now() + patience;
+        loop {
+            assert!(!self.shared.has_failed.load(Ordering::Relaxed), "another thread of the test has failed");
+            if condition(self) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "waited {patience:?} until {what}\n{}", self.log_tail());
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    /// Ends the waits of all threads of the test if this one fails.
+    pub fn give_up_if_panicking(&self) {
+        self.shared.has_failed.fetch_or(std::thread::panicking(), Ordering::Relaxed);
+    }
+
+    /// Waits until the newest rollout of `pipeline` has ended, and returns it. `after` is the number of rollouts there were before.
+    #[track_caller]
+    pub fn ended_rollout(&self, pipeline: &str, after: usize) -> Value {
+        let path = format!("/v1/rollouts?pipeline={pipeline}&limit=500");
+        let mut last = Value::Null;
+        self.wait_until(&format!("a rollout of {pipeline} has ended, beyond the {after} before; last seen: {last}"), |dev| {
+            let rollouts = dev.get(&path);
+            let items = rollouts["items"].as_array().unwrap();
+            if items.len() <= after || items.iter().any(|rollout| rollout["ended"] != true) {
+                return false;
+            }
+            last = items[0].clone();
+            true
+        });
+        self.get(&format!("/v1/rollouts/{}", last["id"].as_str().unwrap()))
+    }
+
+    /// Waits until build `id` has ended, and returns it.
+    #[track_caller]
+    pub fn ended_build(&self, id: &str) -> Value {
+        let mut last = Value::Null;
+        self.wait_until(&format!("build {id} has ended"), |dev| {
+            last = dev.get(&format!("/v1/builds/{id}"));
+            last["ended"] == true
+        });
+        last
+    }
+
+    /// The newest build of `pipeline`, once there are more than `after`.
+    #[track_caller]
+    pub fn newest_build(&self, pipeline: &str, after: usize) -> String {
+        let mut id = String::new();
+        self.wait_until(&format!("{pipeline} has more than {after} builds"), |dev| {
+            let builds = dev.get(&format!("/v1/builds?pipeline={pipeline}&limit=500"));
+            let items = builds["items"].as_array().unwrap();
+            if items.len() > after {
+                id = items[0]["id"].as_str().unwrap().to_owned();
+            }
+            items.len() > after
+        });
+        id
+    }
+
+    /// The numbers of the processes whose command line has every one of `words`.
+    pub fn processes(&self, words: &[&str]) -> Vec<i32> {
+        let mut found = Vec::new();
+        for entry in std::fs::read_dir("/proc").unwrap().flatten() {
+            let Ok(pid) = entry.file_name().to_string_lossy().parse::<i32>() else { continue };
+            let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
+            let line = String::from_utf8_lossy(&line).replace('\0', " ");
+            if words.iter().all(|word| line.contains(word)) && pid != std::process::id() as i32 {
+                found.push(pid);
+            }
+        }
+        found
+    }
+
+    #[track_caller]
+    pub fn wait_for_agents(&self, agents: u16) {
+        self.wait_until("every agent is connected", |dev| {
+            let connected = dev.get("/v1/targets?limit=500")["items"]
+                .as_array()
+                .map_or(0, |targets| targets.iter().filter(|target| target["state"] == "connected").count());
+            connected == usize::from(agents)
+        });
+    }
+
+    pub fn log_path(&self, name: &str) -> PathBuf {
+        self.folder.path().join("logs").join(name)
+    }
+
+    /// Opens the log `name` for appending. Its end is shown when the test fails.
+    pub fn open_log(&self, name: &str) -> File {
+        File::options().create(true).append(true).open(self.log_path(name)).unwrap()
+    }
+
+    fn logs(&self) -> BTreeMap<String, String> {
+        let files = std::fs::read_dir(self.log_path("")).unwrap().flatten();
+        files.map(|file| (file.file_name().to_string_lossy().into_owned(), text(&std::fs::read(file.path()).unwrap()))).collect()
+    }
+
+    /// Everything that the cluster's processes logged.
+    pub fn log(&self) -> String {
+        self.logs().into_values().collect()
+    }
+
+    pub fn log_tail(&self) -> String {
+        let logs = self.logs();
+        let tail = |(name, log): (&String, &String)| {
+            let lines: Vec<&str> = log.lines().collect();
+            let first = lines.len().saturating_sub((60 / logs.len()).max(15));
+            format!("--- the last of the log of {name} ---\n{}\n", lines[first..].join("\n"))
+        };
+        logs.iter().map(tail).collect()
+    }
+}
+
+pub fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

@@ -1,0 +1,221 @@
+//! Servers join, lead, move, leave and are replaced, and are upgraded one by one under load.
+//!
+//! `OTHER_SWELL=PROGRAM` names the other binary of the rolling upgrade, such as that of the commit before; without it, it is this one.
+
+use std::{
+    ffi::OsStr,
+    process::Command,
+    sync::{Mutex, mpsc},
+};
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{SWELL, isolation_is_here, text},
+    pusher::{Pusher, Version, host},
+    servers::{Servers, Setup},
+    traffic::Traffic,
+};
+
+fn members(servers: &Servers, at: u64) -> Vec<Value> {
+    servers.at(at).get("/v1/cluster/servers")["servers"].as_array().unwrap().clone()
+}
+
+/// Waits until `at` finds the members to be the healthy voters `ids`.
+#[track_caller]
+fn wait_for_voters(servers: &Servers, at: u64, ids: &[u64]) {
+    servers.wait_until(&format!("{ids:?} are the members, and healthy"), |_| {
+        let voter = |member: &Value| member["id"].as_u64().filter(|_| member["healthy"] == true && member["state"] == "voter");
+        members(servers, at).iter().map(voter).eq(ids.iter().copied().map(Some))
+    });
+}
+
+#[track_caller]
+fn assert_says(said: &str, words: &[&str]) {
+    assert!(words.iter().all(|word| said.contains(word)), "not all of {words:?} in:\n{said}");
+}
+
+#[track_caller]
+fn assert_refuses(command: &mut Command, words: &[&str]) {
+    let output = command.output().unwrap();
+    assert_says(&text(&output.stderr), words);
+    assert_eq!(output.status.code(), Some(2));
+}
+
+#[track_caller]
+fn assert_ends_as_removed(servers: &Servers, server: u64) {
+    assert_eq!(servers.wait_exit(server).code(), Some(2));
+    assert_says(&servers.log(server), &["was removed from its cluster"]);
+}
+
+/// The command of `server` with another program, and without the arguments that begin with `dropped`.
+fn changed(servers: &Servers, server: u64, program: impl AsRef<OsStr>, dropped: Option<&str>) -> Command {
+    let (usual, mut command) = (servers.server_command(server), Command::new(program));
+    command.args(usual.get_args().filter(|word| dropped.is_none_or(|dropped| !word.to_string_lossy().starts_with(dropped))));
+    command.envs(usual.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    command
+}
+
+#[test]
+fn cluster_grows_through_crashes_and_follows_a_server_that_moves() {
+    let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
+    assert_refuses(&mut servers.server_command(2), &["belongs to no cluster", "--join", "swell cluster init"]);
+    assert_says(&servers.at(1).fails(&["cluster", "leave", "--force"], 7), &["only voter"]);
+
+    let mut init = servers.command(9, &["cluster", "init"]);
+    servers.inject(9, "founding::recorded", 1);
+    assert_eq!(init.output().unwrap().status.code(), None);
+    assert_refuses(&mut servers.server_command(9), &["was interrupted"]);
+    assert!(init.output().unwrap().status.success());
+    assert_refuses(&mut init, &["belongs to a cluster already"]);
+
+    // The joiner dies with its identity and no log. The leader dies when Raft has a voter that state takes for a learner.
+    let mut join = servers.server_command(2);
+    join.args(["--join", &servers.join_token(&["--role", "server"])]);
+    servers.inject(2, "member::joined", 1);
+    servers.inject(1, "membership::promoted", 1);
+    servers.spawn(2, join);
+    for server in [2, 1] {
+        assert_eq!(servers.wait_exit(server).code(), None);
+        servers.restart(server);
+    }
+    servers.wait_ready(1);
+    wait_for_voters(&servers, 1, &[1, 2]);
+
+    servers.kill(2);
+    servers.kill(1);
+    servers.restart(1);
+    servers.wait_until("it answers without a leader", |_| servers.at(1).try_get("/v1/cluster").is_some());
+    assert_says(&servers.at(1).fails(&["cluster", "status"], 9), &["does not answer", "1 of 2 voters", "swell cluster recover"]);
+
+    // Its new address cannot be agreed on without it.
+    let (mut moved, address) = (changed(&servers, 2, SWELL, Some("--peer-")), servers.peer(8).to_string());
+    moved.args(["--peer-listen", &address]);
+    servers.spawn(2, moved);
+    servers.wait_until("the address is recorded", |_| members(&servers, 1)[1]["peer_address"] == address);
+    let mut third = servers.at(servers.add_server());
+    wait_for_voters(&servers, 3, &[1, 2, 3]);
+    third.admin_token_file = servers.data(3).join("tokens/admin");
+    third.wait_until("it has an admin's token of its own", |third| third.try_get("/v1/tokens").is_some());
+}
+
+#[test]
+fn servers_are_replaced_and_leave_but_never_at_the_cost_of_the_majority() {
+    let servers = Servers::start(Setup::default());
+    let first = servers.at(1);
+    wait_for_voters(&servers, 1, &[1, 2, 3]);
+    assert_says(&first.ok(&["cluster", "transfer-leader", "server-2"]), &["server 2 leads"]);
+    servers.wait_until("it has led", |_| servers.log(2).contains("leadership began"));
+
+    servers.kill(3);
+    assert_says(&first.fails(&["cluster", "remove", "2"], 7), &["no majority", "server 3", "--force"]);
+    assert_says(&first.fails(&["cluster", "leave"], 7), &["no majority"]);
+    assert_says(&first.fails(&["cluster", "transfer-leader", "3"], 7), &["cannot lead"]);
+    assert_says(&first.fails(&["doctor"], 1), &["server 3 (server-3) does not answer"]);
+
+    std::fs::remove_dir_all(servers.data(3).join("raft")).unwrap();
+    assert_refuses(&mut servers.server_command(3), &["has lost its log", "swell cluster remove 3"]);
+    servers.empty(3);
+    let token = servers.join_token(&["--role", "server"]);
+    assert_refuses(servers.server_command(3).args(["--join", &token]), &["swell cluster remove 3"]);
+    first.ok(&["cluster", "remove", "server-3"]);
+    wait_for_voters(&servers, 1, &[1, 2]);
+    servers.join(3);
+    wait_for_voters(&servers, 1, &[1, 2, 4]);
+
+    servers.inject(3, "survey::other_chain", 1);
+    first.wait_until("the alarm is raised", |first| first.get("/metrics").to_string().contains("swell_servers_diverged 1"));
+    assert_says(&members(&servers, 1)[2].to_string(), &["has other events", "swell cluster remove 4"]);
+    assert!(servers.stop(3).success());
+    first.ok(&["cluster", "remove", "4"]);
+    servers.restart(3);
+    assert_ends_as_removed(&servers, 3);
+
+    wait_for_voters(&servers, 1, &[1, 2]);
+    let leader = servers.leader();
+    let last = servers.others(leader)[0];
+    servers.at(leader).ok(&["cluster", "leave"]);
+    assert_ends_as_removed(&servers, leader);
+    wait_for_voters(&servers, last, &[last]);
+    servers.at(last).ok(&["repo", "create", "alone"]);
+}
+
+#[test]
+fn leader_with_a_nearly_full_disk_steps_aside_and_returns() {
+    if !isolation_is_here() {
+        return;
+    }
+    let servers = Servers::start(Setup { disk: Some("512m"), ..Setup::default() });
+    let full = servers.leader();
+    let (other, data) = (servers.others(full)[0], servers.data(full));
+    let length = swell_system::disk_space::of(&data).unwrap().free - (8 << 20);
+    nix::fcntl::posix_fallocate(std::fs::File::create(data.join("filler")).unwrap(), 0, length as i64).unwrap();
+    servers.wait_until("it waits for space", |_| servers.log(full).contains("disk is full, stepping aside"));
+    servers.at(other).ok(&["repo", "create", "meanwhile"]);
+    assert_says(&json!(members(&servers, other)).to_string(), &["its disk is full"]);
+    servers.free_disk(full);
+    wait_for_voters(&servers, other, &[1, 2, 3]);
+    servers.assert_converged();
+}
+
+/// Writes to the server that `in_use` names until `done` is closed, each request once. Returns their number.
+fn write_until(servers: &Servers, in_use: &Mutex<u64>, done: &mpsc::Receiver<()>) -> usize {
+    let mut written = 0;
+    while done.recv_timeout(std::time::Duration::from_millis(20)) == Err(mpsc::RecvTimeoutError::Timeout) {
+        let (server, body) = (in_use.lock().unwrap(), json!({ "name": format!("load-{written}") }));
+        let (status, answer) =
+            servers.at(*server).request(Method::POST, "/v1/repositories", |request| request.json(&body)).unwrap();
+        assert_eq!(status, 201, "{answer}");
+        written += 1;
+    }
+    written
+}
+
+#[test]
+fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
+    if !isolation_is_here() {
+        return;
+    }
+    let other = std::env::var_os("OTHER_SWELL").unwrap_or(SWELL.into());
+    let servers = &Servers::start(Setup::fleet());
+    let first = servers.at(1);
+    let mut pusher = Pusher::new(&first, "shop");
+    pusher.push(&first, 1, Version::Good);
+    pusher.assert_right_ending(&first, &[first.gateway]);
+    let users = Traffic::start(first.gateway, &host("shop"), 1);
+    let level = (first.get("/v1/cluster/servers")["feature_level"].as_u64().unwrap() + 1).to_string();
+    let in_use = &Mutex::new(1);
+    let written = std::thread::scope(|scope| {
+        let (writing, done) = mpsc::channel();
+        let writer = scope.spawn(move || write_until(servers, in_use, &done));
+        for (program, further_levels) in [(other, 0), (SWELL.into(), 1)] {
+            pusher.push(&first, 2 + further_levels as u64, Version::Good);
+            for server in 1..=3_u64 {
+                assert_says(&first.fails(&["cluster", "raise-feature-level", &level], 7), &["supports feature level"]);
+                *in_use.lock().unwrap() = server % 3 + 1;
+                assert!(servers.stop(server).success());
+                servers.inject(server, "member::further_levels", further_levels);
+                servers.spawn(server, changed(servers, server, &program, None));
+                servers.wait_ready(server);
+                wait_for_voters(servers, server, &[1, 2, 3]);
+            }
+            pusher.assert_right_ending(&first, &[first.gateway]);
+        }
+        drop(writing);
+        writer.join().unwrap()
+    });
+    assert_eq!(users.stop().failures, Vec::<String>::new());
+    pusher.assert_nothing_repeated(&first);
+    assert!((1..=3_u64).any(|server| servers.log(server).contains("handed leadership over")));
+
+    first.wait_until("raising is advised", |first| first.get("/v1/cluster/servers").to_string().contains("raise-feature-level"));
+    first.ok(&["cluster", "raise-feature-level", &level]);
+    servers.assert_converged();
+    assert!(written > 0 && (0..written).all(|number| first.try_get(&format!("/v1/repositories/load-{number}")).is_some()));
+    let token = servers.join_token(&["--role", "server"]);
+    assert_refuses(servers.server_command(4).args(["--join", &token]), &["supports feature level"]);
+    servers.stop(3);
+    servers.inject(3, "member::further_levels", 0);
+    assert_refuses(&mut servers.server_command(3), &["supports feature level", "run a version"]);
+}

@@ -1,0 +1,104 @@
+//! Three things that consensus must get right, each with a fault that shows it on real servers. Each test then plants the bug, by a switch
+//! that no release has, and must notice it.
+
+use std::fs;
+
+use reqwest::Method;
+use serde_json::json;
+
+use crate::{
+    harness::{PATIENCE, copy},
+    register::Register,
+    servers::{Servers, Setup},
+};
+
+/// A delay of the disk that no test outlasts.
+const STALLED_MS: i64 = 3_600_000;
+
+/// `scenario` must pass, and with `bug` fail with one of `symptoms`. An election at the wrong moment hides a bug, so it has five tries.
+fn assert_catches(bug: &str, symptoms: &[&str], scenario: fn(&Servers, &Register) -> Result<(), String>) {
+    let servers = Servers::start(Setup { links: true, ..Setup::default() });
+    let register = Register::create(&servers.at(1));
+    scenario(&servers, &register).unwrap_or_else(|why| panic!("{why}"));
+    (1..=3).for_each(|server| servers.inject(server, bug, 1));
+    let why = (0..5).find_map(|_| scenario(&servers, &register).err()).unwrap_or_else(|| panic!("{bug} is not noticed"));
+    assert!(symptoms.iter().any(|symptom| why.contains(symptom)), "{why}");
+}
+
+/// Returns the leader, once all servers have a new write.
+fn settle(servers: &Servers, register: &Register) -> u64 {
+    (1..=3).for_each(|server| servers.wait_ready(server));
+    register.write_until_acknowledged(&servers.at(1));
+    (1..=3).for_each(|server| register.read_until_answered(&servers.at(server)));
+    servers.leader()
+}
+
+#[test]
+fn power_loss_of_all_servers_loses_no_acknowledged_write() {
+    assert_catches("bug::acknowledge_before_sync", &["not linearizable"], |servers, register| {
+        // A kill leaves what the kernel has not written yet. Only the log is synced, so a power loss may take the rest back to here.
+        let synced = tempfile::tempdir().unwrap();
+        let folders = |server: u64| {
+            ["state", "events"].map(|name| (servers.data(server).join(name), synced.path().join(format!("{name}-{server}"))))
+        };
+        for server in 1..=3 {
+            servers.kill(server);
+            folders(server).iter().for_each(|(live, kept)| copy(live, kept));
+            servers.restart(server);
+        }
+        let leader = settle(servers, register);
+        (1..=3).for_each(|server| servers.delay_disk(server, STALLED_MS));
+        register.write(&servers.at(leader), None);
+        (1..=3).for_each(|server| servers.kill(server));
+        for server in 1..=3 {
+            for (live, kept) in folders(server) {
+                fs::remove_dir_all(&live).unwrap();
+                copy(&kept, &live);
+            }
+            servers.delay_disk(server, 0);
+            servers.restart(server);
+        }
+        (1..=3).for_each(|server| register.read_until_answered(&servers.at(server)));
+        register.check().and_then(|()| servers.compare_chains())
+    });
+}
+
+#[test]
+fn leader_killed_before_its_own_sync_writes_no_second_entry_in_that_place() {
+    assert_catches("bug::restore_leader", &["event chain"], |servers, register| {
+        let leader = settle(servers, register);
+        let [holder, away] = servers.others(leader)[..] else { panic!("a server has ended") };
+        servers.links().isolate(away);
+        servers.delay_disk(leader, STALLED_MS);
+        assert!(!register.write(&servers.at(leader), None), "a write that one disk has is acknowledged");
+        servers.kill(leader);
+        servers.delay_disk(leader, 0);
+
+        // Only the former leader can ask for votes, and it goes on with the server that lacks the entry.
+        servers.pause(holder);
+        servers.links().heal_but(&[(holder, leader), (holder, away), (away, leader), (away, holder)]);
+        servers.restart(leader);
+        servers.at(leader).get("/v1/cluster");
+        register.write(&servers.at(leader), None);
+        servers.links().heal();
+        servers.resume(holder);
+        register.write_until_acknowledged(&servers.at(leader));
+        servers.compare_chains().and_then(|()| register.check())
+    });
+}
+
+#[test]
+fn write_to_a_follower_succeeds_across_the_death_of_the_leader() {
+    assert_catches("bug::forward_once", &["the write failed"], |servers, register| {
+        let leader = settle(servers, register);
+        let follower = servers.at(servers.others(leader)[0]);
+        let body = json!({ "name": format!("term-{}", follower.get("/v1/cluster")["term"]) });
+        servers.kill(leader);
+        let answer = follower.request(Method::POST, "/v1/repositories", |request| request.json(&body).timeout(PATIENCE));
+        servers.restart(leader);
+        match answer.unwrap() {
+            (201, _) => Ok(()),
+            (status, problem) => Err(format!("the write failed with {status}: {problem}")),
+        }
+    });
+}

@@ -1,0 +1,504 @@
+//! Several servers for one test, with runners, agents and a gateway that joined over TLS. Each is a process that only the test starts
+//! again. Must not know what is deployed.
+//!
+//! Servers are numbered from 1 by the test; [`Servers::id`] gives the cluster's id. The others are named `runner-1`, `web-1` and `gateway`.
+//! `KEEP_LOGS=DIR` keeps the whole logs below that folder.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::{Ipv4Addr, SocketAddr},
+    path::{Path, PathBuf},
+    process::{Child, Command, ExitStatus, Stdio},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use swell_sandbox::runtime;
+
+use crate::{
+    harness::{Client, Dev, SWELL, copy, free_port, mount, signal, text},
+    links::Links,
+};
+
+/// Ports for the services of each agent. As many before those of the first agent are for servers and the gateway.
+const PORTS_EACH: u16 = 100;
+
+/// Five hours and a year, back and ahead.
+pub const CLOCK_JUMPS_MS: [i64; 4] = [-18_000_000, -31_622_400_000, 18_000_000, 31_622_400_000];
+
+/// The parts of a cluster; by default three servers and nothing else.
+#[derive(Clone)]
+pub struct Setup {
+    pub servers: u64,
+    pub runners: u16,
+    pub agents: u16,
+    pub gateway: bool,
+    /// Whether servers reach each other through [`Servers::links`].
+    pub links: bool,
+    /// Size of a file system for each server alone, such as `512m`.
+    pub disk: Option<&'static str>,
+    /// Text of the servers' configuration file.
+    pub server_config: String,
+    /// Variables of all processes.
+    pub env: Vec<(&'static str, String)>,
+}
+
+impl Default for Setup {
+    fn default() -> Self {
+        let (server_config, env) = Default::default();
+        Self { servers: 3, runners: 0, agents: 0, gateway: false, links: false, disk: None, server_config, env }
+    }
+}
+
+impl Setup {
+    /// Three servers, a runner, three agents and a gateway, as a `Pusher` needs them. Takes root.
+    pub fn fleet() -> Self {
+        Self { runners: 1, agents: 3, gateway: true, ..Self::default() }
+    }
+}
+
+/// The number of a server, or the name of any process.
+pub trait Named: Copy {
+    fn process_name(self) -> String;
+}
+
+impl Named for u64 {
+    fn process_name(self) -> String {
+        format!("server-{self}")
+    }
+}
+
+impl Named for &str {
+    fn process_name(self) -> String {
+        self.to_owned()
+    }
+}
+
+struct Process {
+    command: Command,
+    child: Child,
+    is_paused: bool,
+}
+
+/// A running cluster. Dropping it ends everything.
+pub struct Servers {
+    client: Client,
+    setup: Setup,
+    processes: Mutex<BTreeMap<String, Process>>,
+    links: Option<Links>,
+}
+
+impl Servers {
+    /// Founds a cluster and waits until everybody has joined. With agents it has the environment `production`.
+    pub fn start(setup: Setup) -> Self {
+        let (client, links) = (Client::new(free_port(), free_port()), setup.links.then(Links::new));
+        let mut servers = Self { client, setup: setup.clone(), processes: Mutex::default(), links };
+        servers.client.gateway = servers.address(0);
+        servers.client.admin_token_file = servers.client.folder.path().join("admin-token");
+        fs::create_dir(servers.client.data()).unwrap();
+        fs::write(servers.config_file(), &setup.server_config).unwrap();
+        servers.found();
+        for _ in 1..setup.servers {
+            servers.add_server();
+        }
+        (1..=setup.runners).for_each(|number| servers.add_runner(number, None));
+        (1..=setup.agents).for_each(|number| servers.add_agent(number, None));
+        if setup.gateway {
+            servers.add_gateway(None);
+        }
+        if setup.agents > 0 {
+            servers.at(1).ok(&["env", "create", "production"]);
+            servers.at(1).wait_for_agents(setup.agents);
+        }
+        servers
+    }
+
+    fn found(&self) {
+        self.prepare_machine(1);
+        let mut init = self.command(1, &["cluster", "init"]);
+        let output = init.args(self.advertised(1)).output().unwrap();
+        assert!(output.status.success(), "swell cluster init: {}", text(&output.stderr));
+        self.spawn(1, self.server_command(1));
+        self.wait_ready(1);
+        fs::copy(self.data(1).join("tokens/admin"), &self.client.admin_token_file).unwrap();
+    }
+
+    fn prepare_machine(&self, server: u64) {
+        if let Some(size) = self.setup.disk {
+            fs::create_dir(self.data(server)).unwrap();
+            mount(&["-t", "tmpfs", "-o", &format!("size={size},mode=700"), "tmpfs", &self.data(server).to_string_lossy()]);
+        }
+        if let Some(links) = &self.links {
+            links.connect(server, self.peer_advertised(server), self.peer(server));
+        }
+    }
+
+    /// Has one more server join, waits until it votes, and returns its number.
+    pub fn add_server(&self) -> u64 {
+        let server = self.numbers().len() as u64 + 1;
+        self.prepare_machine(server);
+        self.join(server);
+        server
+    }
+
+    /// Starts `server` with a new join token, and waits until it votes.
+    pub fn join(&self, server: u64) {
+        let mut command = self.server_command(server);
+        command.args(["--join", &self.join_token(&["--role", "server"])]);
+        self.spawn(server, command);
+        self.wait_ready(server);
+    }
+
+    /// Starts `runner-NUMBER`. It is given the address of the server `pinned`, or none but those in its token.
+    pub fn add_runner(&self, number: u16, pinned: Option<u64>) {
+        self.add_machine(&format!("runner-{number}"), &["runner"], &[], pinned);
+    }
+
+    /// Starts the agent `web-NUMBER`, at most the thirteenth.
+    pub fn add_agent(&self, number: u16, pinned: Option<u64>) {
+        let (name, first, data) = (format!("web-{number}"), self.client.first_port + number * PORTS_EACH, self.client.data());
+        let ports = format!("--ports={first}-{}", first + PORTS_EACH - 1);
+        let service_data = format!("--service-data={}/services/{name}", data.display());
+        self.add_machine(&name, &["agent", &ports, &service_data, &format!("--id-claims={}/ids", data.display())], &[], pinned);
+    }
+
+    /// Starts `gateway`, which serves all environments at [`Client::gateway`].
+    pub fn add_gateway(&self, pinned: Option<u64>) {
+        let listen = self.client.gateway.to_string();
+        self.add_machine("gateway", &["gateway", "--all-envs", "--listen", &listen], &["--all-envs"], pinned);
+    }
+
+    fn add_machine(&self, name: &str, arguments: &[&str], grant: &[&str], pinned: Option<u64>) {
+        let token = self.join_token(&[&["--role", arguments[0]], grant].concat());
+        let mut command = self.command(name, arguments);
+        command.args(["--config", "/dev/null", "--join", &token]);
+        command.args(pinned.map(|server| format!("--server={}", self.at(server).api)));
+        self.spawn(name, command);
+    }
+
+    /// The output of `swell cluster token ARGUMENTS`.
+    #[track_caller]
+    pub fn join_token(&self, arguments: &[&str]) -> String {
+        self.at(self.leader()).ok(&[&["cluster", "token"], arguments].concat()).trim().to_owned()
+    }
+
+    /// `swell ARGUMENTS --data FOLDER` on the machine of `process`.
+    pub fn command(&self, process: impl Named, arguments: &[&str]) -> Command {
+        let mut command = Command::new(SWELL);
+        command.args(arguments).arg("--data").arg(self.data(process)).env("SWELL_CRASH_DIR", self.faults(process));
+        command.env("SWELL_NAME", process.process_name());
+        command.envs(self.setup.env.clone()).current_dir(self.client.folder.path()).stdin(Stdio::null());
+        command
+    }
+
+    /// `swell server` with its folder and addresses, without `--join`.
+    pub fn server_command(&self, server: u64) -> Command {
+        let mut command = self.command(server, &["server", "--token-rate", "0"]);
+        command.arg("--config").arg(self.config_file()).args(self.advertised(server));
+        command.args([format!("--listen={}", self.at(server).api), format!("--peer-listen={}", self.peer(server))]);
+        command
+    }
+
+    /// The flags that say where others reach `server`.
+    pub fn advertised(&self, server: u64) -> [String; 2] {
+        [format!("--advertise={}", self.at(server).api), format!("--peer-advertise={}", self.peer_advertised(server))]
+    }
+
+    /// Runs `command` as `process`, now and at each restart. Kills the one before.
+    pub fn spawn(&self, process: impl Named, mut command: Command) {
+        self.kill(process);
+        let name = process.process_name();
+        let child = command.stdout(self.client.open_log(&name)).stderr(self.client.open_log(&name)).spawn().unwrap();
+        if let (Some(links), Some(server)) = (&self.links, number_of(&name)) {
+            links.set_process(server, child.id());
+        }
+        self.lock().insert(name, Process { command, child, is_paused: false });
+    }
+
+    /// Starts `process` again over what it kept, after a kill if it runs. Does not wait: see [`wait_ready`](Self::wait_ready).
+    pub fn restart(&self, process: impl Named) {
+        self.kill(process);
+        let command = self.with(process, |process| std::mem::replace(&mut process.command, Command::new(SWELL)));
+        self.spawn(process, command);
+    }
+
+    /// Sends SIGKILL and waits for the end.
+    pub fn kill(&self, process: impl Named) {
+        if let Some(process) = self.lock().get_mut(&process.process_name()) {
+            process.child.kill().unwrap();
+            process.child.wait().unwrap();
+        }
+    }
+
+    /// Kills a runner or an agent together with its containers.
+    pub fn kill_machine(&self, name: &str) {
+        self.kill(name);
+        end_containers(&self.data(name));
+    }
+
+    /// Sends SIGTERM and waits for the end.
+    #[track_caller]
+    pub fn stop(&self, process: impl Named) -> ExitStatus {
+        self.signal(process, Signal::SIGTERM);
+        self.wait_exit(process)
+    }
+
+    /// Holds `process` still by SIGSTOP.
+    pub fn pause(&self, process: impl Named) {
+        self.signal(process, Signal::SIGSTOP);
+    }
+
+    /// Lets `process` continue by SIGCONT.
+    pub fn resume(&self, process: impl Named) {
+        self.signal(process, Signal::SIGCONT);
+    }
+
+    fn signal(&self, process: impl Named, sent: Signal) {
+        self.with(process, |process| {
+            if process.child.try_wait().unwrap().is_none() {
+                signal(&process.child, sent);
+                process.is_paused = sent == Signal::SIGSTOP;
+            }
+        });
+    }
+
+    /// Kills `server` and deletes all that it kept.
+    pub fn empty(&self, server: u64) {
+        self.kill(server);
+        for entry in fs::read_dir(self.data(server)).unwrap().flatten() {
+            fs::remove_dir_all(entry.path()).or_else(|_| fs::remove_file(entry.path())).unwrap();
+        }
+    }
+
+    /// How `process` ended, if it did.
+    pub fn exit(&self, process: impl Named) -> Option<ExitStatus> {
+        self.with(process, |process| process.child.try_wait().unwrap())
+    }
+
+    #[track_caller]
+    pub fn wait_exit(&self, process: impl Named) -> ExitStatus {
+        self.wait_until(&format!("{} has ended", process.process_name()), |_| self.exit(process).is_some());
+        self.exit(process).unwrap()
+    }
+
+    /// Waits until `server` knows a leader and answers.
+    #[track_caller]
+    pub fn wait_ready(&self, server: u64) {
+        self.at(server).wait_until(&format!("server {server} is ready"), |client| {
+            assert_eq!(self.exit(server), None, "server {server} has ended");
+            client.try_get("/readyz").is_some()
+        });
+    }
+
+    /// Waits for a condition, with a deadline.
+    #[track_caller]
+    pub fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
+        self.client.wait_until(what, |_| condition(self));
+    }
+
+    /// The CLI, the API and git at `server`, over plain HTTP on loopback.
+    pub fn at(&self, server: u64) -> Client {
+        let mut client = self.client.clone();
+        client.api = self.address(server * 3);
+        client
+    }
+
+    /// The address on which `server` listens for other servers.
+    pub fn peer(&self, server: u64) -> SocketAddr {
+        self.address(server * 3 + 1)
+    }
+
+    fn peer_advertised(&self, server: u64) -> SocketAddr {
+        self.address(server * 3 + 1 + u64::from(self.links.is_some()))
+    }
+
+    /// Outside the kernel's range for outgoing connections, so that none takes the port of a server that is down.
+    fn address(&self, offset: u64) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.client.first_port + offset as u16).into()
+    }
+
+    /// The numbers of all servers that were ever started.
+    pub fn numbers(&self) -> Vec<u64> {
+        self.lock().keys().filter_map(|name| number_of(name)).collect()
+    }
+
+    /// The servers that neither ended nor are paused.
+    pub fn running(&self) -> Vec<u64> {
+        let runs = |server: &u64| self.exit(*server).is_none() && !self.with(*server, |process| process.is_paused);
+        self.numbers().into_iter().filter(runs).collect()
+    }
+
+    /// The running servers but `server`.
+    pub fn others(&self, server: u64) -> Vec<u64> {
+        self.running().into_iter().filter(|other| *other != server).collect()
+    }
+
+    /// The id that the cluster gave to a running server.
+    #[track_caller]
+    pub fn id(&self, server: u64) -> u64 {
+        self.at(server).get("/v1/cluster")["server"].as_u64().unwrap()
+    }
+
+    /// Waits until a running server leads, and returns its number.
+    #[track_caller]
+    pub fn leader(&self) -> u64 {
+        self.leader_among(&self.running())
+    }
+
+    /// Waits until one of `servers` leads in the newest term that any of them knows.
+    #[track_caller]
+    pub fn leader_among(&self, servers: &[u64]) -> u64 {
+        let mut leader = None;
+        self.wait_until(&format!("one of {servers:?} leads"), |_| {
+            let claim = |server: &u64| {
+                let view = self.at(*server).try_get("/v1/cluster")?;
+                Some((view["term"].as_u64(), (view["leader"] == view["server"]).then_some(*server)))
+            };
+            leader = servers.iter().filter_map(claim).max().and_then(|(_, leader)| leader);
+            leader.is_some()
+        });
+        leader.unwrap()
+    }
+
+    /// Waits until all running servers have the same last event, which must end the same chain.
+    #[track_caller]
+    pub fn assert_converged(&self) {
+        self.compare_heads(&self.running()).unwrap();
+    }
+
+    #[track_caller]
+    fn compare_heads(&self, servers: &[u64]) -> Result<(), String> {
+        let (mut views, mut ended) = (Vec::<Value>::new(), None);
+        self.wait_until("all servers have the same last event", |_| {
+            ended = servers.iter().find(|server| self.exit(**server).is_some());
+            views = servers.iter().filter_map(|server| self.at(*server).try_get("/v1/cluster")).collect();
+            ended.is_some()
+                || views.len() == servers.len() && views.iter().all(|view| view["last_event"] == views[0]["last_event"])
+        });
+        if let Some(server) = ended {
+            return Err(format!("server {server} has ended: {}", self.log(*server)));
+        }
+        let agree = views.iter().all(|view| view["event_head"] == views[0]["event_head"]);
+        if agree { Ok(()) } else { Err(format!("event chains differ: {views:#?}")) }
+    }
+
+    /// Compares the heads of all servers' event chains, and has each server hash its events anew.
+    #[track_caller]
+    pub fn compare_chains(&self) -> Result<(), String> {
+        self.compare_heads(&self.numbers())?;
+        for server in self.numbers() {
+            self.at(server).ok(&["audit", "verify"]);
+        }
+        Ok(())
+    }
+
+    #[track_caller]
+    pub fn assert_all_run(&self) {
+        for (name, process) in self.lock().iter_mut() {
+            assert_eq!(process.child.try_wait().unwrap(), None, "{name} has ended by itself");
+        }
+    }
+
+    pub fn links(&self) -> &Links {
+        self.links.as_ref().expect("the setup has no links")
+    }
+
+    /// Sets a value of `swell_system::crash::setting` for `process`, or arms its crash point `name`. It outlives restarts.
+    pub fn inject(&self, process: impl Named, name: &str, value: i64) {
+        let folder = self.faults(process);
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join("new"), value.to_string()).unwrap();
+        fs::rename(folder.join("new"), folder.join(name)).unwrap();
+    }
+
+    /// Sets the wall clock of `process` so far ahead of this machine's.
+    pub fn set_clock(&self, process: impl Named, offset_ms: i64) {
+        self.inject(process, "clock::offset_ms", offset_ms);
+    }
+
+    /// Lets each write to the log of `server` take so long, also the one under way.
+    pub fn delay_disk(&self, server: u64, delay_ms: i64) {
+        self.inject(server, "storage::log_delay_ms", delay_ms);
+    }
+
+    /// Leaves no byte free on the disk of `server`, which [`Setup::disk`] gave it.
+    pub fn fill_disk(&self, server: u64) {
+        assert!(self.setup.disk.is_some(), "the servers share this machine's disk");
+        let mut filler = fs::File::create(self.data(server).join("filler")).unwrap();
+        std::io::copy(&mut fs::File::open("/dev/zero").unwrap(), &mut filler).unwrap_err();
+    }
+
+    pub fn free_disk(&self, server: u64) {
+        fs::remove_file(self.data(server).join("filler")).unwrap();
+    }
+
+    /// The data folder of `process`.
+    pub fn data(&self, process: impl Named) -> PathBuf {
+        self.client.data().join(process.process_name())
+    }
+
+    /// All that `process` logged, across its restarts.
+    pub fn log(&self, process: impl Named) -> String {
+        text(&fs::read(self.client.log_path(&process.process_name())).unwrap_or_default())
+    }
+
+    fn faults(&self, process: impl Named) -> PathBuf {
+        self.client.folder.path().join("faults").join(process.process_name())
+    }
+
+    fn config_file(&self) -> PathBuf {
+        self.client.folder.path().join("server.toml")
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Process>> {
+        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with<T>(&self, process: impl Named, action: impl FnOnce(&mut Process) -> T) -> T {
+        let name = process.process_name();
+        action(self.lock().get_mut(&name).unwrap_or_else(|| panic!("{name} was never started")))
+    }
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.client.log_tail());
+        }
+        if let Some(kept) = std::env::var_os("KEEP_LOGS") {
+            copy(&self.client.log_path(""), &Path::new(&kept).join(std::thread::current().name().unwrap_or_default()));
+        }
+        let names: Vec<String> = self.lock().keys().cloned().collect();
+        names.iter().for_each(|name| self.kill(name.as_str()));
+        let data = self.client.data();
+        end_containers(&data);
+        self.client.processes(&[&data.to_string_lossy()]).into_iter().for_each(Dev::kill);
+        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
+        for point in
+            mounts.lines().rev().filter_map(|line| line.split(' ').nth(4)).filter(|point| Path::new(point).starts_with(&data))
+        {
+            nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH).ok();
+        }
+    }
+}
+
+fn number_of(process: &str) -> Option<u64> {
+    process.strip_prefix("server-")?.parse().ok()
+}
+
+/// Ends the builds and instances below `folder`, and removes their control groups.
+fn end_containers(folder: &Path) {
+    let files = walkdir::WalkDir::new(folder).max_depth(8).into_iter().flatten();
+    let ends = files.filter(|file| file.file_name() == "spec.json").map(|spec| async move {
+        let shim = spec.path().parent().unwrap();
+        if let Ok(Some(handle)) = runtime::adopt(shim).await {
+            handle.stop().ok();
+            tokio::time::timeout(Duration::from_secs(30), handle.wait()).await.ok();
+        }
+        runtime::clear(shim).await.ok();
+    });
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(futures::future::join_all(ends));
+}

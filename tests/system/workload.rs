@@ -1,0 +1,107 @@
+//! Three servers at work: two pipelines serve on a fleet, users ask for their pages, and clients of each server use one register. Checks
+//! all that must hold whatever happens; must not know which faults do.
+
+use std::{
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use crate::{
+    faults::{Dice, Ledger},
+    harness::Client,
+    pusher::{Pusher, Version, host},
+    register::Register,
+    servers::{Servers, Setup},
+    traffic::Traffic,
+};
+
+pub const PIPELINES: [&str; 2] = ["shop", "blog"];
+
+pub struct Workload {
+    pub servers: Servers,
+    pub register: Register,
+    pub ledger: Mutex<Ledger>,
+    pushers: [Mutex<Pusher>; 2],
+    versions: AtomicU64,
+}
+
+/// Runs when a scope is left, also by a panic.
+pub struct Finally<F: Fn()>(pub F);
+
+impl<F: Fn()> Drop for Finally<F> {
+    fn drop(&mut self) {
+        self.0();
+    }
+}
+
+impl Workload {
+    /// Deploys a first version, runs `disturb` among users and clients, and checks. `disturb` must heal what it breaks, and count each of
+    /// `kinds` in the ledger.
+    pub fn run(setup: Setup, kinds: &[&'static str], disturb: impl FnOnce(&Self)) {
+        let servers = Servers::start(Setup { links: true, ..setup });
+        let first = servers.at(1);
+        let pushers = PIPELINES.map(|name| Mutex::new(Pusher::new(&first, name)));
+        let (register, ledger) = (Register::create(&first), Mutex::new(Ledger::of(kinds)));
+        let work = &Self { servers, register, ledger, pushers, versions: AtomicU64::new(1) };
+        (0..PIPELINES.len()).for_each(|pipeline| work.push(pipeline, 1, Version::Good));
+        work.assert_right_endings(1);
+
+        let (users, is_over) = (Traffic::start_on_all(first.gateway, &PIPELINES.map(host), 1), &AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            let _end = Finally(|| is_over.store(true, Ordering::Relaxed));
+            for server in work.servers.numbers() {
+                scope.spawn(move || work.use_register(&work.servers.at(server), Dice::new(server), is_over));
+            }
+            disturb(work);
+            work.servers.assert_all_run();
+            first.wait_for_agents(3);
+        });
+        let (met, mut ledger) = (users.stop(), work.ledger.lock().unwrap());
+        ledger.users_met(&met);
+        assert!(met.failures.is_empty(), "users noticed, first: {:#?}", &met.failures[..met.failures.len().min(20)]);
+        for server in work.servers.numbers() {
+            work.register.read_until_answered(&work.servers.at(server));
+            work.register.write_until_acknowledged(&work.servers.at(server));
+            work.pushers.iter().for_each(|pusher| pusher.lock().unwrap().assert_nothing_repeated(&work.servers.at(server)));
+        }
+        work.register.check().and_then(|()| work.servers.compare_chains()).unwrap_or_else(|why| panic!("{why}"));
+        let log = first.log();
+        assert_eq!(log.lines().find(|line| line.contains("panicked")), None);
+        work.register.kinds().into_iter().for_each(|kind| ledger.injected(kind, 1));
+        ledger.assert_complete();
+    }
+
+    fn use_register(&self, client: &Client, mut dice: Dice, is_over: &AtomicBool) {
+        while !is_over.load(Ordering::Relaxed) {
+            let choice = dice.below(3);
+            let reading = if choice > 0 { self.register.read(client) } else { None };
+            if choice < 2 {
+                self.register.write(client, reading);
+            }
+            std::thread::sleep(Duration::from_millis(dice.below(200)));
+        }
+    }
+
+    /// Pushes to one of [`PIPELINES`] until `server` takes it.
+    #[track_caller]
+    pub fn push(&self, pipeline: usize, server: u64, version: Version) {
+        let number = self.versions.fetch_add(1, Ordering::Relaxed);
+        self.pushers[pipeline].lock().unwrap().push(&self.servers.at(server), number, version);
+    }
+
+    /// Waits at `server` for the one build and the one right rollout of the last push.
+    #[track_caller]
+    pub fn assert_right_ending(&self, pipeline: usize, server: u64) {
+        let client = self.servers.at(server);
+        let ending = self.pushers[pipeline].lock().unwrap().assert_right_ending(&client, &[client.gateway]);
+        self.ledger.lock().unwrap().ended(ending);
+    }
+
+    #[track_caller]
+    pub fn assert_right_endings(&self, server: u64) {
+        (0..PIPELINES.len()).for_each(|pipeline| self.assert_right_ending(pipeline, server));
+    }
+}

@@ -1,0 +1,57 @@
+//! The bundle, as a folder and as its archive. `sha256sum` and `openssl` can check it where there is no `swell` yet.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context as _, Result};
+
+use super::sbom;
+use crate::steps;
+
+/// Files and folders of the checkout that ship.
+const SHIPPED: [&str; 6] = ["README.md", "CHANGELOG.md", "LICENSE", "config", "docs", "examples"];
+
+/// A bundle that was written.
+pub struct Bundle {
+    pub folder: PathBuf,
+    pub version: String,
+}
+
+/// Bundles `binary`, which consists of `crates`, below `out`.
+pub fn create(binary: &Path, crates: &str, key: &Path, out: &Path) -> Result<Bundle> {
+    let said = steps::output(Command::new(binary).arg("--version"))?;
+    let version = said.strip_prefix("swell ").with_context(|| format!("{} is not swell", binary.display()))?.to_owned();
+    let name = format!("swell-{version}-{}", std::env::consts::ARCH);
+    let folder = out.join(&name);
+    steps::empty_folder(&folder)?;
+    let inside = |line: &str| steps::command_in(&folder, line);
+    steps::run(inside("install -D -m 755").arg(binary).arg("bin/swell"))?;
+    steps::run(inside("cp -r -t .").args(SHIPPED.map(|name| steps::root().join(name))))?;
+    let libseccomp = (!loads_libseccomp(binary)?).then(|| steps::output(&mut inside("pkg-config --modversion libseccomp")));
+    fs::write(folder.join("sbom.cdx.json"), format!("{:#}\n", sbom::create(&version, crates, libseccomp.transpose()?)?))?;
+    steps::run(inside("openssl pkey -pubout -out release.pub -in").arg(key))?;
+    let files = steps::output(&mut inside(r"find . -type f -printf %P\n"))?;
+    let mut files: Vec<&str> = files.lines().collect();
+    files.sort_unstable();
+    fs::write(folder.join("SHA256SUMS"), steps::output(inside("sha256sum").args(files))? + "\n")?;
+    sign(&folder.join("SHA256SUMS"), key)?;
+    steps::run(&mut inside("chmod -R u=rwX,go=rX ."))?;
+    steps::run(&mut steps::command_in(out, &format!("tar --sort=name --owner=0 --group=0 -czf {name}.tar.gz {name}")))?;
+    Ok(Bundle { folder, version })
+}
+
+/// Writes the signature of `file` beside it.
+pub fn sign(file: &Path, key: &Path) -> Result<()> {
+    let mut openssl = Command::new("openssl");
+    openssl.args(["pkeyutl", "-sign", "-rawin", "-inkey"]).arg(key);
+    steps::run(openssl.arg("-in").arg(file).arg("-out").arg(file.with_added_extension("sig")))
+}
+
+/// Whether `binary` needs the shared library.
+pub fn loads_libseccomp(binary: &Path) -> Result<bool> {
+    let libraries = Command::new("ldd").arg(binary).output().context("failed to run ldd")?;
+    Ok(String::from_utf8_lossy(&libraries.stdout).contains("libseccomp.so"))
+}

@@ -1,0 +1,51 @@
+//! The Debian package of a bundle. Its scripts are in `xtask/debian`; it enables no unit, since it cannot know a machine's role.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Result;
+
+use super::bundle::{Bundle, loads_libseccomp, sign};
+use crate::steps;
+
+const ROLES: [&str; 4] = ["server", "runner", "agent", "gateway"];
+const DOCUMENTS: [&str; 6] = ["README.md", "CHANGELOG.md", "sbom.cdx.json", "config", "docs", "examples"];
+
+/// Writes the package and its signature into `out`, and returns its path.
+pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path) -> Result<PathBuf> {
+    let root = out.join("unfinished-package");
+    steps::empty_folder(&root)?;
+    let inside = |line: &str| steps::command_in(&root, line);
+    let install = |from: &str, to: &str| steps::run(inside("install -D -m 644").arg(folder.join(from)).arg(to));
+    steps::run(inside("install -D -m 755").arg(folder.join("bin/swell")).arg("usr/bin/swell"))?;
+    install("release.pub", "etc/swell/release.pub")?;
+    install("LICENSE", "usr/share/doc/swell/copyright")?;
+    for role in ROLES {
+        install(&format!("config/{role}.toml"), &format!("etc/swell/{role}.toml"))?;
+        install(&format!("config/systemd/swell-{role}.service"), &format!("usr/lib/systemd/system/swell-{role}.service"))?;
+    }
+    steps::run(inside("cp -r -t usr/share/doc/swell").args(DOCUMENTS.map(|name| folder.join(name))))?;
+    steps::run(inside("cp -r").arg(steps::root().join("xtask/debian")).arg("DEBIAN"))?;
+    fs::write(root.join("DEBIAN/conffiles"), steps::output(&mut inside(r"find etc -type f -printf /%p\n"))? + "\n")?;
+
+    let architecture = steps::output(&mut inside("dpkg --print-architecture"))?;
+    let libc = steps::output(&mut inside("getconf GNU_LIBC_VERSION"))?.replace("glibc ", "");
+    let libseccomp = if loads_libseccomp(&folder.join("bin/swell"))? { ", libseccomp2" } else { "" };
+    // So that 1.0.0-rc.1 comes before 1.0.0.
+    let version = version.replace('-', "~");
+    let control = format!(
+        "Package: swell\nVersion: {version}\nArchitecture: {architecture}\nSection: admin\nPriority: optional\n\
+         Maintainer: The Groundswell developers\nDepends: libc6 (>= {libc}), libgcc-s1, libstdc++6{libseccomp}\n\
+         Recommends: git, e2fsprogs\nDescription: turns a git push into a healthy fleet\n \
+         The server, runner, agent, gateway and command line of Groundswell.\n"
+    );
+    fs::write(root.join("DEBIAN/control"), control)?;
+    let package = out.join(format!("swell_{version}_{architecture}.deb"));
+    steps::run(&mut inside("chmod -R u=rwX,go=rX,g-s ."))?;
+    steps::run(inside("dpkg-deb --root-owner-group -Zgzip -z6 --build .").arg(&package))?;
+    fs::remove_dir_all(&root)?;
+    sign(&package, key)?;
+    Ok(package)
+}

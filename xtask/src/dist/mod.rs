@@ -1,0 +1,83 @@
+//! `cargo xtask dist`: the signed bundle for machines without a network, and a Debian package of the same files. Knows nothing of installing.
+//!
+//! - `bundle`, `deb`: the two forms
+//! - `sbom`: the list of what is linked in
+
+mod bundle;
+mod deb;
+mod sbom;
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fs,
+    path::{Path, PathBuf, absolute},
+    process::Command,
+};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{Usage, setup, steps};
+
+/// Not [`crate::product::SELECTION`]: what ships has no test support in it.
+const SELECTION: &str = "--locked --package groundswell";
+
+/// Options of the command.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// A program to package in place of a release build.
+    pub binary: Option<PathBuf>,
+    /// Private key of Ed25519, in PEM.
+    pub key: Option<PathBuf>,
+    pub out: Option<PathBuf>,
+}
+
+impl Options {
+    /// Reads the flags of the command.
+    pub fn parse(arguments: &[&str]) -> Result<Self> {
+        let mut options = Self::default();
+        for pair in arguments.chunks(2) {
+            match pair {
+                ["--binary", path] => options.binary = Some(absolute(path)?),
+                ["--key", path] => options.key = Some(absolute(path)?),
+                ["--out", path] => options.out = Some(absolute(path)?),
+                _ => return Err(Usage(format!("`{}` is none of --binary FILE, --key FILE and --out DIR", pair.join(" "))).into()),
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// Returns the folder of the bundle, and the package.
+pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
+    let out = options.out.clone().unwrap_or(steps::target_dir()?.join("dist"));
+    let key = options.key.clone().map_or_else(|| trial_key(&steps::target_dir()?), Ok)?;
+    let binary = options.binary.clone().map_or_else(build, Ok)?;
+    let tree = format!("tree {SELECTION} --edges normal,no-proc-macro --prefix none --color never --format {{p}}|{{l}}|");
+    let bundle = bundle::create(&binary, &steps::output(&mut steps::cargo(&tree)?)?, &key, &out)?;
+    let package = deb::create(&bundle, &key, &out)?;
+    println!("\n{}.tar.gz\n{}", bundle.folder.display(), package.display());
+    Ok((bundle.folder, package))
+}
+
+fn build() -> Result<PathBuf> {
+    setup::run(setup::Purpose::Build)?;
+    let libraries = steps::output(Command::new("pkg-config").args(["--variable=libdir", "libseccomp"]))?;
+    let mut cargo = steps::cargo(&format!("build {SELECTION} --profile release --bin swell"))?;
+    steps::run(cargo.env("LIBSECCOMP_LINK_TYPE", "static").env("LIBSECCOMP_LIB_PATH", libraries))?;
+    let binary = steps::target_dir()?.join("release/swell");
+    ensure!(!bundle::loads_libseccomp(&binary)?, "libseccomp was not linked in; install the package with libseccomp.a");
+    Ok(binary)
+}
+
+/// A key that stays in `folder`, so that one trial can upgrade another.
+fn trial_key(folder: &Path) -> Result<PathBuf> {
+    let key = folder.join("trial.key");
+    fs::create_dir_all(folder).with_context(|| format!("failed to create {}", folder.display()))?;
+    if !key.exists() {
+        steps::run(Command::new("openssl").args(["genpkey", "-algorithm", "ed25519", "-out"]).arg(&key))?;
+    }
+    println!("   signing with {}, which is for trials; name the key of your releases with --key", key.display());
+    Ok(key)
+}

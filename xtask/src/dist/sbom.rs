@@ -1,0 +1,34 @@
+//! The bill of materials, in CycloneDX 1.5. Knows nothing of how cargo is asked.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result};
+use serde_json::{Value, json};
+
+/// `crates` has lines of `NAME vVERSION|LICENSE|`. C libraries that crates bring, such as RocksDB, stand under the name of their crate.
+pub fn create(version: &str, crates: &str, libseccomp: Option<String>) -> Result<Value> {
+    let mut components = BTreeMap::new();
+    let mut add = |kind: &str, name: &str, version: &str, license: &str| {
+        let purl = format!("pkg:{kind}/{name}@{}", version.replace('+', "%2B"));
+        let licenses = Vec::from_iter((!license.is_empty()).then(|| json!({ "expression": license.replace('/', " OR ") })));
+        components.insert(purl.clone(), json!({ "type": "library", "name": name, "version": version, "purl": purl, "licenses": licenses }));
+    };
+    for line in crates.lines() {
+        let mut fields = line.split('|');
+        let parsed = fields.next().and_then(|package| package.split_once(" v")).zip(fields.next());
+        let ((name, version), license) = parsed.with_context(|| format!("`{line}` of cargo tree names no crate"))?;
+        // A path follows the version of our own crates.
+        if !version.contains(" (/") {
+            add("cargo", name, version.split(' ').next().unwrap_or(version), license);
+        }
+    }
+    if let Some(version) = libseccomp {
+        add("generic", "libseccomp", &version, "LGPL-2.1-only");
+    }
+    let licenses = json!([{ "expression": env!("CARGO_PKG_LICENSE") }]);
+    Ok(json!({
+        "bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1,
+        "metadata": { "component": { "type": "application", "name": "swell", "version": version, "licenses": licenses } },
+        "components": components.into_values().collect::<Vec<_>>(),
+    }))
+}

@@ -1,0 +1,40 @@
+//! Bundle and package of a small program, read back with the system's own tools.
+
+use std::{fs, path::PathBuf};
+
+use serde_json::Value;
+
+use super::{bundle, deb, trial_key};
+use crate::steps;
+
+const CRATES: &str = "groundswell v0.1.0 (/src)|Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0| (*)";
+
+struct Folder(PathBuf);
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        fs::remove_dir_all(&self.0).ok();
+    }
+}
+
+#[test]
+fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
+    let folder = Folder(std::env::temp_dir().join(format!("xtask-dist-{}", std::process::id())));
+    let (key, out) = (trial_key(&folder.0).unwrap(), folder.0.join("out"));
+    let sh = |script: &str| steps::output(steps::command_in(&folder.0, "sh -ec").arg(script)).unwrap();
+    sh(r"printf '#!/bin/sh\necho swell 1.2.0-rc.1\n' > program; chmod +x program");
+    deb::create(&bundle::create(&folder.0.join("program"), CRATES, &key, &out).unwrap(), &key, &out).unwrap();
+
+    sh("tar -xf out/*.tar.gz; cd swell-1.2.0-rc.1-*; sha256sum --strict -c SHA256SUMS
+        test $(find . -type f ! -name 'SHA256SUMS*' | wc -l) = $(wc -l < SHA256SUMS)
+        for file in SHA256SUMS ../out/*.deb; do
+            openssl pkeyutl -verify -rawin -pubin -inkey release.pub -in $file -sigfile $file.sig
+        done");
+    assert_eq!(sh("dpkg-deb -R out/*.deb root; root/usr/bin/swell; dpkg-deb -f out/*.deb Version"), "swell 1.2.0-rc.1\n1.2.0~rc.1");
+    assert_eq!(sh("ls root/usr/lib/systemd/system | wc -l; wc -l < root/DEBIAN/conffiles"), "4\n5");
+    let sbom: Value = serde_json::from_str(&sh("cat root/usr/share/doc/swell/sbom.cdx.json")).unwrap();
+    let [zstd, libseccomp] = &sbom["components"].as_array().unwrap()[..] else { panic!("{sbom}") };
+    assert_eq!(zstd["purl"], "pkg:cargo/zstd-sys@2.0.1%2Bzstd.1");
+    assert_eq!(zstd["licenses"][0]["expression"], "MIT OR Apache-2.0");
+    assert_eq!(libseccomp["name"], "libseccomp");
+}
