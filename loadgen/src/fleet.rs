@@ -106,7 +106,8 @@ impl FleetOptions {
     async fn join(&self, token: &JoinToken, number: u32) -> Result<(TargetName, Credential), Error> {
         let target = self.target(number).map_err(|error| Error::Request(error.to_string()))?;
         let TargetInfo { name, region, zone, labels, address, .. } = target.hello().info;
-        let applicant = Applicant::Agent { name: name.to_string(), region: Some(region), zone: Some(zone), labels, address: Some(address) };
+        let applicant =
+            Applicant::Agent { name: name.to_string(), region: Some(region), zone: Some(zone), labels, address: Some(address) };
         let key = MachineKey::in_memory().map_err(JoinError::from)?;
         Ok((name, Credential::Key(swell_session::join(key, token, applicant).await?)))
     }

@@ -34,7 +34,8 @@ pub struct Received {
 /// # Errors
 /// Always: why the session ended.
 pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::Sender<Received>) -> Result<(), Error> {
-    let mut session: Session<ServerToGateway, GatewayToServer> = open_session(&Client::GATEWAY, server, 0, &Credential::Token(token.to_owned())).await?;
+    let mut session: Session<ServerToGateway, GatewayToServer> =
+        open_session(&Client::GATEWAY, server, 0, &Credential::Token(token.to_owned())).await?;
     let mut state_version = StateVersion::default();
     let hello = GatewayHello {
         version: PROTOCOL_VERSION,

@@ -22,6 +22,8 @@ pub struct ChildProcess {
     pub program: PathBuf,
     pub arguments: Vec<String>,
     pub environment: Vec<(&'static str, String)>,
+    /// Added to its nice value: with more than 0 it yields the processors to its parent.
+    pub niceness: i32,
 }
 
 impl ChildProcess {
@@ -37,9 +39,13 @@ impl ChildProcess {
             .stdin(Stdio::null());
         // Ctrl-C reaches a terminal's whole process group; children are stopped in order instead.
         command.process_group(0);
-        // SAFETY: prctl is async-signal-safe; it only sets the signal that the kernel sends when the parent ends.
+        let niceness = self.niceness;
+        // SAFETY: both are plain system calls on numbers. The second sets the signal that the kernel sends when the parent ends.
         unsafe {
-            command.pre_exec(|| nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGTERM).map_err(std::io::Error::from));
+            command.pre_exec(move || {
+                nix::libc::nice(niceness);
+                nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGTERM).map_err(std::io::Error::from)
+            });
         }
         command.spawn().with_context(|| format!("failed to start {}", self.name))
     }

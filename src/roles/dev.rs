@@ -195,7 +195,7 @@ impl ChildProcess {
         // The files in /etc/swell are for installed roles.
         let config = config.unwrap_or(Path::new("/dev/null")).to_string_lossy();
         let arguments = arguments.iter().chain(&["--config", &*config]).map(|argument| (*argument).to_owned()).collect();
-        Self { name: name.to_owned(), program: program.to_owned(), arguments, environment }
+        Self { name: name.to_owned(), program: program.to_owned(), arguments, environment, niceness: 0 }
     }
 }
 

@@ -1,7 +1,13 @@
 //! A server whose disk is nearly full steps aside, if the others can do without it, and returns when there is space. It waits as a new
 //! program in the same process: that ends every session and closes every database, also one that a failed write has stopped.
 
-use std::{env, os::unix::process::CommandExt as _, path::Path, process::Command, time::Duration};
+use std::{
+    env,
+    os::unix::process::CommandExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use swell_model::{
     interfaces::{Proposal, Proposer as _},
@@ -59,7 +65,11 @@ pub async fn check(member: &Member, data: &Path, has_stopped: bool) -> Result<()
 
 /// Begins this program anew. Returns only if that fails.
 pub fn restart() -> anyhow::Error {
-    let exec = |program| Command::new(program).args(env::args_os().skip(1)).env(WAITING_VARIABLE, "1").exec();
+    // After an upgrade the path of this program leads nowhere.
+    let exec = |program: PathBuf| {
+        let program = if program.exists() { program } else { "/proc/self/exe".into() };
+        Command::new(program).args(env::args_os().skip(1)).env(WAITING_VARIABLE, "1").exec()
+    };
     anyhow::Error::new(env::current_exe().map_or_else(|error| error, exec)).context("failed to restart").context(DiskFull)
 }
 

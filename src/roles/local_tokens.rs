@@ -64,7 +64,8 @@ pub async fn keep(member: &Member, data: &Path, role: Role, name: &str, stop: &C
 /// Acts when half of the token's lifetime is over. A person's is replaced, so that copies of it expire; a machine's is renewed, since
 /// its process reads the file only once. A secret that state does not know is never adopted: it may have been revoked long ago.
 async fn refresh(node: &Node, path: &Path, grant: &Grant) -> Result<()> {
-    let propose = |action: TokenAction| node.propose(Proposal::new(action, Principal::system("server")));
+    // By the creator, an operator finds the tokens of a server that was removed.
+    let propose = |action: TokenAction| node.propose(Proposal::new(action, Principal::system(&format!("server-{}", node.id()))));
     let (lifetime, why) = (default_lifetime(grant.role), Some(format!("for tokens/{} in the server's data folder", grant.role)));
     let file = path.to_owned();
     let secret = spawn_blocking(move || tokens::read(&file)).await??;

@@ -125,9 +125,10 @@ pub fn open_files_max() -> u64 {
     }
 }
 
-/// Creates a folder that only its owner may enter.
+/// Creates a folder that only its owner may enter. Those above it stay open: other roles, as other users, keep theirs there.
 pub fn private_folder(path: &Path) -> Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
+    created(path, path.parent().map_or(Ok(()), std::fs::create_dir_all))?;
     created(path, std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path))
 }
 

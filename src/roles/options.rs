@@ -4,8 +4,8 @@ use std::{num::NonZeroU32, path::Path};
 
 use anyhow::{Context as _, Result};
 use swell_agent::{AgentOptions, Policy};
-use swell_backup::Schedule;
 use swell_artifacts::store::ContentSettings;
+use swell_backup::Schedule;
 use swell_cli::{
     Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, MemberArgs, RunnerArgs, ServerArgs, Tuning, Upstream, default_data_dir},

@@ -110,11 +110,11 @@ fn restore(backup: Backup, data: &Path, info: &ServerInfo) -> Result<NewGenerati
         written.with_context(|| format!("failed to remove an unfinished restore from {}", data.display()))
     };
     check_unused(data)?;
-    Unfinished::Restore.mark(data)?;
+    Unfinished::Restore.begin(data)?;
     clear()?;
     let restored = restore_into(backup, data, info);
     if restored.is_ok() || clear().is_ok() {
-        Unfinished::Restore.unmark(data)?;
+        Unfinished::Restore.finish(data)?;
     }
     Ok(restored?.1)
 }
@@ -141,11 +141,11 @@ fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
     // Before the step from which there is no way back.
     check_program(info, Servers::load(&folder.state().view())?.feature_level)?;
     authority_in(&folder)?;
-    Unfinished::Recovery.mark(data)?;
+    Unfinished::Recovery.begin(data)?;
     folder.apply_log().context("failed to apply the rest of the log")?;
     let after = folder.last_index();
     let begun = begin_generation(Destination { folder, content }, data, info, seal_key, after, Vec::new())?;
-    Unfinished::Recovery.unmark(data)?;
+    Unfinished::Recovery.finish(data)?;
     Ok(begun)
 }
 

@@ -34,6 +34,9 @@ use super::{
     upkeep,
 };
 
+/// The runner beside a server gets a third of the share of a request, so that a queue of builds keeps nobody waiting.
+const RUNNER_NICENESS: i32 = 5;
+
 /// Open files besides the API's connections: databases, git, connections to others.
 const OTHER_FILES: u64 = 1536;
 
@@ -196,7 +199,7 @@ fn runner_process(options: &RunnerOptions, data: &Path, mut server: SocketAddr, 
     arguments.extend(options.json.then(|| "--json".to_owned()));
     arguments.extend(options.allow_unisolated.then(|| "--allow-unisolated".to_owned()));
     let program = std::env::current_exe().context("failed to find the path of this program")?;
-    Ok(ChildProcess { name: "runner".to_owned(), program, arguments, environment: Vec::new() })
+    Ok(ChildProcess { name: "runner".to_owned(), program, arguments, environment: Vec::new(), niceness: RUNNER_NICENESS })
 }
 
 #[cfg(test)]

@@ -33,12 +33,12 @@ impl Unfinished {
     }
 
     /// Notes durably that the work begins.
-    pub fn mark(self, data: &Path) -> Result<()> {
+    pub fn begin(self, data: &Path) -> Result<()> {
         replace(&self.path(data), b"", Survives::PowerCuts).with_context(|| format!("failed to write in {}", data.display()))
     }
 
     /// Notes durably that the work has ended, once all that it wrote is on disk.
-    pub fn unmark(self, data: &Path) -> Result<()> {
+    pub fn finish(self, data: &Path) -> Result<()> {
         let sync = || File::open(data)?.sync_all();
         let removed = sync().and_then(|()| fs::remove_file(self.path(data))).and_then(|()| sync());
         removed.with_context(|| format!("failed to write in {}", data.display()))

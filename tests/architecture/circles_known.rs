@@ -2,7 +2,6 @@
 
 /// Files of one crate: the first names what the second defines. Without these arrows there is no circle.
 pub const KNOWN: &[(&str, &str)] = &[
-    ("src/artifacts/src/store.rs", "src/artifacts/src/store/embedded.rs"),
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/disk.rs"),
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/inspect.rs"),
     ("src/model/src/change.rs", "src/model/src/actor_failure.rs"),

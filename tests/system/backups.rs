@@ -85,7 +85,7 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     client.ok(&["audit", "verify"]);
     // Takes the numbers that the lost build, release and rollout had.
     deploy("1003", 1);
-    assert_eq!(traffic.stop().failures, [""; 0]);
+    assert_eq!(traffic.stop().failures.first(), None);
 
     // A second restore of the same file outranks the first, and a new target gets the artifact from it.
     servers.empty(1);

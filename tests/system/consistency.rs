@@ -1,14 +1,19 @@
 //! Reads at one server of what was written at another, with a leader and without.
 
+use std::time::Duration;
+
 use reqwest::Method;
 use serde_json::json;
 
 use crate::servers::{Servers, Setup};
 
+/// Longer than a server waits for a leader.
+const PATIENCE: Duration = Duration::from_secs(60);
+
 #[test]
 fn every_server_shows_a_change_at_once_and_one_without_a_leader_only_what_may_be_stale() {
     let servers = Servers::start(Setup::default());
-    let get = |server, path: &str| servers.at(server).request(Method::GET, path, |request| request).unwrap();
+    let get = |server, path: &str| servers.at(server).request(Method::GET, path, |request| request.timeout(PATIENCE)).unwrap();
     for round in 0..18 {
         let (writer, reader, name) = (round % 3 + 1, (round + 1) % 3 + 1, format!("stage-{round}"));
         // So that the reader is behind when it is asked.
@@ -16,8 +21,9 @@ fn every_server_shows_a_change_at_once_and_one_without_a_leader_only_what_may_be
         if is_paused {
             servers.pause(reader);
         }
-        let created =
-            servers.at(writer).request(Method::POST, "/v1/environments", |request| request.json(&json!({ "name": name })));
+        let created = servers
+            .at(writer)
+            .request(Method::POST, "/v1/environments", |request| request.timeout(PATIENCE).json(&json!({ "name": name })));
         if is_paused {
             servers.resume(reader);
         }

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, process::Command};
 use reqwest::{Method, RequestBuilder};
 use rustls::ClientConfig;
 use serde_json::Value;
-use swell_model::identity::Applicant;
+use swell_model::{digest::Digest, identity::Applicant};
 use swell_security::{Identity, JoinToken, MachineKey, ServerIdentity};
 
 use crate::{
@@ -187,7 +187,8 @@ fn machines_that_missed_two_rotations_return_after_all_were_off_for_40_days() {
     for _ in 0..2 {
         servers.at(1).ok(&["cluster", "ca", "rotate"]);
     }
-    let (authority, root) = (server_identity(&servers, 1).identity.authority(), servers.data("ca.pem"));
+    let authority: Digest = servers.at(1).get("/v1/cluster/ca")["hash"].as_str().unwrap().parse().unwrap();
+    let root = servers.data("ca.pem");
     assert_ne!(server_identity(&servers, 3).identity.authority(), authority);
     std::fs::write(&root, servers.at(1).ok(&["cluster", "ca", "show", "--pem"])).unwrap();
     for root in [root, servers.data("web-1").join("identity/ca.pem")] {

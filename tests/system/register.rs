@@ -50,13 +50,11 @@ impl Register {
         self.moments.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    /// Reads once. A plain GET may lag; a dry run is a linearizable read, and its server shows no older state afterwards.
+    /// Reads once. None if the server cannot answer.
     pub fn read(&self, client: &Client) -> Option<Reading> {
         let began = self.now();
-        let tried = client
-            .request(Method::POST, &format!("{PATH}/edit?dry_run=true"), |request| request.json(&holding(0)).timeout(TIMEOUT));
-        tried.ok().filter(|(status, _)| *status == 200)?;
-        let shown = client.try_get(PATH)?;
+        let answer = client.request(Method::GET, PATH, |request| request.timeout(TIMEOUT));
+        let (_, shown) = answer.ok().filter(|(status, _)| *status == 200)?;
         let value = shown["selector"]["value"].as_str().unwrap().parse().unwrap();
         self.history.lock().unwrap().push(Operation { access: Access::Read(value), began, ended: Some(self.now()) });
         Some(Reading { value, revision: shown["revision"].as_u64().unwrap() })

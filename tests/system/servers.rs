@@ -168,7 +168,12 @@ impl Servers {
     /// Starts `gateway`, which serves all environments at [`Client::gateway`].
     pub fn add_gateway(&self, pinned: Option<u64>) {
         let listen = self.client.gateway.to_string();
-        self.add_machine("gateway", &["gateway", "--all-envs", "--listen", &listen], &["--all-envs"], pinned);
+        self.add_machine(
+            "gateway",
+            &["gateway", "--all-envs", "--listen", &listen, "--admin=127.0.0.1:0"],
+            &["--all-envs"],
+            pinned,
+        );
     }
 
     fn add_machine(&self, name: &str, arguments: &[&str], grant: &[&str], pinned: Option<u64>) {
@@ -427,7 +432,12 @@ impl Servers {
     /// Leaves no byte free on the disk of `server`, which [`Setup::disk`] gave it.
     pub fn fill_disk(&self, server: u64) {
         assert!(self.setup.disk.is_some(), "the servers share this machine's disk");
-        let mut filler = fs::File::create(self.data(server).join("filler")).unwrap();
+        let mut filler = fs::File::options().create(true).append(true).open(self.data(server).join("filler")).unwrap();
+        // Much faster than writing, which takes the rest.
+        let mut length = 0;
+        while nix::fcntl::posix_fallocate(&filler, length, 16 << 20).is_ok() {
+            length += 16 << 20;
+        }
         std::io::copy(&mut fs::File::open("/dev/zero").unwrap(), &mut filler).unwrap_err();
     }
 

@@ -118,7 +118,7 @@ fn machines_and_people_work_over_tls_and_move_to_servers_that_came_later() {
     ada.runs("pipeline create shop --repo shop", 0, "");
     let repo = Repo::of(first.folder.path(), "shop", &example("hello"));
     let counter = "\n[service.counter]\ncommand = ['/bin/sh', '-c', 'while echo $((n += 1)); do sleep 0.1; done']\n";
-    let file = quick(&repo.path) + counter;
+    let file = quick(&repo.path) + counter + "health = { min_healthy = '1s' }\n";
     repo.write("swell.toml", &file).write("VERSION", "first\n").commit("serve");
     ada.pushes(&repo, &said);
     assert_built_once(&first, &first.newest_build("shop", 0));

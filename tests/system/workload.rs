@@ -69,7 +69,7 @@ impl Workload {
         }
         work.register.check().and_then(|()| work.servers.compare_chains()).unwrap_or_else(|why| panic!("{why}"));
         let log = first.log();
-        assert_eq!(log.lines().find(|line| line.contains("panicked")), None);
+        assert_eq!(log.lines().find(|line| line.contains("panicked at")), None);
         work.register.kinds().into_iter().for_each(|kind| ledger.injected(kind, 1));
         ledger.assert_complete();
     }

@@ -57,10 +57,11 @@ pub fn run_isolated(arguments: &[&str]) -> Result<()> {
     deploy(&cluster)?;
     let document = cluster.get("/openapi.json")?;
     let operations = document.to_string().matches("\"responses\":").count();
-    let examples = format!("--max-examples={}", cases(arguments)?.div_ceil(operations.max(1)));
+    // Operations with few inputs run out of cases early.
+    let examples = format!("--max-examples={}", (cases(arguments)? * 3 / 2).div_ceil(operations.max(1)));
     let spare = cluster.json(&["token", "create", "spare", "--role", "viewer"])?;
     // Links get a time of their own: one pass follows few of them.
-    for phases in [["--phases=coverage,fuzzing", &examples], ["--phases=stateful", "--max-time=90"]] {
+    for phases in [["--phases=coverage,fuzzing", &examples], ["--phases=stateful", "--max-time=180"]] {
         let mut command = Command::new(environment()?.join("bin/schemathesis"));
         command.env_clear().env("SWELL_TOKEN", cluster.admin_token()).current_dir(&folder);
         command.env("SPARE_TOKEN_ID", spare["id"].as_str().context("a token without an id")?);

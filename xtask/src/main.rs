@@ -15,7 +15,6 @@ mod table;
 mod test;
 mod tools;
 mod torture;
-mod vm;
 
 use std::process::ExitCode;
 
@@ -28,7 +27,6 @@ Development commands of Groundswell
   cargo xtask bench [NAME]             run a benchmark beside its peer and write docs/BENCHMARKS.md; without a name: list them
   cargo xtask dist [--key FILE] [--binary FILE] [--out DIR]
                                        make the signed bundle and the .deb, of a release build or of the given program
-  cargo xtask vm [OPTIONS OF dist]     install, reboot, upgrade and purge that .deb on an emulated Debian 12; takes root
   cargo xtask history DIR [--days 30] [--builds 500000] [--events 20000000] [--releases 50000] [--seed 1]
                                        write the data folder of a server that has been at work for so long
   cargo xtask simulate [--seed N] [--histories M]
@@ -63,7 +61,6 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["test"] => test::run(),
         ["demo", options @ ..] => demo::run(&demo::Options::parse(options)?),
         ["dist", options @ ..] => dist::run(&dist::Options::parse(options)?).map(drop),
-        ["vm", options @ ..] => vm::run(&dist::Options::parse(options)?),
         ["bench"] => bench::list(),
         ["bench", name] => bench::run(name),
         ["history", arguments @ ..] if !arguments.is_empty() => bench::make_history(arguments),

@@ -66,7 +66,8 @@ pub async fn generate() -> Result<()> {
             fleet = stopped.start()?;
         }
         let (totals, releases) = (fleet.counters().totals(), fleet.counters().take_releases().into_iter());
-        let releases = releases.map(|(id, spans)| (id, [spans.assigned.count, spans.healthy.count, spans.failed.count])).collect();
+        let releases =
+            releases.map(|(id, spans)| (id, [spans.assigned.count, spans.healthy.count, spans.failed.count])).collect();
         let news = News { connected: totals.connected, report_frames: totals.report_frames, releases };
         println!("{}", serde_json::to_string(&news)?);
     }

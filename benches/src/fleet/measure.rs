@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use swell_loadgen::{counters::{Counters, Span}, fleet::Fleet};
+use swell_loadgen::{
+    counters::{Counters, Span},
+    fleet::Fleet,
+};
 use swell_model::ids::ReleaseId;
 use tokio::time::sleep;
 

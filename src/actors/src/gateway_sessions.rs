@@ -274,11 +274,16 @@ impl Session {
         let (mut gateway, index_min) = (GatewayRoutes::new(hello), known::admit(node, hello).await?);
         let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
         let mut silent_at = Instant::now() + SILENCE_MAX.as_duration();
+        let (began, mut reported) = (Instant::now(), None);
         loop {
             tokio::select! {
                 due = pace.due(), if !gateway.is_unacknowledged() => {
                     due?;
-                    if self.shared.published.borrow().index < index_min {
+                    reported = reported.or_else(|| restored_state::first_routes(node, hello.state_version, began.elapsed()));
+                    if reported.is_none() {
+                        self.shared.gateways().found_ahead(self.number);
+                        pace.compare_again_after(BEHIND_EVERY);
+                    } else if self.shared.published.borrow().index < index_min.max(reported.unwrap_or(0)) {
                         pace.wait_for_routes(link).await?;
                     } else {
                         gateway = self.send_changes(node, hello, gateway, &mut pace, link).await?;

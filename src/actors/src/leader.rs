@@ -62,11 +62,12 @@ struct Inbox(Mutex<BTreeMap<Controller, bool>>);
 impl Inbox {
     /// Adds to it; true: the leader is to be told.
     fn add(&self, affected: Affected) -> bool {
-        let Affected { scheduler, cleanup, pipelines, builds, rollouts, .. } = affected;
+        let Affected { scheduler, cleanup, servers, pipelines, builds, rollouts, .. } = affected;
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let was_empty = waiting.is_empty();
         waiting.extend(scheduler.then_some((Controller::Scheduler, true)));
         waiting.extend(cleanup.then_some((Controller::Cleanup, true)));
+        waiting.extend(servers.then_some((Controller::Membership, true)));
         waiting.extend(pipelines.into_iter().map(|name| (Controller::Pipeline(name), true)));
         waiting.extend(builds.into_iter().map(|(id, is_open)| (Controller::Build(id), is_open)));
         waiting.extend(rollouts.into_iter().map(|(id, is_open)| (Controller::Rollout(id), is_open)));

@@ -109,7 +109,7 @@ impl Sessions {
             others: Arc::clone(&others),
         });
         let this = Self { agents, gateways: gateways.clone(), runners: Arc::clone(&runners) };
-        let tasks = vec![
+        let mut tasks = vec![
             threads.enter(|| keep_running("assignments of runners", move || Arc::clone(&runners).follow_changes())),
             threads.enter(|| {
                 let node = node.clone();
@@ -140,12 +140,11 @@ impl Sessions {
                 let sessions = Arc::clone(&sessions);
                 keep_running("heartbeats", move || recorder::turn_wheel(Arc::clone(&sessions)))
             },
-            threads.enter(|| {
-                let peers = node.peers().cloned();
-                keep_running("mesh", move || Arc::clone(&others).run(peers.clone()))
-            }),
-            threads.enter(|| keep_running("lease", move || lease::renew(node.clone(), renewed_lease.clone()))),
         ];
+        if let Some(peers) = node.peers().cloned() {
+            tasks.push(threads.enter(|| keep_running("mesh", move || Arc::clone(&others).run(peers.clone()))));
+            tasks.push(threads.enter(|| keep_running("lease", move || lease::renew(node.clone(), renewed_lease.clone()))));
+        }
         (this, SessionTasks { _tasks: tasks })
     }
 

@@ -27,7 +27,12 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 /// Every setting of the client.
 pub const KEYS: [Key; 6] = [
     Key { name: "addr", variable: "SWELL_ADDR", default: Some("http://127.0.0.1:7400"), about: "addresses of the servers" },
-    Key { name: "ca_file", variable: "SWELL_CA_FILE", default: None, about: "file of the authorities that servers are verified by" },
+    Key {
+        name: "ca_file",
+        variable: "SWELL_CA_FILE",
+        default: None,
+        about: "file of the authorities that servers are verified by",
+    },
     Key { name: "token_file", variable: "SWELL_TOKEN_FILE", default: None, about: "file that holds the token" },
     Key { name: "environment", variable: "SWELL_ENVIRONMENT", default: None, about: "environment used without --env" },
     Key { name: "color", variable: "SWELL_COLOR", default: Some("auto"), about: "auto, always or never; NO_COLOR means never" },
@@ -177,7 +182,8 @@ impl Settings {
 fn check_addr(text: &str) -> Result<(), String> {
     match reqwest::Url::parse(text) {
         Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => Ok(()),
-        _ => Err("write an address such as http://127.0.0.1:7400 or https://10.0.0.1:7400, several with commas between them".to_owned()),
+        _ => Err("write an address such as http://127.0.0.1:7400 or https://10.0.0.1:7400, several with commas between them"
+            .to_owned()),
     }
 }
 

@@ -57,7 +57,7 @@ fn known_for(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<
 /// The admin token of the server with the data folder `folder`, if it is running on this machine and listens at `addr`.
 fn local(folder: &Path, addr: &str) -> Option<String> {
     let url = reqwest::Url::parse(addr).ok()?;
-    let is_here = matches!(url.host_str()?, "localhost" | "127.0.0.1" | "[::1]");
+    let is_here = swell_system::sockets::is_loopback(url.host_str()?);
     let is_its = is_here && normal(&running_server::url(folder)?) == normal(addr);
     if is_its { read_secret(&folder.join("tokens/admin")).ok() } else { None }
 }

@@ -186,9 +186,6 @@ mod tests {
             zone = "eu-1a"
             table_file = "/var/lib/swell/routes"
 
-            [session]
-            servers = ["10.0.0.1:7400"]
-
             [[listener]]
             address = "0.0.0.0:8080"
             service = "shop/production/web"

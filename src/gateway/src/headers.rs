@@ -9,6 +9,9 @@ use hyper::{
     http::uri::Authority,
 };
 
+/// The longest name of DNS, with a final dot and a port. Finding a service takes time by the square of this.
+const HOST_BYTES_MAX: usize = 260;
+
 /// Fields that concern one connection only, besides those that `Connection` names.
 const HOP_BY_HOP: [HeaderName; 7] = [
     header::CONNECTION,
@@ -50,6 +53,9 @@ pub fn host_of<B>(request: &Request<B>) -> Result<Option<Host>, &'static str> {
         (None, None) if request.version() == Version::HTTP_11 => return Err("no `Host` field"),
         (None, None) => return Ok(None),
     };
+    if text.len() > HOST_BYTES_MAX {
+        return Err("a host that is longer than any name");
+    }
     let authority: Authority = text.parse().map_err(|_| "an invalid `Host` field")?;
     if text.contains('@') {
         return Err("a host with user information");
@@ -241,7 +247,7 @@ mod tests {
     fn host_that_is_invalid_or_ambiguous_is_refused() {
         assert!(host_of(&request(&[("host", "a"), ("host", "b")])).is_err());
         assert!(host_of(&request(&[])).is_err());
-        for bad in ["a b", "user@a", "a/b", "é", ""] {
+        for bad in ["a b", "user@a", "a/b", "é", "", &"a.".repeat(131)] {
             assert!(host_of(&request(&[("host", bad)])).is_err(), "{bad}");
         }
         let mut absolute = request(&[("host", "other")]);

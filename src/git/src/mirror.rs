@@ -103,7 +103,11 @@ impl Mirrors {
         // A hosted repository is the same at whichever address the cluster is reached.
         let hosted = url.splitn(4, '/').nth(3).filter(|_| cluster_token.is_some());
         let remote = cluster_token.map_or_else(|| self.sources.remote(url), |token| Remote::of_cluster(url, &token))?;
-        let name = Digest::of(format!("{}\n{}", hosted.map_or_else(|| remote.address.to_string(), str::to_owned), remote.identity).as_bytes()).hex()[..32].to_owned();
+        let name = Digest::of(
+            format!("{}\n{}", hosted.map_or_else(|| remote.address.to_string(), str::to_owned), remote.identity).as_bytes(),
+        )
+        .hex()[..32]
+            .to_owned();
         let git_dir = self.root.join(format!("{name}.git"));
         let turns = {
             let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);

@@ -41,6 +41,7 @@ mod event_reads;
 mod event_stream;
 mod framing;
 mod input;
+mod link_sink;
 mod log_merge;
 mod log_relay;
 mod memo;

@@ -102,10 +102,12 @@ impl Quotas {
         let half = concurrency.map(|_| places / 2);
         let (rate, concurrency) = match sender.map(|sender| sender.role) {
             None => (None, half),
-            Some(Role::Runner) => (rate.map(|rate| rate.saturating_mul(RUNNER_RATE_TIMES)), half),
+            Some(Role::Runner) if class != RequestClass::Certificates => {
+                (rate.map(|rate| rate.saturating_mul(RUNNER_RATE_TIMES)), half)
+            }
             Some(_) => (rate, concurrency.map(|concurrency| concurrency.min(places / 4))),
         };
-        let shared = self.account(sender, now);
+        let shared = self.account(sender, class, now);
         let mut account = lock(&shared);
         let under_way = account.under_way[class as usize];
         if concurrency.is_some_and(|concurrency| under_way >= concurrency.max(1)) {
@@ -121,8 +123,10 @@ impl Quotas {
         Ok(Share { account: shared, class, cost })
     }
 
-    fn account(&self, sender: Option<&Principal>, now: Instant) -> Arc<Mutex<Account>> {
-        let key = self.hasher.hash_one(sender.map(|sender| (sender.role, &sender.name)));
+    fn account(&self, sender: Option<&Principal>, class: RequestClass, now: Instant) -> Arc<Mutex<Account>> {
+        // Join tokens all have one name, and one that has ended must not keep the others out.
+        let token = sender.and_then(|sender| sender.origin.as_ref()?.token).filter(|_| class == RequestClass::Certificates);
+        let key = self.hasher.hash_one(sender.map(|sender| (sender.role, &sender.name, token)));
         let mut accounts = lock(&self.accounts);
         if accounts.by_sender.len() >= ACCOUNTS_MIN.max(2 * accounts.active) {
             accounts.by_sender.retain(|_, account| Arc::strong_count(account) > 1 || lock(account).paid_at > now);
@@ -168,6 +172,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
     use RequestClass::{Read, Watch};
+    use swell_model::{ids::TokenId, principal::Origin};
 
     fn quotas(rate: u32, concurrency: u32) -> Quotas {
         let quota = Quota { rate: NonZeroU32::new(rate), concurrency: NonZeroU32::new(concurrency) };
@@ -196,6 +201,17 @@ mod tests {
         let shares = [held(Some(&eve), Watch), held(Some(&eve), Read), held(None, Read)];
         assert_eq!(shares.map(|shares| shares.len()), [5, 2, 4]);
         assert_eq!(held(Some(&eve), Watch).len(), 5, "those before have ended");
+    }
+
+    #[test]
+    fn join_token_keeps_no_other_out() {
+        let (quotas, now) = (quotas(0, 64), Instant::now());
+        let held = [1, 2].map(|token| {
+            let origin = Origin { token: Some(TokenId(token)), address: [192, 0, 2, 1].into() };
+            let sender = Principal::new(Role::Runner, "join").with_origin(origin);
+            (0..99).filter_map(|_| quotas.admit(Some(&sender), RequestClass::Certificates, now).ok()).collect::<Vec<_>>()
+        });
+        assert_eq!(held.map(|shares| shares.len()), [8, 8]);
     }
 
     #[test]

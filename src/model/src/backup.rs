@@ -6,10 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     archive::ArchiveSegment,
+    cluster::Cluster,
     digest::Digest,
     event::EventSeq,
+    fleet::{connected_to, lost},
     release::{Artifact, ArtifactUse},
     repository::Bundle,
+    server::Servers,
     tables::{Key, ReadTables, Record, Scan, Table, TablesError},
     units::Timestamp,
 };
@@ -91,6 +94,15 @@ pub fn next_generation(former: u64, now: Timestamp) -> u64 {
     former.saturating_add(1).max(now.0 / 1000)
 }
 
+/// Whether each target has reported to a present server, or is lost. Until then, restored state names instances that may be long gone.
+pub fn has_fleet_reported<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
+    let mut known = lost(tables)?;
+    for server in Servers::load(tables)?.members.into_keys() {
+        known |= connected_to(tables, server)?;
+    }
+    Ok(known.len() >= u64::from(Cluster::load(tables)?.target_count))
+}
+
 /// The content without which a cluster cannot go on: bundles of hosted repositories, segments of the archive, and the artifacts that run or
 /// could be rolled back to. The caller adds the segments that other segments list.
 pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, TablesError> {
@@ -126,6 +138,20 @@ pub fn recipients_in(text: &str) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{
+        apply::testing::{FILE, World, server_info},
+        server::ServerAction,
+    };
+
+    #[test]
+    fn sessions_with_a_former_server_are_no_reports() {
+        let (mut world, _) = World::with_fleet(2, FILE);
+        world.ok(ServerAction::Found { server: 4, info: server_info(4).into() });
+        world.connect(4, &[0].into());
+        assert!(!has_fleet_reported(&world.tables).unwrap());
+        world.connect(4, &[0, 1].into());
+        assert!(has_fleet_reported(&world.tables).unwrap());
+    }
 
     #[test]
     fn later_restore_of_one_backup_has_the_later_generation_and_no_clock_lowers_it() {

@@ -99,8 +99,8 @@ impl Acceptor {
             Ok(server) => return Ok((server, stream)),
             Err(reason) => reason,
         };
-        let told = reason.clone();
-        let refuse = service_fn(move |_| std::future::ready(Ok::<_, Infallible>(failure(StatusCode::FORBIDDEN, &told))));
+        let text = reason.clone();
+        let refuse = service_fn(move |_| std::future::ready(Ok::<_, Infallible>(failure(StatusCode::FORBIDDEN, &text))));
         http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), refuse).await.ok();
         Err(io::Error::other(reason))
     }

@@ -77,18 +77,18 @@ pub(crate) struct Connection {
 impl Connection {
     pub fn open(destination: Destination, threads: &Handle) -> Self {
         let (server, address) = (destination.server, destination.address.as_str().into());
-        let (tell, told) = oneshot::channel();
+        let (opening, opened) = oneshot::channel();
         threads.spawn(async move {
             match destination.open().await {
                 Ok((sender, carry)) => {
-                    tell.send(Ok(sender)).ok();
+                    opening.send(Ok(sender)).ok();
                     carry.await;
                 }
-                Err(error) => drop(tell.send(Err(error))),
+                Err(error) => drop(opening.send(Err(error))),
             }
         });
         let stopping = move |_| PeerError::Unreachable { server, cause: "this server is stopping".to_owned() };
-        Self { address, opened: told.map(move |told| told.map_err(stopping).flatten()).boxed().shared() }
+        Self { address, opened: opened.map(move |opened| opened.map_err(stopping).flatten()).boxed().shared() }
     }
 
     /// Whether it leads to `address` and has not failed.

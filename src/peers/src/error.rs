@@ -17,10 +17,3 @@ pub enum PeerError {
     #[error("the request to server {server} failed: {cause}")]
     Broken { server: u64, cause: String },
 }
-
-impl PeerError {
-    /// Whether the other server may have acted on the request.
-    pub fn may_have_arrived(&self) -> bool {
-        matches!(self, Self::TimedOut { .. } | Self::Broken { .. })
-    }
-}

@@ -32,7 +32,7 @@ async fn handler_knows_who_asks() {
     let (_network, first, second) = pair();
     assert_eq!(greet(&first, 2).await.unwrap(), "hello 1");
     assert!(matches!(greet(&second, 1).await, Err(PeerError::Unsupported { .. })));
-    assert!(!greet(&first, 9).await.unwrap_err().may_have_arrived());
+    assert!(matches!(greet(&first, 9).await, Err(PeerError::Unreachable { .. })));
 }
 
 #[tokio::test]
@@ -58,11 +58,11 @@ async fn handler_that_hangs_times_out() {
     let (_network, first, second) = pair();
     second.answer(&ECHO, |_, ()| std::future::pending());
     let error = first.stream(2, &ECHO.timeout(Duration::from_millis(200)), &(), no_bytes()).await.err().unwrap();
-    assert!(matches!(error, PeerError::TimedOut { .. }) && error.may_have_arrived());
+    assert!(matches!(error, PeerError::TimedOut { .. }));
 }
 
 #[tokio::test]
-async fn server_that_is_no_longer_accepted_is_cut_off_and_told_why() {
+async fn server_that_is_no_longer_accepted_is_cut_off_with_the_reason() {
     let (network, first, _) = pair();
     let ((), mut open) = first.stream(2, &ECHO, &(), stream::pending().boxed()).await.unwrap();
     network.refuse(2, 1);

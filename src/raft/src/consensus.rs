@@ -31,15 +31,15 @@ pub struct Consensus {
     pub leadership: watch::Receiver<Leadership>,
     pub in_touch: watch::Sender<bool>,
     /// The last sign of a leader with a majority, which may be this server; at first, the start.
-    heard: Mutex<Instant>,
+    last_contact: Mutex<Instant>,
 }
 
 impl Consensus {
     /// Begins to follow the metrics of `raft`, until it ends.
     pub fn start(options: Options, raft: Raft, peers: Option<Peers>, health: Arc<Health>, progress: Arc<Progress>) -> Arc<Self> {
         let (leads, leadership) = watch::channel(Leadership::default());
-        let (in_touch, heard) = (watch::Sender::new(false), Mutex::new(Instant::now()));
-        let consensus = Arc::new(Self { options, raft, peers, health, progress, leadership, in_touch, heard });
+        let (in_touch, last_contact) = (watch::Sender::new(false), Mutex::new(Instant::now()));
+        let consensus = Arc::new(Self { options, raft, peers, health, progress, leadership, in_touch, last_contact });
         consensus.publish_addresses();
         tokio::spawn(Arc::clone(&consensus).follow_metrics(leads));
         consensus
@@ -114,8 +114,8 @@ impl Consensus {
 
     /// Notes a sign, `ago`, of a leader that has a majority.
     pub fn hear(&self, ago: Duration) {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        *heard = Instant::now().checked_sub(ago).map_or(*heard, |at| at.max(*heard));
+        let mut last_contact = self.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
+        *last_contact = Instant::now().checked_sub(ago).map_or(*last_contact, |at| at.max(*last_contact));
         if ago < self.silence_max() && self.health.stopped().is_none() {
             self.set_in_touch(true);
         }
@@ -123,7 +123,7 @@ impl Consensus {
 
     /// Time since the last sign of a leader that has a majority.
     pub fn silence(&self) -> Duration {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.last_contact.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 
     /// The silence that puts this server out of touch.

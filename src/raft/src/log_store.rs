@@ -36,11 +36,13 @@ pub struct LogStore {
     /// Whether there is one voter, as the newest membership that was appended says. Then consensus has nothing to do while an entry is
     /// synced: there is nobody to send it to.
     is_sole_voter: bool,
+    /// The index after the last entry that this clone read for its follower.
+    next_to_send: u64,
 }
 
 impl LogStore {
     pub fn new(log: RaftLog, state: StateStore, events: EventStore, health: Arc<Health>, is_sole_voter: bool) -> Self {
-        Self { log, state, events, health, recent: Arc::default(), is_sole_voter }
+        Self { log, state, events, health, recent: Arc::default(), is_sole_voter, next_to_send: 0 }
     }
 
     fn recent(&self) -> MutexGuard<'_, RecentEntries> {
@@ -69,8 +71,12 @@ impl RaftLogReader<Types> for LogStore {
         self.read(half_open(&range), usize::MAX).await
     }
 
+    /// One entry only, unless it continues the last read. A new leader finds the end of a follower's log by bisection and commits nothing
+    /// before, so each of those steps must be small.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start..end, READ_BYTES_MAX).await
+        let entries = self.read(start..end, if start == self.next_to_send { READ_BYTES_MAX } else { 0 }).await?;
+        self.next_to_send = start + entries.len() as u64;
+        Ok(entries)
     }
 
     /// In pieces: a server that catches up may have its whole log to apply.

@@ -243,8 +243,8 @@ impl RaftNetworkV2<Types> for Link {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let (term, last) = (request.from_leader().leader_id.term, request.last_log_id().copied().map(id_record));
         let transfer = Transfer { term, to: *request.to_node_id(), last };
-        let told = async { self.peers()?.call(self.to, &TRANSFER, &transfer).await.map_err(io::Error::other) };
-        self.noted(told.await)?;
+        let sent = async { self.peers()?.call(self.to, &TRANSFER, &transfer).await.map_err(io::Error::other) };
+        self.noted(sent.await)?;
         Ok(Ok(()))
     }
 

@@ -47,12 +47,12 @@ impl Progress {
 
     /// Watches for an entry that is about to be proposed to the leader of `term`.
     pub fn expect(&self, ticket: Ticket, term: u64) -> oneshot::Receiver<Fate> {
-        let (fate, told) = oneshot::channel();
+        let (fate, receiver) = oneshot::channel();
         let mut expected = self.expected();
         expected.retain(|_, entry| !entry.fate.is_closed());
         expected.insert(ticket, Expected { term, has_gap: false, fate });
         end_earlier_terms(&mut expected, self.last());
-        told
+        receiver
     }
 
     /// Notes that views show the entries up to `last`, of which those with commands got `answers`.

@@ -9,6 +9,15 @@ use tokio::runtime::{Builder, Runtime};
 /// What may take long while other servers wait (applying, reading the log, snapshots) has further threads of this runtime.
 const THREADS: usize = 1;
 
+/// The nice value of these threads. On a busy machine they would answer heartbeats too late, and one election would follow another.
+const NICENESS: i32 = -10;
+
+/// Has no effect without the right to it: `LimitNICE` in the unit, or root.
+fn raise_priority() {
+    // SAFETY: only numbers go in. On Linux it concerns the calling thread alone.
+    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
+}
+
 /// A runtime that may be dropped anywhere; what still runs on it then ends by itself.
 pub(super) struct ConsensusThreads(Option<Runtime>);
 
@@ -18,7 +27,12 @@ impl ConsensusThreads {
     /// # Errors
     /// When the system allows no further thread.
     pub fn start() -> io::Result<Self> {
-        let runtime = Builder::new_multi_thread().worker_threads(THREADS).thread_name("consensus").enable_all().build()?;
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(THREADS)
+            .thread_name("consensus")
+            .on_thread_start(raise_priority)
+            .enable_all()
+            .build()?;
         Ok(Self(Some(runtime)))
     }
 

@@ -34,7 +34,7 @@ const PASSED: [&str; 3] = ["content-type", "content-encoding", "git-protocol"];
 
 /// A relay that serves until it is dropped.
 pub(super) struct GitRelay {
-    /// Its base address.
+    /// Base address on loopback, without a slash at the end.
     pub url: String,
     pub password: String,
     _serving: AbortOnDropHandle<()>,

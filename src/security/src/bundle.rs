@@ -39,9 +39,12 @@ impl SignedFiles {
     /// Checks the signature and every listed file of the bundle in `folder`.
     pub fn verify(folder: &Path, public_key: &Path) -> Result<Self, BundleError> {
         let der = SubjectPublicKeyInfoDer::from_pem_slice(&read_small(public_key)?).ok();
-        let key = der.as_deref().and_then(|der| der.strip_prefix(&KEY_PREFIX[..])).ok_or(BundleError::Key(public_key.to_owned()))?;
+        let key =
+            der.as_deref().and_then(|der| der.strip_prefix(&KEY_PREFIX[..])).ok_or(BundleError::Key(public_key.to_owned()))?;
         let (sums, signature) = (read_small(&folder.join("SHA256SUMS"))?, read_small(&folder.join("SHA256SUMS.sig"))?);
-        UnparsedPublicKey::new(&ED25519, key).verify(&sums, &signature).map_err(|_| BundleError::Signature(public_key.to_owned()))?;
+        UnparsedPublicKey::new(&ED25519, key)
+            .verify(&sums, &signature)
+            .map_err(|_| BundleError::Signature(public_key.to_owned()))?;
         let sums = String::from_utf8_lossy(&sums);
         let lines = sums.lines().filter_map(|line| line.split_once("  "));
         let signed = Self(lines.map(|(hash, name)| (name.to_owned(), hash.to_owned())).collect());

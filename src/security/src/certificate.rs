@@ -21,7 +21,7 @@ use crate::error::IdentityError;
 /// The public key of a certificate, which a TLS handshake proves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublicKey {
-    /// Its `SubjectPublicKeyInfo` in DER.
+    /// The encoded `SubjectPublicKeyInfo` in DER.
     pub(crate) der: Vec<u8>,
     /// The hash by which state knows it.
     pub hash: Digest,

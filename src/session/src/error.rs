@@ -80,7 +80,12 @@ impl SessionError {
     }
 
     pub(crate) fn broken(server: &str, source: tungstenite::Error) -> Self {
-        Self::Broken { server: server.to_owned(), source: Box::new(source) }
+        let server = server.to_owned();
+        match source {
+            // The words of rustls for this lead to its manual.
+            tungstenite::Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => Self::Closed { server },
+            source => Self::Broken { server, source: Box::new(source) },
+        }
     }
 
     pub(crate) fn of_handshake(server: &str, error: io::Error) -> Self {

@@ -154,7 +154,11 @@ impl Shared {
         present.iter().chain(order.iter().filter(|server| present.as_ref() != Some(server))).cloned().collect()
     }
 
-    async fn open<In: DeserializeOwned, Out: Serialize>(&self, client: &Client, server: &str) -> Result<Session<In, Out>, SessionError> {
+    async fn open<In: DeserializeOwned, Out: Serialize>(
+        &self,
+        client: &Client,
+        server: &str,
+    ) -> Result<Session<In, Out>, SessionError> {
         match (Session::connect(client, server, &self.credential).await, &self.credential) {
             // The certificate may have expired, whatever this machine's clock says.
             (Err(SessionError::Refused { .. }), Credential::Key(identity)) => renew(&self.http, identity.clone(), server).await?,

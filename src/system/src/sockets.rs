@@ -1,7 +1,11 @@
 //! What becomes of a connection before HTTP is spoken on it: its options, and a bounded look at which version of HTTP it begins with.
 //! Knows nothing of what is served.
 
-use std::{io, net::{IpAddr, SocketAddr}, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{

@@ -11,7 +11,10 @@ pub fn create(version: &str, crates: &str, libseccomp: Option<String>) -> Result
     let mut add = |kind: &str, name: &str, version: &str, license: &str| {
         let purl = format!("pkg:{kind}/{name}@{}", version.replace('+', "%2B"));
         let licenses = Vec::from_iter((!license.is_empty()).then(|| json!({ "expression": license.replace('/', " OR ") })));
-        components.insert(purl.clone(), json!({ "type": "library", "name": name, "version": version, "purl": purl, "licenses": licenses }));
+        components.insert(
+            purl.clone(),
+            json!({ "type": "library", "name": name, "version": version, "purl": purl, "licenses": licenses }),
+        );
     };
     for line in crates.lines() {
         let mut fields = line.split('|');

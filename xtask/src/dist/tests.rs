@@ -7,7 +7,8 @@ use serde_json::Value;
 use super::{bundle, deb, trial_key};
 use crate::steps;
 
-const CRATES: &str = "groundswell v0.1.0 (/src)|Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0| (*)";
+const CRATES: &str =
+    "groundswell v0.1.0 (/src)|Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0| (*)";
 
 struct Folder(PathBuf);
 
@@ -30,7 +31,10 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
         for file in SHA256SUMS ../out/*.deb; do
             openssl pkeyutl -verify -rawin -pubin -inkey release.pub -in $file -sigfile $file.sig
         done");
-    assert_eq!(sh("dpkg-deb -R out/*.deb root; root/usr/bin/swell; dpkg-deb -f out/*.deb Version"), "swell 1.2.0-rc.1\n1.2.0~rc.1");
+    assert_eq!(
+        sh("dpkg-deb -R out/*.deb root; root/usr/bin/swell; dpkg-deb -f out/*.deb Version"),
+        "swell 1.2.0-rc.1\n1.2.0~rc.1"
+    );
     assert_eq!(sh("ls root/usr/lib/systemd/system | wc -l; wc -l < root/DEBIAN/conffiles"), "4\n5");
     let sbom: Value = serde_json::from_str(&sh("cat root/usr/share/doc/swell/sbom.cdx.json")).unwrap();
     let [zstd, libseccomp] = &sbom["components"].as_array().unwrap()[..] else { panic!("{sbom}") };

@@ -29,7 +29,7 @@ const STATUS_EVERY: Duration = Duration::from_millis(200);
 #[derive(Serialize, Deserialize)]
 enum Question {
     Status,
-    /// As [`SessionTable::other_agent`].
+    /// Asks for the address of another agent that serves the target there, or did so lately.
     OtherAgent {
         target: u32,
         agent: AgentId,
@@ -63,8 +63,7 @@ pub(super) struct OtherServers {
 
 impl OtherServers {
     /// Runs the mesh, and follows the status of each member.
-    pub async fn run(self: Arc<Self>, peers: Option<Peers>) -> io::Result<()> {
-        let Some(peers) = peers else { return Ok(()) };
+    pub async fn run(self: Arc<Self>, peers: Peers) -> io::Result<()> {
         let this = Arc::clone(&self);
         tokio::select! {
             failed = self.mesh.clone().run(peers.clone(), move |question| this.answer(question)) => failed,

@@ -65,7 +65,8 @@ impl S3Store {
         loop {
             sleep(TICK).await;
             // The level is known once a quorum uses this bucket. A server that alone was given it keeps its copies.
-            if self.level().is_none() || self.servers.check_agreement().is_err() {
+            // One that is leaving no longer counts for that quorum, and must still hand over.
+            if (self.level().is_none() && !self.servers.is_leaving()) || self.servers.check_agreement().is_err() {
                 continue;
             }
             if let Err(error) = self.move_all().await {

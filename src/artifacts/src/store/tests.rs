@@ -5,18 +5,24 @@ mod replicated;
 mod s3;
 
 use std::{
+    collections::BTreeMap,
     fs,
-    path::Path,
+    ops::Range,
+    path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
-use futures::TryStreamExt;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
 use proptest::prelude::*;
 
 use super::{scrubbing::scrub_next, *};
 use crate::testing;
-use swell_model::units::ByteSize;
+use swell_model::{
+    digest::Digest,
+    units::{ByteSize, Millis},
+};
 
 async fn store(dir: &Path) -> Embedded {
     Embedded::open(dir, EmbeddedOptions::default()).await.unwrap()

@@ -94,7 +94,13 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
 }
 
 /// A followed log that breaks is asked for again from the time at which it was opened, and printed from where it broke.
-async fn print_services(context: &Context, client: &Client, path: &[&str], mut query: Vec<(&str, String)>, follow: bool) -> Result<()> {
+async fn print_services(
+    context: &Context,
+    client: &Client,
+    path: &[&str],
+    mut query: Vec<(&str, String)>,
+    follow: bool,
+) -> Result<()> {
     let mut response = client.stream(path, &query, HeaderMap::new()).await?;
     let (opened, mut printed) = (Instant::now(), PrintedLines::default());
     loop {

@@ -41,7 +41,8 @@ pub async fn remove(context: &Context, server: &str, args: ServerRemovalArgs) ->
     context.output.result(&value, || format!("server {server} {state}\n"))?;
     context.output.progress(
         "Its process ends by itself. Then disable its unit and delete its data folder, which holds the cluster's keys.\n\
-         If somebody else may have that folder, run `swell cluster ca rotate`.",
+         If somebody else may have that folder, revoke the tokens that this server created (`swell token ls`), then run \
+         `swell cluster ca rotate`.",
     );
     Ok(Exit::Done)
 }

@@ -60,7 +60,7 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
         .result(&json!(begun), || format!("server {} is the only one of generation {}\n", begun.server, begun.generation))?;
     if begun.missing_objects > 0 {
         context.output.error_line(format!(
-            "warning: this folder lacks {} that the cluster needs; unless its content is in S3, push and build again what fails",
+            "warning: this folder lacks {} that the cluster needs; push and build again what fails",
             human::count(begun.missing_objects, "object")
         ));
     }

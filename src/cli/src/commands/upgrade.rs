@@ -19,6 +19,8 @@ use crate::{
 use swell_security::bundle::{BundleError, SignedFiles};
 
 const PROGRAM_IN_BUNDLE: &str = "bin/swell";
+/// The program may be swapped for a device after it was verified.
+const PROGRAM_BYTES_MAX: u64 = 2 << 30;
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Options of `swell upgrade`
@@ -71,7 +73,9 @@ pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
         (&previous, version_of(&previous).await.map_err(|failure| failure.hint(hint))?)
     };
     fs::rename(source, &program).and_then(|()| folder.sync_all()).map_err(failed)?;
-    context.output.result(&json!({ "from": from, "to": to }), || format!("switched {} from {from} to {to}\n", program.display()))?;
+    context
+        .output
+        .result(&json!({ "from": from, "to": to }), || format!("switched {} from {from} to {to}\n", program.display()))?;
     context.output.progress("run `systemctl try-restart 'swell-*'`, on one server or gateway at a time; instances keep running");
     Ok(Exit::Done)
 }
@@ -81,14 +85,18 @@ async fn stage(bundle: &Path, signed: &SignedFiles, next: &Path, version_min: Op
     let failed = |error: io::Error| file_error("write", next, &error).hint("run it as root, with room on that disk");
     fs::remove_file(next).ok();
     let mut copy = File::options().write(true).create_new(true).mode(0o600).open(next).map_err(failed)?;
-    File::open(bundle.join(PROGRAM_IN_BUNDLE)).and_then(|mut file| io::copy(&mut file, &mut copy)).map_err(failed)?;
+    File::open(bundle.join(PROGRAM_IN_BUNDLE))
+        .and_then(|file| io::copy(&mut io::Read::take(file, PROGRAM_BYTES_MAX), &mut copy))
+        .map_err(failed)?;
     signed.check(PROGRAM_IN_BUNDLE, next).map_err(untrusted)?;
     copy.set_permissions(Permissions::from_mode(0o755)).and_then(|()| copy.sync_all()).map_err(failed)?;
     drop(copy);
     let version = version_of(next).await?;
     let numbers = |version: &str| version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect::<Vec<u64>>();
     match version_min.filter(|present| numbers(&version) < numbers(present)) {
-        Some(present) => Err(Failure::usage(format!("{version} is older than {present}")).hint("add --allow-older if you mean it")),
+        Some(present) => {
+            Err(Failure::usage(format!("{version} is older than {present}")).hint("add --allow-older if you mean it"))
+        }
         None => Ok(version),
     }
 }

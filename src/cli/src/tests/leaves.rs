@@ -45,6 +45,7 @@ pub fn fine(seen: &Seen) -> Reply {
         (_, ["v1", "cluster", "servers" | "leader" | "feature-level", ..]) => {
             json!({ "leader": 1, "failure_tolerance": 0, "servers": [{ "id": 1 }] })
         }
+        (_, ["v1", "cluster", "ca", ..]) => json!({ "number": 1, "hash": DIGEST, "certificate": "PEM\n" }),
         (_, ["v1", "cluster", "seal-key"]) => json!({ "seal_key": "00" }),
         ("GET", ["v1", "tokens"]) => one("ada"),
         ("GET", ["v1", "audit", "chain"]) => {
@@ -177,7 +178,7 @@ const RUNS: &[&[&str]] = &[
     &["whoami"],
     &["doctor"],
     &["config", "show", "--origin"],
-    &["upgrade", "--back", "--program", "@/swell"],
+    &["upgrade", "--back", "--program", "@/program"],
     &["version"],
 ];
 
@@ -188,7 +189,7 @@ fn prepare(folder: &Path) {
     use std::os::unix::fs::PermissionsExt as _;
     std::fs::write(folder.join("swell.toml"), "[service.app]\ncommand = [\"bin/app\"]\n").unwrap();
     std::fs::write(folder.join("key.pub"), "age1pq1\n").unwrap();
-    for program in ["swell", "swell.previous"].map(|name| folder.join(name)) {
+    for program in ["program", "program.previous"].map(|name| folder.join(name)) {
         std::fs::write(&program, "#!/bin/sh\necho swell 1.0.0\n").unwrap();
         std::fs::set_permissions(program, std::fs::Permissions::from_mode(0o700)).unwrap();
     }

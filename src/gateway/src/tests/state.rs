@@ -11,7 +11,6 @@ use tokio_tungstenite::{
 
 use super::support::*;
 use crate::table_file;
-use swell_session::Servers;
 use swell_model::{
     routing::{
         messages::{GatewayHello, GatewayToServer, ServedServices, ServerToGateway},
@@ -21,6 +20,7 @@ use swell_model::{
     units::Millis,
     wire::{PROTOCOL_VERSION, Refusal},
 };
+use swell_session::Servers;
 
 #[tokio::test]
 async fn admin_endpoints_show_readiness_routes_and_metrics() {

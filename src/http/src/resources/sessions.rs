@@ -17,7 +17,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
 use super::attempts::runner_of;
-use crate::{admission::Admission, app::App, caller::Caller, peer::Peer, problem::Problem, request_classes::Slot, server_list::ServerList};
+use crate::{
+    admission::Admission, app::App, caller::Caller, link_sink::LinkSink, peer::Peer, problem::Problem, request_classes::Slot,
+    server_list::ServerList,
+};
 use swell_model::{
     interfaces::{Link, LinkClosed, Outgoing},
     routing::messages::GatewayToServer,
@@ -133,12 +136,8 @@ where
             }
         }
     });
-    let outgoing = sending.sink_map_err(|error| {
-        tracing::debug!(%error, "a session takes no more frames");
-        LinkClosed
-    });
     let mut sent = Utf8Bytes::default();
-    let outgoing = outgoing.with_flat_map(move |message: Out| {
+    let outgoing = LinkSink(sending).with_flat_map(move |message: Out| {
         let news = servers.as_ref().and_then(|servers| servers.news(&mut sent));
         stream::iter(news.map(|list| Ok(Message::Text(list))).into_iter().chain([frame(&message, sent_bytes_max)]))
     });

@@ -6,7 +6,7 @@ use crate::{
     apply::context::{Context, Draft, invalid},
     build::assign::assign,
     check::{Check, is_enforced},
-    pipeline::apply::consider,
+    pipeline::{apply::consider, push::default_ref},
     repository::apply::is_harmless_ref,
     rollout::apply as rollout_apply,
 };
@@ -115,7 +115,7 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
         let stood = consider(context, request.pipeline, request.git_ref, Some(request.commit), None)?;
         moved_here = stood.as_ref() != Some(request.commit);
     }
-    let is_of_default_branch = default::is_default_ref(context.tables, &pipeline, request.git_ref)?;
+    let is_of_default_branch = default_ref(context.tables, &pipeline)?.as_deref() == Some(request.git_ref);
     let commit_key = key(request.pipeline.as_str()).then(request.commit.as_str());
     let known: Option<BuildByCommit> = context.tables.get(&commit_key)?;
     if let Some(known) = known.filter(|_| !request.again) {

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     apply::context::{Context, invalid},
     digest::Digest,
-    event::{DataKey, EventKind, Subject},
+    event::{EventKind, Subject},
     fleet::join_apply::check_property,
     principal::Role,
     rejection::RuleError,
@@ -80,7 +80,6 @@ fn set_authority<T: Tables>(
     if authority.number != before.as_ref().map_or(1, |before| before.number + 1) {
         return Err(IdentityRejection::AuthorityChanged.into());
     }
-    let former = before.as_ref().map_or_else(|| "none".to_owned(), |before| before.hash.to_string());
     let mut replaced_at = before.map(|before| [vec![uptime], before.replaced_at].concat()).unwrap_or_default();
     if let Some(dropped) = replaced_at.get(AUTHORITIES_KEPT - 1) {
         let needed_until = dropped.0 + certificate_lifetime(Role::Agent).0 + RENEWAL_GRACE.0;
@@ -90,8 +89,7 @@ fn set_authority<T: Tables>(
         replaced_at.pop();
     }
     context.tables.put(&Authority { replaced_at, ..authority.clone() })?;
-    let event = context.event(Subject::Cluster, EventKind::ClusterCaCreated).moved(former, authority.hash);
-    event.data(DataKey::Count, authority.number).why_given(why);
+    context.event(Subject::Cluster, EventKind::ClusterCaCreated).moved(authority.number - 1, authority.number).why_given(why);
     Ok(Subject::Cluster)
 }
 

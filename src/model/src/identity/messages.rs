@@ -90,11 +90,11 @@ pub struct JoinAnswer {
 /// All that a machine needs besides its key. The answer to `POST /v1/renew`, which has no body.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
-    /// Its certificate as PEM. That of a server is followed by those of the CAs.
+    /// The certificate as PEM. That of a server is followed by those of the CAs.
     pub chain: String,
     /// The self-signed certificate of the CA to trust from now on, as PEM.
     pub authority: String,
-    /// Its [`number`](super::Authority::number).
+    /// One more than the number of rotations before that CA.
     pub authority_number: u64,
     /// HOST:PORT of each server's API.
     pub servers: Vec<String>,

@@ -21,6 +21,7 @@ pub enum PeerRefusal {
         "server {server} is of generation {theirs}, not {own}: the cluster was restored or recovered; a server of the earlier generation must join again with an empty data folder"
     )]
     Generation { server: u64, theirs: u64, own: u64 },
+    /// Servers of all versions recognize their removal by this sentence, so it must not change.
     #[error("server {0} was removed from the cluster; it can join again with an empty data folder")]
     Removed(u64),
     #[error("server {0} has another key; if somebody else has the key of the CA, run `swell cluster ca rotate`")]

@@ -48,7 +48,7 @@ impl IdentityRejection {
             Self::NotAllowed { property, .. } if property == "address" => {
                 "give the agent the --address that it connects from, or allow another with `swell cluster token --address`".into()
             }
-            Self::NotAllowed { property, .. } => format!("`swell cluster token --{property}` makes one that does"),
+            Self::NotAllowed { property, .. } => format!("`swell cluster token` with --{property} makes one that does"),
             Self::NameTaken { holder, .. } => {
                 format!("give this one another --name; if it replaces that one, run `swell token revoke {holder}` first")
             }

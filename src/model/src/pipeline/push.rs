@@ -49,7 +49,7 @@ pub fn moved_refs(considered: &[ConsideredRef], refs: &[Ref]) -> Vec<MovedRef> {
     changed.chain(gone).collect()
 }
 
-/// Returns the full name of the branch whose pushes are considered before the others of `pipeline`: the default one of its hosted repository.
+/// Returns the full name of the branch whose pushes and builds go before the others of `pipeline`: the default one of its hosted repository.
 ///
 /// # Errors
 /// When state cannot be read.

@@ -39,7 +39,10 @@ fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest], heeds_ret
         if artifact.deleted_at.is_some() {
             continue;
         }
-        if heeds_retention && artifact.expires_at > context.at && !is_evictable(&artifact, context.cluster.content_level, context.at) {
+        if heeds_retention
+            && artifact.expires_at > context.at
+            && !is_evictable(&artifact, context.cluster.content_level, context.at)
+        {
             return Err(Rejection::Needed { subject, by: Need::Retention }.into());
         }
         let entry = ArtifactExpiry { expires_at: artifact.expires_at, digest: *digest };

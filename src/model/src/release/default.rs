@@ -25,11 +25,6 @@ pub(crate) fn has_default_branch<T: ReadTables>(
     })
 }
 
-/// Whether `git_ref` is the full name of the default branch.
-pub(crate) fn is_default_ref<T: ReadTables>(tables: &T, pipeline: &Pipeline, git_ref: &str) -> Result<bool, TablesError> {
-    has_default_branch(tables, pipeline, git_ref.strip_prefix("refs/heads/").map(str::to_owned).as_slice())
-}
-
 /// Reads the default release. None if the default branch has none, or if it has left state.
 ///
 /// # Errors

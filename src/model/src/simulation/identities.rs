@@ -241,7 +241,9 @@ impl History {
             ensure(denial == Some(Denial::CertificateExpired) && machine.off_until > 0, "machine locked out")?;
             self.count("renewals after expiry");
         }
-        if denial.is_some() || is_renewal_due(machine.received_at, now) {
+        // A visit stands for all days since the last one: a clock that jumped back by just so many looks unchanged only on one of them.
+        let is_due = (0..self.visit_every).any(|ago| is_renewal_due(machine.received_at, Timestamp(now.0 - ago * DAY.0)));
+        if denial.is_some() || is_due {
             let is_renewed = self.denial(machine.key, Usage::Renewal).is_none()
                 && self.apply(IdentityAction::Renew { token: id(machine.key) }).is_ok();
             ensure(is_renewed && self.denial(machine.key, Usage::Other).is_none(), "machine locked out")?;

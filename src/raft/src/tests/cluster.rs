@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use swell_peers::testing::Network;
+use swell_peers::{PeerError, testing::Network};
 use tempfile::TempDir;
 
 use super::*;
@@ -87,7 +87,9 @@ impl Cluster {
         for (from, to) in pairs {
             let peers = self.nodes[&from].peers().unwrap();
             let refused = async {
-                while !peers.call(to, &CLOCK, &()).await.is_err_and(|error| !error.may_have_arrived()) {
+                while !peers.call(to, &CLOCK, &()).await.is_err_and(|error| {
+                    matches!(error, PeerError::Unreachable { .. } | PeerError::Refused { .. } | PeerError::Unsupported { .. })
+                }) {
                     sleep(Duration::from_millis(10)).await;
                 }
             };
