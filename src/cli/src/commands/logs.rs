@@ -93,7 +93,10 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
     Ok(Exit::Done)
 }
 
-/// A followed log that breaks is asked for again from the time at which it was opened, and printed from where it broke.
+/// A server counts an age from when it takes the request up, which may be after time-outs at other servers and an election.
+const RESUME_OVERLAP_MS: u128 = 120_000;
+
+/// A followed log that breaks is asked for again from before it was opened, and printed from where it broke.
 async fn print_services(
     context: &Context,
     client: &Client,
@@ -115,7 +118,7 @@ async fn print_services(
         response = loop {
             tokio::time::sleep(context.pace.retry_every).await;
             query.retain(|(name, _)| !matches!(*name, "tail" | "since_ms"));
-            query.push(("since_ms", opened.elapsed().as_millis().to_string()));
+            query.push(("since_ms", (opened.elapsed().as_millis() + RESUME_OVERLAP_MS).to_string()));
             match client.stream(path, &query, HeaderMap::new()).await {
                 Err(failure) if failure.exit() == Exit::Unreachable && lost.elapsed() < context.pace.away_max => {}
                 answered => break answered?,
