@@ -71,7 +71,7 @@ impl Recovery for LocalRecovery {
             Some(backup) => check_unused(&data).and_then(|()| open(backup))?.point,
             None => {
                 let folder = open_survivor(&data)?;
-                RecoveryPoint { index: folder.last_index(), ..recovery_point(&folder.state().view())? }
+                RecoveryPoint { term: folder.last_term()?, index: folder.last_index(), ..recovery_point(&folder.state().view())? }
             }
         };
         Ok((data, point))

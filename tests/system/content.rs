@@ -100,3 +100,23 @@ fn build_waits_at_the_high_water_mark_until_there_is_space() {
     std::fs::remove_file(filler).unwrap();
     assert_built_once(&client, &build);
 }
+
+#[test]
+fn silent_server_with_the_only_copy_of_a_push_is_not_removed() {
+    let servers = Servers::start(Setup::default());
+    let client = servers.at(1);
+    client.ok(&["repo", "create", "shop"]);
+    let repo = Repo::of(client.folder.path(), "shop", &example("hello"));
+    repo.commit("first");
+    repo.push(&client, "shop");
+    (1..=3).for_each(|server| servers.kill(server));
+    for server in [1, 2] {
+        std::fs::remove_dir_all(servers.data(server).join("content")).unwrap();
+        servers.restart(server);
+    }
+    servers.wait_until("the removal is refused for its content", |_| {
+        let output = client.command().args(["cluster", "remove", "3"]).output().unwrap();
+        assert!(!output.status.success(), "{}", text(&output.stdout));
+        text(&output.stderr).contains("only copy")
+    });
+}

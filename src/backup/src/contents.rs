@@ -21,9 +21,9 @@ use swell_storage::View;
 
 /// Describes the moment that `view` shows.
 pub fn recovery_point(view: &View) -> Result<RecoveryPoint> {
-    let Cluster { generation, clock, last_event, event_head, .. } = Cluster::load(view)?;
+    let Cluster { generation, epoch, clock, last_event, event_head, .. } = Cluster::load(view)?;
     let servers = Servers::load(view)?.members.into_iter().map(|(id, server)| (id, server.info.api_address)).collect();
-    Ok(RecoveryPoint { at: clock.now, generation, index: view.applied(), last_event, event_head, servers })
+    Ok(RecoveryPoint { at: clock.now, generation, term: epoch.0, index: view.applied(), last_event, event_head, servers })
 }
 
 /// The objects that a backup of `view` holds, and the number of lists of the archive that could not be followed.

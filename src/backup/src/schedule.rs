@@ -27,6 +27,9 @@ use swell_system::{
 
 /// The name of a backup, by its time. Files of other names are left alone.
 const NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.backup";
+/// The name of one that lacks objects.
+const INCOMPLETE_NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.incomplete.backup";
+const NAMES: &[&str] = &[NAME, INCOMPLETE_NAME];
 const UNFINISHED: &str = "swell-unfinished";
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// Bytes that are written between two looks at the free space.
@@ -86,7 +89,7 @@ impl Schedule {
 
     fn write(&self, backups: &Backups, view: View) -> Result<BackupManifest> {
         let Self { folder, recipients, keep, .. } = self;
-        let (unfinished, path) = (folder.join(UNFINISHED), folder.join(now().strftime(NAME).to_string()));
+        let (unfinished, began) = (folder.join(UNFINISHED), now());
         create_folder(folder).map_err(failed("create", folder))?;
         // Left by a server that was killed. If it stays, creating it says so.
         fs::remove_file(&unfinished).ok();
@@ -94,13 +97,14 @@ impl Schedule {
             File::options().write(true).create_new(true).mode(0o600).open(&unfinished).map_err(failed("create", &unfinished))?;
         let out = BufWriter::with_capacity(WRITE_BYTES, WithinSpace { file: &file, folder });
         let manifest = backups.write(view, recipients, out).inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+        // Older backups may be the last that have what this one lacks.
+        let (name, replaced) =
+            if manifest.totals.missing_objects == 0 { (NAME, NAMES) } else { (INCOMPLETE_NAME, &[INCOMPLETE_NAME][..]) };
+        let path = folder.join(began.strftime(name).to_string());
         let renamed = file.sync_all().and_then(|()| fs::rename(&unfinished, &path));
         renamed.and_then(|()| File::open(folder)?.sync_all()).map_err(failed("write", &path))?;
         tracing::info!(file = %path.display(), index = manifest.point.index, "backup written");
-        // Older backups may be the last that have what this one lacks.
-        if manifest.totals.missing_objects == 0 {
-            prune(folder, &path, *keep).map_err(failed("remove old backups from", folder))?;
-        }
+        prune(folder, replaced, &path, *keep).map_err(failed("remove old backups from", folder))?;
         Ok(manifest)
     }
 }
@@ -126,9 +130,10 @@ fn now() -> DateTime {
     Offset::UTC.to_datetime(Timestamp::from_millisecond(unix_ms() as i64).unwrap_or_default())
 }
 
-/// The backups in `folder`, newest first.
-fn list(folder: &Path) -> io::Result<Vec<(DateTime, PathBuf)>> {
-    let dated = |entry: fs::DirEntry| Some((DateTime::strptime(NAME, entry.file_name().to_str()?).ok()?, entry.path()));
+/// The backups in `folder` with one of `names`, newest first.
+fn list(folder: &Path, names: &[&str]) -> io::Result<Vec<(DateTime, PathBuf)>> {
+    let time_of = |file: &str| names.iter().find_map(|name| DateTime::strptime(name, file).ok());
+    let dated = |entry: fs::DirEntry| Some((time_of(entry.file_name().to_str()?)?, entry.path()));
     let mut backups: Vec<_> = fs::read_dir(folder)?.flatten().filter_map(dated).collect();
     backups.sort_by(|one, other| other.cmp(one));
     Ok(backups)
@@ -136,17 +141,33 @@ fn list(folder: &Path) -> io::Result<Vec<(DateTime, PathBuf)>> {
 
 /// A backup that a wrong clock dated in the future does not count.
 fn age_of_newest(folder: &Path, now: DateTime) -> Option<Duration> {
-    list(folder).ok()?.into_iter().find_map(|(at, _)| now.duration_since(at).try_into().ok())
+    list(folder, NAMES).ok()?.into_iter().find_map(|(at, _)| now.duration_since(at).try_into().ok())
 }
 
 /// Keeps `written`, whatever its date, and the newest others.
-fn prune(folder: &Path, written: &Path, keep: usize) -> io::Result<()> {
-    list(folder)?.into_iter().filter(|(_, path)| path != written).skip(keep - 1).try_for_each(|(_, path)| fs::remove_file(path))
+fn prune(folder: &Path, names: &[&str], written: &Path, keep: usize) -> io::Result<()> {
+    list(folder, names)?
+        .into_iter()
+        .filter(|(_, path)| path != written)
+        .skip(keep - 1)
+        .try_for_each(|(_, path)| fs::remove_file(path))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn incomplete_backups_replace_only_each_other() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |(year, name): (i16, &str)| {
+            folder.path().join(jiff::civil::date(year, 1, 1).at(0, 0, 0, 0).strftime(name).to_string())
+        };
+        let files = [(2025, NAME), (2026, INCOMPLETE_NAME), (2027, INCOMPLETE_NAME)].map(path);
+        files.iter().for_each(|file| fs::write(file, "").unwrap());
+        prune(folder.path(), &[INCOMPLETE_NAME], &files[2], 1).unwrap();
+        assert_eq!(files.map(|file| file.exists()), [true, false, true]);
+    }
 
     #[test]
     fn wrong_clock_neither_delays_nor_deletes_the_newest_backup() {
@@ -157,7 +178,7 @@ mod tests {
         files.iter().for_each(|file| fs::write(file, "").unwrap());
         assert_eq!(age_of_newest(folder.path(), at(2027)), Some(Duration::from_secs(365 * 24 * 3600)));
         assert_eq!(age_of_newest(folder.path(), at(2020)), None);
-        prune(folder.path(), &path(2026), 2).unwrap();
+        prune(folder.path(), NAMES, &path(2026), 2).unwrap();
         assert_eq!(files.map(|file| file.exists()), [false, true, false, true, true]);
     }
 }

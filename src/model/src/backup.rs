@@ -23,6 +23,8 @@ pub struct RecoveryPoint {
     /// Time of the last command, by the cluster's clock.
     pub at: Timestamp,
     pub generation: u64,
+    /// Term of the last log entry. Of two survivors the one with the higher term is ahead, and then the one with the higher index.
+    pub term: u64,
     /// Index of the last log entry.
     pub index: u64,
     pub last_event: EventSeq,

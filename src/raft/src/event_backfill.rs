@@ -52,14 +52,13 @@ async fn fill(consensus: &Consensus, peers: &Peers, events: &Arc<EventStore>) ->
                 let mut page = page.unwrap_or_default();
                 page.retain(|event| after < event.seq && event.seq <= gap.up_to);
                 let Some(last) = page.last() else { break };
+                if let Err(seq) = follow_chain(page[0].previous, &page) {
+                    tracing::warn!(server, event = %seq, "event chain of another server is broken, asking the next");
+                    break;
+                }
                 gap.after = last.seq;
                 let events = Arc::clone(events);
-                let store = move || -> io::Result<()> {
-                    let broken = |seq| io::Error::other(format!("the chain of server {server} is broken at event {seq}"));
-                    follow_chain(page[0].previous, &page).map_err(broken)?;
-                    Ok(events.fill(after, &page)?)
-                };
-                spawn_blocking(store).await??;
+                spawn_blocking(move || events.fill(after, &page)).await??;
             }
         }
     }

@@ -46,6 +46,18 @@ impl OfflineFolder {
         self.0.log.bounds().0.end.saturating_sub(1).max(self.0.state.view().applied())
     }
 
+    /// Term of the newest entry that the log or state holds.
+    ///
+    /// # Errors
+    /// When the folder cannot be read.
+    pub fn last_term(&self) -> io::Result<u64> {
+        let mut last = position(&self.0.state.current())?.last;
+        for bytes in self.0.log.read(self.last_index()..u64::MAX, BATCH_BYTES)? {
+            last = last.max(Some(decode_entry(&bytes)?.log_id));
+        }
+        Ok(last.map_or(0, |last| last.leader_id.term))
+    }
+
     /// Applies the rest of the log, committed or not: a lost leader may have acknowledged any of it. Afterwards the folder must never meet
     /// its former cluster again.
     ///
@@ -141,6 +153,7 @@ mod tests {
         let entries = (0..).zip([EntryPayload::Membership(three.into()), normal(), normal()]).map(encoded).collect();
         let folder = OfflineFolder::open(dir.path()).unwrap();
         folder.0.log.append_here(entries, Box::new(|written| written.unwrap())).await.unwrap();
+        assert_eq!((folder.last_term().unwrap(), folder.last_index()), (7, 2));
         folder.apply_log().unwrap();
         // An event of an entry that reached neither the log nor state.
         folder.events().show_up_to(EventSeq { index: 2, ordinal: 0 });

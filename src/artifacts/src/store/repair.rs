@@ -4,7 +4,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -33,6 +36,8 @@ pub(super) struct Repair {
     servers: Arc<Servers>,
     /// Sizes of new objects that may lack a copy. When it is full, all objects are compared.
     noted: Mutex<BTreeMap<Digest, u64>>,
+    /// Whether new objects were left over since the last pass began, which may not have counted them.
+    needs_pass: AtomicBool,
 }
 
 /// An object of this disk, and the servers that are known to have it.
@@ -43,7 +48,7 @@ struct Copies {
 
 impl Repair {
     pub fn new(servers: Arc<Servers>) -> Self {
-        Self { servers, noted: Mutex::default() }
+        Self { servers, noted: Mutex::default(), needs_pass: AtomicBool::new(false) }
     }
 
     /// Has the copies of an object checked soon.
@@ -54,14 +59,35 @@ impl Repair {
         }
     }
 
+    /// New objects do not wait for a pass, which may take hours.
     pub async fn run(&self) -> Infallible {
-        let (mut seen, mut passed_at, mut pause) = (None, Instant::now(), RETRY_AFTER);
+        tokio::select! {
+            never = self.repair_noted() => never,
+            never = self.repeat_passes() => never,
+        }
+    }
+
+    async fn repair_noted(&self) -> Infallible {
         loop {
             tokio::time::sleep(TICK).await;
             let noted = std::mem::take(&mut *self.noted.lock().unwrap_or_else(PoisonError::into_inner));
+            if !noted.is_empty() {
+                let was_full = noted.len() == PAGE;
+                let (_, left) = self.repair(noted.into_iter().map(|(digest, size)| Stored { digest, size }).collect()).await;
+                self.servers.backlog.send_modify(|backlog| backlog.debt = backlog.debt.map(|debt| debt + left));
+                self.needs_pass.fetch_or(was_full || left > 0, Ordering::Relaxed);
+            }
+        }
+    }
+
+    async fn repeat_passes(&self) -> Infallible {
+        let (mut seen, mut passed_at, mut pause) = (None, Instant::now(), RETRY_AFTER);
+        loop {
+            tokio::time::sleep(TICK).await;
             let now = Some((self.servers.placement(), self.servers.incarnations(), self.servers.is_leaving()));
-            let has_debt = self.servers.backlog.borrow().debt != Some(0);
-            if now != seen || noted.len() == PAGE || passed_at.elapsed() >= if has_debt { pause } else { PASS_EVERY } {
+            let has_debt = self.servers.backlog.borrow().debt != Some(0) || self.needs_pass.load(Ordering::Relaxed);
+            if now != seen || passed_at.elapsed() >= if has_debt { pause } else { PASS_EVERY } {
+                self.needs_pass.store(false, Ordering::Relaxed);
                 match self.pass().await {
                     Ok(counted_in) => pause = (counted_in * PAUSE_FACTOR).clamp(RETRY_AFTER, PASS_EVERY),
                     Err(error) => {
@@ -70,9 +96,6 @@ impl Repair {
                     }
                 }
                 (seen, passed_at) = (now, Instant::now());
-            } else if !noted.is_empty() {
-                let (_, left) = self.repair(noted.into_iter().map(|(digest, size)| Stored { digest, size }).collect()).await;
-                self.servers.backlog.send_modify(|backlog| backlog.debt = backlog.debt.map(|debt| debt + left));
             }
         }
     }

@@ -40,12 +40,13 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
     let ids = point.servers.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
     let addresses = point.servers.values().cloned().collect::<Vec<_>>().join(", ");
     let plan = format!(
-        "{verb} the cluster in {} as of {} (log index {})
+        "{verb} the cluster in {} as of {} (term {}, log index {})
   - this server becomes the only one, under a new id and in a new generation
   - the former servers ({ids}) are refused from then on; make sure that they stay down, or there are two clusters{consequences}
   - the fleet follows once it reaches this server at an address that it knows: {addresses}",
         data.display(),
         human::date_time(point.at.0, &context.zone),
+        point.term,
         point.index,
     );
     if args.dry_run {

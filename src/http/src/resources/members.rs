@@ -1,6 +1,6 @@
 //! The servers below `/v1/cluster`: their health, their removal, who leads, and the feature level.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
@@ -14,6 +14,7 @@ use crate::{
     problem::Problem,
     views::members::MembersView,
 };
+use swell_backup::count_missing_objects;
 use swell_model::{
     apply::dry_run,
     ids::ServerName,
@@ -71,19 +72,34 @@ pub async fn remove(
     let server = found?;
     if !force {
         // No content is moved for a removal that will be refused.
-        let action = removal(&app, server, force).await?;
+        let healthy = app.node.survey().await?.healthy();
+        let is_healthy = healthy.contains(&server);
+        let action = ServerAction::Remove { server, healthy, force };
         dry_run(&app.node.view(), action.into(), caller.0.clone(), None)?;
         app.content.hand_over(server).await?;
+        if !is_healthy {
+            check_content_is_found(&app, &name).await?;
+        }
     }
-    app.propose(caller, guards, removal(&app, server, force).await?).await?;
+    let healthy = app.node.survey().await?.healthy();
+    app.propose(caller, guards, ServerAction::Remove { server, healthy, force }).await?;
     // The log no longer reaches a server that is out.
     let removed = server != app.node.id()
         && tokio::time::timeout(REMOVED_WITHIN, until_removed(&app, server)).await.unwrap_or(Ok(false))?;
     Ok(Json(ServerRemovalView { removed }))
 }
 
-async fn removal(app: &App, server: u64, force: bool) -> Result<ServerAction, Problem> {
-    Ok(ServerAction::Remove { server, healthy: app.node.survey().await?.healthy(), force })
+/// A silent server hands nothing over, and may have the only copy of what the cluster needs.
+async fn check_content_is_found(app: &App, silent: &ServerName) -> Result<(), Problem> {
+    let content = Arc::clone(&app.content);
+    let cause = match app.read(move |view| Ok(count_missing_objects(view, &content))).await? {
+        Ok(0) => return Ok(()),
+        Ok(count) => format!("{count} objects were not found"),
+        Err(error) => error.to_string(),
+    };
+    let detail = format!("server `{silent}` may have the only copy of a push or an artifact: {cause}");
+    let hint = "start it, so that its content is copied; if its disk is lost, remove it with --force";
+    Err(Problem::new(StatusCode::CONFLICT, "last-copy", detail, hint))
 }
 
 async fn until_removed(app: &App, server: u64) -> Result<bool, Problem> {
