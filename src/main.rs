@@ -20,7 +20,7 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
     };
-    if matches!(command, Command::Runner(_)) {
+    if matches!(&command, Command::Runner(args) if args.command.is_none()) {
         // Fails only where containers do too, which the runner finds out and says.
         volume::keep_mounts_to_this_process().ok();
     }
@@ -32,7 +32,7 @@ fn main() -> ExitCode {
         Command::Cluster(ClusterCommand::Init(args)) => roles::options::member(args)
             .map_err(roles::misconfigured)
             .and_then(|member| roles::run(globals.json, |_| roles::founding::run(member, globals.json))),
-        Command::Runner(args) => roles::options::runner(args, &globals)
+        Command::Runner(args) if args.command.is_none() => roles::options::runner(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::runner::run(options, stop))),
         Command::Agent(args) => {

@@ -25,6 +25,7 @@ use swell_model::{
     build::{
         AttemptEnd, Build, BuildFailure, BuildState, Cause, LossReason, Phase, Resources,
         assignment::AttemptKey,
+        cache::{CacheCall, Offer},
         caps::{BuildCaps, BuildLimits},
         report::{AttemptReport, UploadKind},
     },
@@ -32,11 +33,13 @@ use swell_model::{
     digest::Digest,
     event::{EventSeq, Subject},
     ids::BuildId,
+    image::Image,
     interfaces::{LogChunk, LogSource, Proposal, ProposeError},
     pipeline::{Retention, Source},
     principal::Principal,
     rejection::{Rejection, RuleError},
     release::Artifact,
+    secret::AttemptSecrets,
     tables::{MemoryTables, ReadTables, key},
     units::{ByteSize, Millis, Timestamp},
 };
@@ -66,6 +69,8 @@ const CAPS: BuildCaps = BuildCaps {
     },
     inodes: 128_000,
     pids: 500,
+    caches: ByteSize(1 << 30),
+    image_disk: ByteSize(0),
 };
 
 /// State that outlives the process: every command that was applied is a line of a file.
@@ -146,6 +151,27 @@ impl Cluster for Server {
         .boxed()
     }
 
+    fn logins(&self, _: AttemptKey) -> BoxFuture<'_, Result<swell_model::pipeline::OpenLogins, ClusterError>> {
+        async { Ok(Vec::new()) }.boxed()
+    }
+
+    fn secrets(&self, _: AttemptKey, names: Vec<String>) -> BoxFuture<'_, Result<AttemptSecrets, ClusterError>> {
+        std::future::ready(output::secrets(names)).boxed()
+    }
+
+    fn image(&self, _: AttemptKey, _: String) -> BoxFuture<'_, Result<Option<Image>, ClusterError>> {
+        async { Ok(None) }.boxed()
+    }
+
+    fn layer(&self, _: AttemptKey, _: Digest, _: Digest, _: u64) -> BoxFuture<'_, Result<ByteStream, ClusterError>> {
+        unreachable!("it has no images")
+    }
+
+    /// Offers nothing, and so is asked nothing else.
+    fn caches(&self, _: AttemptKey, _: CacheCall, _: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, ClusterError>> {
+        async { Ok(rmp_serde::to_vec_named(&Offer::default()).unwrap()) }.boxed()
+    }
+
     fn upload_offset(&self, _: AttemptKey, _: UploadKind, digest: Digest) -> BoxFuture<'_, Option<u64>> {
         self.1.upload_offset(digest.hex().parse().unwrap()).map(Result::ok).boxed()
     }
@@ -221,7 +247,7 @@ impl Place {
             })
             .unwrap();
         let resources = Resources { cpu_millis: 8000, memory: ByteSize(8 << 30) };
-        place.state.say(FleetAction::RegisterRunner { name: "r1".parse().unwrap(), resources }).unwrap();
+        place.state.say(FleetAction::RegisterRunner { name: "r1".parse().unwrap(), info: resources.into() }).unwrap();
         place
     }
 
@@ -237,6 +263,7 @@ impl Place {
             isolation,
             allow_unisolated: true,
             caps: CAPS,
+            network: Default::default(),
         };
         let attempts = Attempts::open(options, mirrors, Arc::new(Server(state.clone(), content.clone()))).await.unwrap();
         Self { root: root.to_owned(), _owned: None, state, content, attempts }
@@ -265,7 +292,13 @@ impl Place {
         let build = self.state.build(build);
         let attempt = build.attempts.last().unwrap().number;
         let url = self.root.join("repository").to_string_lossy().into_owned();
-        AttemptJob { build, attempt, file: "swell.toml".into(), source: GitSource { url, token: None } }
+        AttemptJob {
+            build,
+            attempt,
+            access: Default::default(),
+            file: "swell.toml".into(),
+            source: GitSource { url, token: None },
+        }
     }
 
     async fn run_to_end(&self, build: BuildId) -> Build {
@@ -375,8 +408,14 @@ macro_rules! needs_isolation {
     };
 }
 
+#[path = "attempts/abuse.rs"]
+mod abuse;
 #[path = "attempts/limits.rs"]
 mod limits;
+#[path = "attempts/output.rs"]
+mod output;
+#[path = "attempts/sources.rs"]
+mod sources;
 
 fn failure(build: &Build) -> BuildFailure {
     match build.attempts.last().unwrap().end.clone() {

@@ -92,7 +92,7 @@ impl Place {
             "command": command,
             "env": { "CI": "true", "LC_ALL": "C.UTF-8" },
             "cwd": "/workspace",
-            "kind": { "container": { "image": "host", "binds": [bind("workspace", "/workspace"), bind("out", "/out")] } },
+            "kind": { "container": { "binds": [bind("workspace", "/workspace"), bind("out", "/out")] } },
             "limits": { "memory_bytes": MEMORY_BYTES, "cpu_cores": CPU_CORES, "pids": PIDS, "nofile": 65_536 },
             "time_limit": "60s",
             "stop": { "signal": "TERM", "timeout": "3s" },

@@ -7,6 +7,8 @@ use std::fmt;
 pub enum Goal {
     /// Our figure is at most this, in its unit.
     Max(f64),
+    /// Our figure is at least this, in its unit.
+    Min(f64),
     /// Our figure is at most this many times the peer's.
     MaxRatio(f64),
     /// Our figure is at least this many times the peer's.
@@ -19,6 +21,7 @@ impl Goal {
         match self {
             Self::Max(bound) => ours <= bound,
             Self::MaxRatio(bound) => ratio.is_some_and(|ratio| ratio <= bound),
+            Self::Min(bound) => ours >= bound,
             Self::MinRatio(bound) => ratio.is_some_and(|ratio| ratio >= bound),
         }
     }
@@ -29,6 +32,7 @@ impl fmt::Display for Goal {
         match self {
             Self::Max(bound) => write!(f, "≤ {bound}"),
             Self::MaxRatio(bound) => write!(f, "≤ {bound} ×"),
+            Self::Min(bound) => write!(f, "≥ {bound}"),
             Self::MinRatio(bound) => write!(f, "≥ {bound} ×"),
         }
     }

@@ -8,6 +8,7 @@
 mod abuse;
 mod apply;
 mod builds;
+mod cache;
 mod catch_up;
 mod cluster;
 mod container;
@@ -19,9 +20,11 @@ mod goal;
 mod history;
 mod logs;
 mod process;
+mod projects;
 mod report;
 mod restore;
 mod sample;
+mod scrub;
 mod server;
 mod soak;
 mod start;
@@ -42,10 +45,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// What each benchmark is called and measures.
-const BENCHES: [(&str, &str); 16] = [
+const BENCHES: [(&str, &str); 19] = [
     ("abuse", "requests of a bystander under each hostile load, beside their usual time"),
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
+    ("cache", "a build with 10 GiB of cache beside 100 MiB; unchanged inputs; the hit rate over a real history"),
     ("catch-up", "a server that was away catches up under load: time, memory"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
     ("failover", "from the end of a leader to the next write, beside etcd; a planned transfer"),
@@ -54,7 +58,9 @@ const BENCHES: [(&str, &str); 16] = [
     ("gateway", "requests a second through the gateway, beside HAProxy and nginx"),
     ("history", "a server after 30 days beside its first day: start, requests, memory, snapshot"),
     ("logs", "a build's log of 256 MiB: its last lines and all of it, as text and JSON"),
+    ("projects", "six real projects, built twice with one index in reach, and deployed; PROJECTS=c,java selects"),
     ("restore", "1 GiB of state into a backup, and from there to a server that is ready"),
+    ("scrub", "megabytes of output a second in which one core masks secrets"),
     ("soak", "an hour of rollouts to 17,000 agents: its end beside its beginning"),
     ("start", "from a push to the first command of its build, beside git and runc"),
     ("writes", "durable commands a second, beside etcd"),
@@ -140,6 +146,7 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "abuse" => abuse::run(setup, Report::new("abuse")).await,
         "apply" => apply::run(setup, Report::new("apply")).await,
         "builds" => builds::run(setup, Report::new("builds")).await,
+        "cache" => cache::run(setup, Report::new("cache")).await,
         "catch-up" => catch_up::run(setup, Report::new("catch-up")).await,
         "container" => container::run(setup, Report::new("container")).await,
         "failover" => failover::run(setup, Report::new("failover")).await,
@@ -148,7 +155,9 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "gateway" => gateway::run(setup, Report::new("gateway")).await,
         "history" => history::run(setup, Report::new("history")).await,
         "logs" => logs::run(setup, Report::new("logs")).await,
+        "projects" => projects::run(setup, Report::new("projects")).await,
         "restore" => restore::run(setup, Report::new("restore")).await,
+        "scrub" => scrub::run(setup, Report::new("scrub")),
         "soak" => soak::run(setup, Report::new("soak")).await,
         "start" => start::run(setup, Report::new("start")).await,
         "writes" => writes::run(setup, Report::new("writes"), 1).await,

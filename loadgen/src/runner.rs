@@ -22,7 +22,7 @@ pub async fn run(api: &Api, assigned: mpsc::Sender<Assignment>) -> Result<(), Er
     let mut session: Session<ServerToRunner, RunnerToServer> =
         open_session(&Client::RUNNER, api.server, 0, &Credential::Token(api.token.clone())).await?;
     let resources = Resources { cpu_millis: 1_000_000, memory: ByteSize(1 << 40) };
-    session.send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, resources }).await?;
+    session.send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, info: resources.into() }).await?;
     let mut status = RunnerStatus { accepts_work: true, ..RunnerStatus::default() };
     loop {
         if let Ok(frame) = timeout(RUNNER_HEARTBEAT_EVERY.as_duration(), session.receive()).await {

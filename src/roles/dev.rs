@@ -49,6 +49,8 @@ pub struct Options {
     pub first_port: u16,
     /// Configuration file of all agents; their flags take precedence.
     pub agent_config: Option<PathBuf>,
+    /// Configuration file of all runners.
+    pub runner_config: Option<PathBuf>,
 }
 
 /// Runs everything until `stop`, then stops it and what it started.
@@ -62,8 +64,10 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     // A second `swell dev` would stop the services of the first one.
     let _lock = lock_folder(&options.data, "dev")?;
     // Checked before anything is started, so that the error names the flag.
-    if let Some(file) = options.agent_config.as_ref().filter(|file| !file.is_file()) {
-        return Err(misconfigured(anyhow!("{} is not a file; correct --agent-config", file.display())));
+    for (file, flag) in [(&options.agent_config, "--agent-config"), (&options.runner_config, "--runner-config")] {
+        if let Some(file) = file.as_ref().filter(|file| !file.is_file()) {
+            return Err(misconfigured(anyhow!("{} is not a file; correct {flag}", file.display())));
+        }
     }
     let servers = dev_servers::members(&options.data, options.listen, options.servers).map_err(misconfigured)?;
     for address in servers.iter().flat_map(|server| [server.listen, server.peer_listen]) {
@@ -75,6 +79,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     let program = std::env::current_exe().context("failed to find the path of this program")?;
     let tokens = options.data.join("server/tokens");
     let addresses = servers.iter().map(|server| server.listen.to_string()).collect::<Vec<_>>().join(",");
+    let runner_config = options.runner_config.as_deref().unwrap_or(Path::new("/dev/null"));
     let mut children = Vec::new();
     let start = async {
         let first = &servers[0];
@@ -87,7 +92,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
                 ready(first).await?;
                 environment.push(("SWELL_JOIN", dev_servers::join_token(&program, first).await?));
             }
-            children.push(tokio::spawn(keep(ChildProcess::server(&program, server, environment), stop.clone())));
+            children.push(tokio::spawn(keep(ChildProcess::server(&program, server, runner_config, environment), stop.clone())));
         }
         for server in &servers {
             ready(server).await?;
@@ -117,12 +122,12 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
 }
 
 impl ChildProcess {
-    fn server(program: &Path, options: &MemberOptions, environment: Vec<(&'static str, String)>) -> Self {
+    fn server(program: &Path, options: &MemberOptions, runner_config: &Path, environment: Vec<(&'static str, String)>) -> Self {
         let arguments = [
             "server",
             "--runner",
             "--runner-config",
-            "/dev/null",
+            &runner_config.to_string_lossy(),
             "--allow-unisolated",
             "--listen",
             &options.listen.to_string(),

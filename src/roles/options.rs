@@ -11,8 +11,8 @@ use swell_cli::{
     roles::{AgentArgs, DevArgs, GatewayArgs, MemberArgs, RunnerArgs, ServerArgs, Tuning, Upstream, default_data_dir},
 };
 use swell_gateway::{GatewayConfig, Listener};
-use swell_git::GitSettings;
 use swell_model::{build::Resources, fleet::TargetInfo, identity::Applicant, ids::TargetName};
+use swell_runner::scale_hook::ScaleHook;
 
 use super::{
     dev,
@@ -57,10 +57,13 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
         join: args.join,
         certificate,
         quota,
+        cache_bytes_max: args.cache_size.0,
         webhooks,
         backup,
+        vault: table(&args.tuning, "vault")?,
         content,
-        git: git(&args.tuning)?,
+        registries: table(&args.tuning, "registry")?,
+        git: table(&args.tuning, "git")?,
         runner,
     })
 }
@@ -75,16 +78,20 @@ pub fn runner(args: RunnerArgs, globals: &Globals) -> Result<runner::Options> {
         machine: machine(&args.upstream, globals, &data, Applicant::Runner { name: name(&args.upstream)? }),
         data,
         resources,
+        scale_hook: args.scale_hook.map(|program| ScaleHook { program, idle: args.scale_idle.as_duration() }),
         caps: args.caps.within(resources),
-        git: git(&args.tuning)?,
+        network: table(&args.tuning, "network")?,
+        git: table(&args.tuning, "git")?,
         allow_unisolated: args.allow_unisolated,
     })
 }
 
-/// The table `[git]` of a role's file.
-fn git(tuning: &Tuning) -> Result<GitSettings> {
-    let read = tuning.keys.get("git").cloned().map_or_else(|| Ok(GitSettings::default()), toml::Value::try_into);
-    read.map_err(|error| anyhow::anyhow!("{}: [git]: {}", tuning.file.display(), error.to_string().trim_end().replace('\n', " ")))
+/// The table `[name]` of a role's file, or its defaults.
+fn table<T: Default + serde::de::DeserializeOwned>(tuning: &Tuning, name: &str) -> Result<T> {
+    let read = tuning.keys.get(name).cloned().map_or_else(|| Ok(T::default()), toml::Value::try_into);
+    read.map_err(|error| {
+        anyhow::anyhow!("{}: [{name}]: {}", tuning.file.display(), error.to_string().trim_end().replace('\n', " "))
+    })
 }
 
 /// The options of `swell dev`.
@@ -98,6 +105,7 @@ pub fn dev(args: DevArgs) -> dev::Options {
         agents: args.agents,
         first_port: args.first_port,
         agent_config: args.agent_config,
+        runner_config: args.runner_config,
     }
 }
 

@@ -8,11 +8,12 @@ use std::{
 use anyhow::{Result, anyhow};
 use swell_git::{GitSettings, Mirrors};
 use swell_model::{
-    build::{Resources, caps::BuildCaps},
+    build::{Resources, caps::BuildCaps, network::NetworkSettings},
     units::ByteSize,
 };
 use swell_runner::{
     AttemptsOptions,
+    scale_hook::ScaleHook,
     service::{self, Membership, RunnerError},
 };
 use swell_sandbox::{isolation, runtime::ShimRuntime};
@@ -34,24 +35,32 @@ pub struct Options {
     pub machine: Machine,
     /// Capacity offered to the scheduler.
     pub resources: Resources,
+    pub scale_hook: Option<ScaleHook>,
     /// The most that builds get, whatever they ask.
     pub caps: BuildCaps,
+    /// The most that builds may reach, and the site's CA and proxy.
+    pub network: NetworkSettings,
     /// Run builds as plain processes where this machine forbids namespaces; only for `swell dev`.
     pub allow_unisolated: bool,
 }
 
 /// Runs a runner until `stop`. Phases that it started keep running.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
-    let Options { data, git, machine, resources, caps, allow_unisolated } = options;
+    let Options { data, git, machine, resources, scale_hook, caps, network, allow_unisolated } = options;
+    if let Some(path) = &network.ca_file {
+        let wrong = |error| misconfigured(anyhow!("[network]: ca_file {}: {error}", path.display()));
+        swell_runner::read_site_ca(path).map_err(wrong)?;
+    }
     open_files_max();
     private_folder(&data)?;
     lock_until_exit(&data).await?;
     let isolation = probe_isolation(allow_unisolated).await?;
+    let git = GitSettings { ca_file: git.ca_file.or_else(|| network.ca_file.clone()), ..git };
     let mirrors = Mirrors::open(data.join("mirrors")).await?.with_settings(&git).map_err(|error| misconfigured(error.into()))?;
     tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
-    let attempts = AttemptsOptions { data_dir: data, shim: ShimRuntime::default(), isolation, allow_unisolated, caps };
+    let attempts = AttemptsOptions { data_dir: data, shim: ShimRuntime::default(), isolation, allow_unisolated, network, caps };
     let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else { return Ok(()) };
-    service::run(Membership { servers, resources }, attempts, mirrors, stop).await.map_err(|error| match error {
+    service::run(Membership { servers, resources, scale_hook }, attempts, mirrors, stop).await.map_err(|error| match error {
         RunnerError::Token(_) => misconfigured(error.into()),
         error => error.into(),
     })

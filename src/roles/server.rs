@@ -12,6 +12,8 @@ use swell_backup::{Backups, Schedule};
 use swell_git::{GitSettings, Mirrors};
 use swell_http::{
     Api, ApiTls, CertificateFiles, GivenCertificate,
+    commit_statuses::CommitStatuses,
+    vault::{Vault, VaultSettings},
     webhooks::{self, WebhookSettings},
 };
 use swell_model::{
@@ -50,9 +52,12 @@ pub struct Options {
     pub certificate: Option<CertificateFiles>,
     /// The limits of each token.
     pub quota: swell_http::Quota,
+    pub cache_bytes_max: u64,
     pub webhooks: Vec<WebhookSettings>,
     pub backup: Option<Schedule>,
+    pub vault: Option<VaultSettings>,
     pub content: ContentSettings,
+    pub registries: Vec<swell_artifacts::image::RegistrySettings>,
     /// Sources that pipelines may have.
     pub git: GitSettings,
     /// Options of the runner beside this server, if it runs builds.
@@ -86,6 +91,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     let limits = swell_http::Limits::default().within(swell_http::Machine { descriptors, memory: memory() });
     let agents_max = limits.agents;
     let receivers = webhooks::receivers(&options.webhooks).map_err(|error| misconfigured(error.into()))?;
+    let vault = options.vault.clone().map(Vault::open).transpose().map_err(|error| misconfigured(error.into()))?.map(Arc::new);
     let data = options.member.data.clone();
     let folder = |name: &str| data.join(name);
     Unfinished::check_none(&data).map_err(misconfigured)?;
@@ -107,11 +113,18 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     tokio::spawn(local_tokens::warn_of_expiry(node.clone(), stop.clone()));
     let content = super::content::open(&folder("content"), &options.content, &node, stop.clone()).await?;
     let proposer: Arc<dyn Proposer> = Arc::new(node.clone());
+    if let Some(vault) = vault.clone() {
+        tokio::spawn(stop.clone().run_until_cancelled_owned(vault.keep_token()));
+    }
+    let secrets = Arc::new(swell_http::Secrets::new(node.clone(), member.identity.seal_key.clone(), vault));
     let push_sink = RaftPushSink { node: node.clone(), proposer: Arc::clone(&proposer), content: Arc::clone(&content) };
     let repositories = HostedRepositories::open(folder("repositories"), Arc::new(push_sink)).await?;
     tokio::spawn(stop.clone().run_until_cancelled_owned(remove_stale_caches(repositories.clone(), node.clone())));
-    let mirrors =
-        Mirrors::open(folder("mirrors")).await?.with_settings(&options.git).map_err(|error| misconfigured(error.into()))?;
+    let mirrors = Mirrors::open(folder("mirrors"))
+        .await?
+        .with_secrets(secrets.clone())
+        .with_settings(&options.git)
+        .map_err(|error| misconfigured(error.into()))?;
     let runner = match &options.runner {
         Some(runner) => {
             let token_file = local_tokens::keep(&member, &data, Role::Runner, member.info.name.as_str(), &stop).await?;
@@ -119,11 +132,16 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         }
         None => None,
     };
+    tokio::spawn(super::remove_unused_mirrors(mirrors.clone(), stop.clone()));
+    let remotes = Arc::new(swell_actors::Remotes::new(mirrors.clone(), Arc::new(CommitStatuses::new(secrets.clone()))));
+    let commits = Commits::new(node.clone(), Some(mirrors));
     let mut tree = swell_actors::start(swell_actors::Options {
         node: node.clone(),
         server: member.id,
         content: Arc::clone(&content),
         repositories: repositories.clone(),
+        commits: commits.clone(),
+        remotes,
         receivers,
         archive: ArchiveSettings::default(),
     })
@@ -139,12 +157,15 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         content,
         sessions,
         logs: tree.sessions().build_logs(),
+        secrets,
         git: Some(repositories),
         backups: Some(backups),
-        commits: Commits::new(node.clone(), Some(mirrors)),
+        commits,
         options: swell_http::Options {
             limits,
             quota: options.quota,
+            registries: options.registries.clone(),
+            cache_bytes_max: options.cache_bytes_max,
             identity: Some(member.identity.clone()),
             tls: Some(Arc::new(ApiTls::new(member.identity.identity.clone(), given))),
             agent_threads: tree.agent_threads(),
@@ -246,12 +267,15 @@ mod tests {
         let data = member.data.clone();
         crate::roles::founding::found(&member).await.unwrap();
         let options = Options {
+            registries: Default::default(),
             member,
             join: None,
             certificate: None,
             quota: Default::default(),
+            cache_bytes_max: 0,
             webhooks: Vec::new(),
             backup: None,
+            vault: None,
             content: ContentSettings::default(),
             git: GitSettings::default(),
             runner: None,

@@ -128,7 +128,6 @@ pub fn packed(files: &[(&str, &str)]) -> Packed {
         git_ref: None,
         created_at: Timestamp(0),
         host_fingerprint: None,
-        provenance: None,
     };
     Packed { manifest: Manifest::new(packed, origin), archive }
 }

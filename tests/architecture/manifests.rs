@@ -49,6 +49,7 @@ const HOMES: &[(&str, &str)] = &[
     ("tokio-tungstenite", "session"),
     ("utoipa", "http"),
     ("aws-sdk-s3", "artifacts"),
+    ("oci-client", "artifacts"),
 ];
 
 /// Keys of `[package]` that every member takes from the root manifest.

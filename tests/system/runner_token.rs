@@ -3,12 +3,14 @@
 use reqwest::Method;
 use serde_json::Value;
 use swell_artifacts::{
+    cache::objects::{CacheIndex, header},
     manifest::{MANIFEST_BYTES_MAX, Manifest, Origin},
     pack::{PackOptions, Packed, pack},
 };
 use swell_model::{
     build::{
         AttemptEnd, Build, Phase, PhaseRecord, Resources,
+        cache::{Lookup, NewCache, Offer},
         messages::{RUNNER_HEARTBEAT_EVERY, RunnerRefusal, RunnerStatus, RunnerToServer, ServerToRunner},
         report::{AttemptReport, REPORT_BYTES_MAX},
     },
@@ -47,7 +49,7 @@ impl Intruder {
             let client = Client { step_timeout: PATIENCE, ..Client::RUNNER };
             let mut session = Session::connect(&client, &self.server, &Credential::Token(self.token.clone())).await.unwrap();
             let resources = Resources { cpu_millis: 1_000_000, memory: ByteSize(1 << 40) };
-            session.send(&RunnerToServer::Hello { version, resources }).await.unwrap();
+            session.send(&RunnerToServer::Hello { version, info: resources.into() }).await.unwrap();
             let frame = session.receive().await.unwrap();
             let first = session.decode(&frame).unwrap();
             (session, first)
@@ -110,17 +112,19 @@ impl Intruder {
             git_ref: None,
             created_at: Timestamp(0),
             host_fingerprint: None,
-            provenance: None,
         };
         let manifest = Manifest::new(packed, origin).to_bytes();
         assert_eq!(self.upload("manifest", &manifest), ACCEPTED);
-        StoredArtifact { digest, size, unpacked_size, manifest: Digest::of(&manifest), lost_manifest: None }
+        StoredArtifact { digest, size, unpacked_size, manifest: Digest::of(&manifest), lost_manifest: None, provenance: None }
     }
 
     #[track_caller]
     fn assert_shut_out(&self, code: &str) {
         assert_eq!(self.report(&AttemptReport::Ended { end: AttemptEnd::Canceled, log: None }), code);
         assert_eq!(self.upload("log", b"forged"), code);
+        let layer = format!("layers/{0}/{0}/0", Digest::default());
+        assert_eq!([self.post("images/os", Vec::new()), self.post(&layer, Vec::new())], [code; 2]);
+        assert_eq!(self.post("caches/get", rmp_serde::to_vec(&Digest::default()).unwrap()), code);
     }
 }
 
@@ -146,6 +150,7 @@ fn token_of_a_runner_reaches_only_its_own_attempts_and_only_while_they_are_live(
     let command = rmp_serde::to_vec_named(&BuildAction::Cancel { build: build.id, why: None }).unwrap();
     assert_eq!([owner.post("reports", command), owner.post("reports", vec![0; REPORT_BYTES_MAX + 1])], ["invalid"; 2]);
 
+    reach_for_content_through_a_cache(&owner);
     let artifact = succeed_after_forgeries(&owner, &build);
     assert_eq!(dev.ended_build("b1")["artifact"], artifact.to_string());
     owner.assert_shut_out("stale_attempt");
@@ -157,6 +162,25 @@ fn token_of_a_runner_reaches_only_its_own_attempts_and_only_while_they_are_live(
         assert_eq!(owner.ask(Method::POST, path, Vec::new()), "forbidden", "{path}");
     }
     assert_eq!(dev.try_get(&format!("/v1/blobs/{}", Digest::of(b"forged"))), None, "nothing that was refused is stored");
+}
+
+/// Tries to read an object that is no part of the pipeline's caches, and to list it in one.
+fn reach_for_content_through_a_cache(intruder: &Intruder) {
+    let foreign = [header(Digest::of(b"another pipeline")), b"private".to_vec()].concat();
+    assert_eq!(intruder.upload("log", &foreign), ACCEPTED);
+    let offer: Offer = intruder.runtime.block_on(async {
+        let lookup = rmp_serde::to_vec(&Lookup { inputs: Digest::default(), caches: Vec::new() }).unwrap();
+        let request = reqwest::Client::new().post(format!("http://{}/v1/attempts/b1/1/caches/lookup", intruder.server));
+        let answer = request.timeout(PATIENCE).bearer_auth(&intruder.token).body(lookup).send().await.unwrap();
+        rmp_serde::from_slice(&answer.bytes().await.unwrap()).unwrap()
+    });
+    let index = CacheIndex { disk_bytes: 1, chunks: vec![Digest::of(&foreign)] }.to_object(offer.owner).unwrap();
+    assert_eq!([&index, &foreign].map(|object| intruder.post("caches/put", object.clone())), [ACCEPTED, "cache_refused"]);
+    let get = |object: &[u8]| intruder.post("caches/get", rmp_serde::to_vec(&Digest::of(object)).unwrap());
+    assert_eq!([get(&index), get(&foreign), get(b"never stored")], [ACCEPTED, "no_content", "no_content"]);
+    let cache = NewCache { key: Default::default(), index: Digest::of(&index) };
+    assert_eq!(intruder.post("caches/save", rmp_serde::to_vec(&cache).unwrap()), "cache_refused");
+    assert_eq!(intruder.report(&AttemptReport::Ended { end: AttemptEnd::Succeeded, log: None }), "invalid");
 }
 
 /// Tries to make a release of what is none, then makes a real one. Returns its artifact.
@@ -179,6 +203,7 @@ fn succeed_after_forgeries(owner: &Intruder, build: &Build) -> Digest {
     assert_eq!(owner.post(&format!("uploads/artifact/{}?offset={}", packed.digest, u64::MAX), Vec::new()), "too_large");
     assert_eq!(owner.upload("manifest", &vec![0; MANIFEST_BYTES_MAX + 1]), "too_large");
     assert_eq!(succeed(artifact.clone(), file), "wrong_artifact", "it is not stored");
+    assert_eq!(owner.post(&format!("layers/{0}/{0}/0", artifact.manifest), Vec::new()), "not_found", "it is no layer");
     let bundle = b"# v2 git bundle";
     assert_eq!([owner.upload("artifact", &archive), owner.upload("artifact", bundle)], [ACCEPTED; 2]);
     for forged in [

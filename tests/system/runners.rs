@@ -39,7 +39,7 @@ pub fn push_build(dev: &Client, name: &str, build: &str) -> String {
     dev.ok(&["pipeline", "create", name, "--repo", name]);
     let repo = Repo::of(dev.folder.path(), name, &example("hello"));
     repo.write("swell.toml", &format!("[build]\n{build}\n[package]\nrun = \"echo {name} > $OUT/name\"\n")).commit("build this");
-    repo.push(dev, name);
+    repo.push_until_taken(dev, name);
     dev.newest_build(name, 0)
 }
 
@@ -49,8 +49,11 @@ pub fn gate(dev: &Client) -> String {
 }
 
 pub fn gate_processes(dev: &Client) -> Vec<i32> {
-    let is_sleep = |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "sleep");
-    dev.processes(&[&gate(dev)]).into_iter().filter(is_sleep).collect()
+    // A child of the script's shell has the gate in its arguments too, until it becomes any other command.
+    let arguments = gate(dev).replace(' ', "\0") + "\0";
+    let is_gate =
+        |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.ends_with(&arguments));
+    dev.processes(&[&gate(dev)]).into_iter().filter(is_gate).collect()
 }
 
 pub fn wait_for_gate(dev: &Client) -> i32 {

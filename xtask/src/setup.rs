@@ -43,6 +43,11 @@ enum Sign {
 const NEEDS: &[Need] = &[
     Need { package: "git", why: "fetches and serves repositories", sign: Sign::Program("git") },
     Need { package: "e2fsprogs", why: "makes the disks of builds", sign: Sign::File(&["/usr/sbin", "/sbin"], "mke2fs") },
+    Need {
+        package: "tzdata",
+        why: "has the time zones of scheduled builds",
+        sign: Sign::File(&["/usr/share/zoneinfo"], "tzdata.zi"),
+    },
     Need { package: "make", why: "builds RocksDB and the samples", sign: Sign::Program("make") },
     Need { package: "g++", why: "compiles RocksDB", sign: Sign::Program("c++") },
     Need { package: "clang", why: "reads C headers for bindings", sign: Sign::Program("clang") },
@@ -67,6 +72,14 @@ const TEST_NEEDS: &[Need] = &[
     Need { package: "iproute2", why: "network namespaces in tests", sign: Sign::Program("ip") },
     Need { package: "dpkg-dev", why: "unpacks Debian's sources in tests", sign: Sign::Program("dpkg-source") },
     Need { package: "curl", why: "verifies certificates as other clients do", sign: Sign::Program("curl") },
+    Need { package: "git-lfs", why: "fetches large files of sources", sign: Sign::Program("git-lfs") },
+    Need { package: "openssh-server", why: "serves repositories to deploy keys", sign: Sign::File(&["/usr/sbin"], "sshd") },
+    Need { package: "docker-registry", why: "serves the images that tests pull", sign: Sign::Program("docker-registry") },
+    Need {
+        package: "busybox-static",
+        why: "the shell of the images of tests",
+        sign: Sign::File(&["/usr/share/doc"], "busybox-static"),
+    },
     Need { package: "openssl", why: "signs bundles", sign: Sign::Program("openssl") },
     Need { package: "perl", why: "runs lighttpd's own tests, which ours run", sign: Sign::Program("perl") },
     Need { package: "redis-tools", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "redis-check-rdb") },

@@ -44,7 +44,7 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
     ("remove a pipeline", Growth::None, |_| ok(PipelineAction::Remove { name: "blog".parse()? })),
     ("register a runner", Growth::None, |_| {
         let resources = Resources { cpu_millis: 64_000, memory: ByteSize(256 << 30) };
-        ok(FleetAction::RegisterRunner { name: RUNNER.parse()?, resources })
+        ok(FleetAction::RegisterRunner { name: RUNNER.parse()?, info: resources.into() })
     }),
     ("request a build", Growth::None, |_| ok(request(2)?)),
     ("assign a build", Growth::None, |world| ok(BuildAction::Assign { build: world.build, runner: RUNNER.parse()? })),

@@ -223,7 +223,7 @@ pub fn commit(number: u8) -> Result<CommitId> {
 
 pub fn artifact(number: u8) -> StoredArtifact {
     let (digest, manifest) = (Digest::of(&[number]), Digest::of(&[number, 1]));
-    StoredArtifact { digest, size: ByteSize(100), unpacked_size: ByteSize(200), manifest, lost_manifest: None }
+    StoredArtifact { digest, size: ByteSize(100), unpacked_size: ByteSize(200), manifest, lost_manifest: None, provenance: None }
 }
 
 pub fn file() -> Result<Box<PipelineFile>> {

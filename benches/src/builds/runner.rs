@@ -74,10 +74,10 @@ async fn attempt(api: &Api, Assignment { build, attempt, .. }: Assignment) -> Re
     let packed = pack(out.path(), &mut archive, PackOptions { mtime_secs: 0 })?;
     let (digest, size, unpacked_size) = (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
     let (pipeline, commit) = (build.pipeline, build.commit.as_str().to_owned());
-    let origin =
-        Origin { pipeline, build: Some(id), commit, git_ref: None, created_at: at, host_fingerprint: None, provenance: None };
+    let origin = Origin { pipeline, build: Some(id), commit, git_ref: None, created_at: at, host_fingerprint: None };
     let manifest = Manifest::new(packed, origin).to_bytes();
-    let artifact = StoredArtifact { digest, size, unpacked_size, manifest: Digest::of(&manifest), lost_manifest: None };
+    let artifact =
+        StoredArtifact { digest, size, unpacked_size, manifest: Digest::of(&manifest), lost_manifest: None, provenance: None };
     post(&format!("uploads/artifact/{digest}"), archive).await?;
     post(&format!("uploads/manifest/{}", artifact.manifest), manifest).await?;
     post("reports", rmp_serde::to_vec_named(&AttemptReport::Succeeded { artifact, file: PIPELINE_FILE.to_owned(), log: None })?)

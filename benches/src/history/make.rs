@@ -198,7 +198,8 @@ impl Maker {
         }
         let resources = Resources { cpu_millis: 64_000, memory: ByteSize(256 << 30) };
         for number in 0..RUNNERS {
-            actions.push(FleetAction::RegisterRunner { name: format!("runner-{number}").parse()?, resources }.into());
+            actions
+                .push(FleetAction::RegisterRunner { name: format!("runner-{number}").parse()?, info: resources.into() }.into());
         }
         for number in 0..TARGETS {
             actions.push(FleetAction::Join { info: info(number, ENVIRONMENT)? }.into());
@@ -254,6 +255,7 @@ impl Maker {
                 unpacked_size: ByteSize(60 << 20),
                 manifest: digest,
                 lost_manifest: None,
+                provenance: None,
             };
             let file = Box::new(self.file.clone());
             return Ok(vec![BuildAction::ImportArtifact { pipeline, commit, git_ref, artifact, file }.into()]);

@@ -9,6 +9,8 @@ use super::{
     build::BuildReconciler,
     bundles::BundlesTask,
     cleanup::CleanupReconciler,
+    commit_statuses::StatusReconciler,
+    cron::CronReconciler,
     leader_context::LeaderContext,
     membership::{ChainsTask, MembershipReconciler},
     notifier::NotifierTask,
@@ -19,6 +21,7 @@ use super::{
     rollout::RolloutReconciler,
     scheduler::SchedulerReconciler,
     sweep::SweepTask,
+    trigger::TriggerReconciler,
     water_marks::WaterMarksTask,
 };
 use swell_model::{
@@ -41,6 +44,9 @@ pub(super) enum Controller {
     /// By its place in [`LeaderContext::receivers`].
     Notifier(usize),
     Pipeline(PipelineName),
+    Cron(PipelineName),
+    Trigger(PipelineName),
+    Statuses(PipelineName),
     Build(BuildId),
     Rollout(RolloutId),
 }
@@ -57,29 +63,39 @@ impl Controller {
             | Controller::Sweep
             | Controller::Bundles
             | Controller::Notifier(_) => Subject::Archive,
-            Controller::Pipeline(name) => Subject::Pipeline(name.clone()),
+            Controller::Cron(name) | Controller::Pipeline(name) | Controller::Trigger(name) | Controller::Statuses(name) => {
+                Subject::Pipeline(name.clone())
+            }
             Controller::Build(id) => Subject::Build(*id),
             Controller::Rollout(id) => Subject::Rollout(*id),
         }
     }
 
+    /// The controllers of a pipeline that has a trigger.
+    pub fn of_trigger(name: PipelineName) -> [Self; 2] {
+        [Controller::Trigger(name.clone()), Controller::Statuses(name)]
+    }
+
     /// Starts the actor.
     pub async fn spawn(&self, context: Arc<LeaderContext>, supervisor: ActorCell) -> Result<Waker, SpawnErr> {
         match self {
-            Controller::Scheduler => reconciler::spawn(SchedulerReconciler, context, supervisor).await,
+            Controller::Scheduler => reconciler::spawn(SchedulerReconciler::default(), context, supervisor).await,
             Controller::Membership => reconciler::spawn(MembershipReconciler, context, supervisor).await,
             Controller::Chains => reconciler::spawn(Periodic::new(ChainsTask::default()), context, supervisor).await,
             Controller::Archiver => reconciler::spawn(Periodic::new(Archiver::of_leader(&context)), context, supervisor).await,
             Controller::Retention => reconciler::spawn(Periodic::new(RetentionTask), context, supervisor).await,
             Controller::WaterMarks => reconciler::spawn(Periodic::new(WaterMarksTask::default()), context, supervisor).await,
             Controller::Cleanup => reconciler::spawn(CleanupReconciler, context, supervisor).await,
-            Controller::Sweep => reconciler::spawn(Periodic::new(SweepTask), context, supervisor).await,
+            Controller::Sweep => reconciler::spawn(Periodic::new(SweepTask::default()), context, supervisor).await,
             Controller::Bundles => reconciler::spawn(Periodic::new(BundlesTask::default()), context, supervisor).await,
             Controller::Notifier(place) => {
                 let task = NotifierTask::new(Arc::clone(&context.receivers[*place]));
                 reconciler::spawn(Periodic::new(task), context, supervisor).await
             }
             Controller::Pipeline(name) => reconciler::spawn(PipelineReconciler::new(name.clone()), context, supervisor).await,
+            Controller::Cron(name) => reconciler::spawn(CronReconciler(name.clone()), context, supervisor).await,
+            Controller::Trigger(name) => reconciler::spawn(TriggerReconciler::new(name.clone()), context, supervisor).await,
+            Controller::Statuses(name) => reconciler::spawn(StatusReconciler::new(name.clone()), context, supervisor).await,
             Controller::Build(id) => reconciler::spawn(BuildReconciler::new(*id), context, supervisor).await,
             Controller::Rollout(id) => reconciler::spawn(RolloutReconciler::new(*id), context, supervisor).await,
         }

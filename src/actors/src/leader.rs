@@ -31,6 +31,7 @@ use swell_model::{
     rejection::Rejection,
     rollout::OpenRollout,
     tables::{ReadTables, Scan, TablesError},
+    trigger::Trigger,
 };
 use swell_raft::{FeedItem, View};
 
@@ -62,13 +63,15 @@ struct Inbox(Mutex<BTreeMap<Controller, bool>>);
 impl Inbox {
     /// Adds to it; true: the leader is to be told.
     fn add(&self, affected: Affected) -> bool {
-        let Affected { scheduler, cleanup, servers, pipelines, builds, rollouts, .. } = affected;
+        let Affected { scheduler, cleanup, servers, pipelines, crons, triggers, builds, rollouts, .. } = affected;
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let was_empty = waiting.is_empty();
         waiting.extend(scheduler.then_some((Controller::Scheduler, true)));
         waiting.extend(cleanup.then_some((Controller::Cleanup, true)));
         waiting.extend(servers.then_some((Controller::Membership, true)));
         waiting.extend(pipelines.into_iter().map(|name| (Controller::Pipeline(name), true)));
+        waiting.extend(crons.into_iter().map(|name| (Controller::Cron(name), true)));
+        waiting.extend(triggers.into_iter().flat_map(Controller::of_trigger).map(|controller| (controller, true)));
         waiting.extend(builds.into_iter().map(|(id, is_open)| (Controller::Build(id), is_open)));
         waiting.extend(rollouts.into_iter().map(|(id, is_open)| (Controller::Rollout(id), is_open)));
         was_empty && !waiting.is_empty()
@@ -346,7 +349,11 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         Controller::Sweep,
         Controller::Bundles,
     ];
-    view.for_each(Scan::all(), |pipeline: Pipeline| controllers.push(Controller::Pipeline(pipeline.name)))?;
+    view.for_each(Scan::all(), |pipeline: Pipeline| {
+        controllers.extend(pipeline.cron.is_some().then(|| Controller::Cron(pipeline.name.clone())));
+        controllers.push(Controller::Pipeline(pipeline.name));
+    })?;
+    view.for_each(Scan::all(), |trigger: Trigger| controllers.extend(Controller::of_trigger(trigger.pipeline)))?;
     view.for_each(Scan::all(), |open: OpenBuild| controllers.push(Controller::Build(open.build)))?;
     view.for_each(Scan::all(), |open: OpenRollout| controllers.push(Controller::Rollout(open.rollout)))?;
     Ok(controllers)

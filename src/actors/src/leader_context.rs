@@ -9,8 +9,8 @@ use roaring::RoaringBitmap;
 use tokio::sync::{Semaphore, watch};
 
 use super::{
-    absence_clock::AbsenceClock, leader_projections::LeaderProjections, push_reads::PushReads, runner_liveness::RunnerLiveness,
-    sessions::Sessions, skipped_pushes::SkippedPushes, threads::Threads,
+    absence_clock::AbsenceClock, leader_projections::LeaderProjections, push_reads::PushReads, remotes::Remotes,
+    runner_liveness::RunnerLiveness, sessions::Sessions, skipped_pushes::SkippedPushes, threads::Threads,
 };
 use swell_artifacts::store::ContentStore;
 use swell_model::{
@@ -21,7 +21,7 @@ use swell_model::{
     principal::Principal,
 };
 use swell_raft::{Node, View};
-use swell_repositories::HostedRepositories;
+use swell_repositories::{Commits, HostedRepositories};
 
 /// How long an actor waits until the projections show what it proposed.
 const SHOWN_WITHIN: Duration = Duration::from_secs(5);
@@ -43,6 +43,8 @@ pub(super) struct LeaderArguments {
     pub runners: Arc<RunnerLiveness>,
     pub content: Arc<dyn ContentStore>,
     pub repositories: HostedRepositories,
+    pub commits: Commits,
+    pub remotes: Arc<Remotes>,
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     pub archive: ArchiveSettings,
 }
@@ -56,6 +58,8 @@ pub(super) struct LeaderContext {
     pub absence_clock: AbsenceClock,
     pub content: Arc<dyn ContentStore>,
     pub repositories: HostedRepositories,
+    pub commits: Commits,
+    pub remotes: Arc<Remotes>,
     pub pushes: PushReads,
     pub skipped_pushes: SkippedPushes,
     /// The right to request a build after a push.
@@ -72,11 +76,22 @@ pub(super) struct LeaderContext {
 impl LeaderContext {
     /// Starts the threads of its reconcilers.
     pub fn start(arguments: LeaderArguments) -> std::io::Result<Self> {
-        let LeaderArguments { node, epoch, server: _, sessions: _, runners, content, repositories, receivers, archive } =
-            arguments;
+        let LeaderArguments {
+            remotes,
+            node,
+            epoch,
+            server: _,
+            sessions: _,
+            runners,
+            content,
+            repositories,
+            commits,
+            receivers,
+            archive,
+        } = arguments;
         Ok(Self {
             absence_clock: AbsenceClock::new(),
-            pushes: PushReads::new(repositories.clone()),
+            pushes: PushReads::new(repositories.clone(), Arc::clone(&remotes)),
             skipped_pushes: SkippedPushes::new(),
             build_requests: Semaphore::new(BUILD_REQUESTS_MAX),
             threads: Threads::start("reconciler", RECONCILER_THREADS)?,
@@ -87,6 +102,8 @@ impl LeaderContext {
             runners,
             content,
             repositories,
+            commits,
+            remotes,
             archive,
             receivers,
         })
@@ -156,7 +173,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::leader::Leader;
     use swell_artifacts::store::{Embedded, EmbeddedOptions};
-    use swell_model::{apply::testing::info, command::FleetAction, fleet::connected};
+    use swell_model::{apply::testing::info, command::FleetAction, fleet::connected, trigger::testing::AnyStatus};
     use swell_repositories::RaftPushSink;
 
     const PATIENCE: Duration = Duration::from_secs(20);
@@ -175,6 +192,8 @@ pub(crate) mod tests {
             sessions: Sessions::start(node.clone(), 1, Arc::clone(&content), &Threads::start("actors", 1).unwrap()).0,
             runners: Arc::new(RunnerLiveness::new()),
             repositories: HostedRepositories::open(dir.join("repositories"), Arc::new(sink)).await.unwrap(),
+            commits: Commits::new(node.clone(), None),
+            remotes: Arc::new(Remotes::new(swell_git::Mirrors::open(dir.join("mirrors")).await.unwrap(), Arc::new(AnyStatus))),
             archive: ArchiveSettings::default(),
             receivers: Vec::new(),
             content,

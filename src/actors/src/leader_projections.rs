@@ -8,7 +8,7 @@ use roaring::RoaringBitmap;
 use swell_model::{
     change::{AppliedBatch, Change},
     event::{DataKey, Subject},
-    ids::{BuildId, PipelineName, RepositoryName, RolloutId},
+    ids::{BuildId, PipelineName, RolloutId},
     pipeline::{Pipeline, Source},
     rollout::decide::ChangedInputs,
     tables::{KeyPart, ReadTables, Scan, Table, TablesError},
@@ -29,6 +29,10 @@ pub(super) struct Affected {
     /// Targets that connected, disconnected, were lost or found again.
     pub presence: RoaringBitmap,
     pub pipelines: BTreeSet<PipelineName>,
+    /// Pipelines that changed and have a cron expression.
+    pub crons: BTreeSet<PipelineName>,
+    /// Pipelines whose trigger or commit statuses changed.
+    pub triggers: BTreeSet<PipelineName>,
     /// With whether the build has not ended.
     pub builds: BTreeMap<BuildId, bool>,
     pub rollouts: BTreeMap<RolloutId, bool>,
@@ -41,8 +45,8 @@ pub(super) struct LeaderProjections {
     pub rollouts: OpenRollouts,
     pub presence: Presence,
     pub moved_refs: MovedRefs,
-    /// The pipelines of each hosted repository, with the path of their pipeline file.
-    pipelines: BTreeMap<RepositoryName, BTreeMap<PipelineName, String>>,
+    /// The pipelines of each repository, with the path of their pipeline file.
+    pipelines: BTreeMap<Source, BTreeMap<PipelineName, String>>,
 }
 
 impl LeaderProjections {
@@ -73,7 +77,7 @@ impl LeaderProjections {
         let mut pushed = BTreeSet::new();
         for change in &batch.changes {
             self.add_affected(change, &mut affected);
-            pushed.extend(moved_by(change).map(|(repository, _)| repository));
+            pushed.extend(moved_by(change).map(|(repository, _)| Source::Hosted(repository)));
         }
         let of_pushed = pushed.iter().filter_map(|repository| self.pipelines.get(repository));
         affected.pipelines.extend(of_pushed.flat_map(|pipelines| pipelines.keys().cloned()));
@@ -88,8 +92,11 @@ impl LeaderProjections {
         match change {
             Change::Pipeline(pipeline) => {
                 // Its source may be another one now.
-                self.remove_pipeline(&pipeline.name);
+                if !self.pipelines.get(&pipeline.source).is_some_and(|of_source| of_source.contains_key(&pipeline.name)) {
+                    self.remove_pipeline(&pipeline.name);
+                }
                 self.add_pipeline(pipeline);
+                affected.crons.extend(pipeline.cron.is_some().then(|| pipeline.name.clone()));
                 affected.pipelines.insert(pipeline.name.clone());
             }
             Change::Removed(Table::Pipelines, key) => {
@@ -102,6 +109,9 @@ impl LeaderProjections {
                 }
             }
             Change::Removed(Table::Repositories, _) => affected.cleanup = true,
+            Change::Trigger(name) => {
+                affected.triggers.insert(name.clone());
+            }
             Change::Build(build) => {
                 affected.builds.insert(build.id, !build.state.is_end());
             }
@@ -121,14 +131,11 @@ impl LeaderProjections {
     }
 
     fn add_pipeline(&mut self, pipeline: &Pipeline) {
-        if let Source::Hosted(repository) = &pipeline.source {
-            let of_repository = self.pipelines.entry(repository.clone()).or_default();
-            of_repository.insert(pipeline.name.clone(), pipeline.file.clone());
-        }
+        self.pipelines.entry(pipeline.source.clone()).or_default().insert(pipeline.name.clone(), pipeline.file.clone());
     }
 
-    /// The pipeline files of a hosted repository's pipelines.
-    pub fn pipeline_files(&self, repository: &RepositoryName) -> BTreeSet<String> {
+    /// The pipeline files of a repository's pipelines.
+    pub fn pipeline_files(&self, repository: &Source) -> BTreeSet<String> {
         self.pipelines.get(repository).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
 }

@@ -17,6 +17,9 @@
 //!    ├─ Bundles              merges the bundles of hosted repositories
 //!    ├─ Notifier × n         delivers notifications to one receiver
 //!    ├─ Pipeline × n         pushes to look at, targets that missed a rollout
+//!    ├─ Cron × n             requests the scheduled builds of a pipeline
+//!    ├─ Trigger × n          compares a pipeline with its repository elsewhere
+//!    ├─ Statuses × n         sends a pipeline's commit statuses to its forge
 //!    ├─ Build × n            watches an attempt, gives it up when its runner is lost
 //!    └─ Rollout × n          waves, gates, verdicts, rollback
 //! ```
@@ -27,7 +30,9 @@ mod awake_clock;
 mod build;
 mod bundles;
 mod cleanup;
+mod commit_statuses;
 mod controller;
+mod cron;
 mod disconnect_reason;
 mod fleet_check;
 mod gateway_sessions;
@@ -42,7 +47,9 @@ mod notifier;
 mod periodic;
 mod pipeline;
 mod push_reads;
+mod push_steps;
 mod reconciler;
+mod remotes;
 mod restored_state;
 mod retention;
 mod rollout;
@@ -56,8 +63,10 @@ mod stragglers;
 mod supervise;
 mod sweep;
 mod threads;
+mod trigger;
 mod water_marks;
 
 pub use archiver::{ArchiveError, ArchiveSource, Archiver, Propose};
 pub use node::{Handle, Options, start};
+pub use remotes::Remotes;
 pub use sessions::Sessions;

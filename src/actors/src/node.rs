@@ -12,6 +12,7 @@ use super::{
     leader::{Leader, LeaderMessage},
     leader_context::LeaderArguments,
     lease::Lease,
+    remotes::Remotes,
     sessions::{SessionTasks, Sessions},
     supervise::Failures,
     threads::Threads,
@@ -19,7 +20,7 @@ use super::{
 use swell_artifacts::store::ContentStore;
 use swell_model::{archive::decide::ArchiveSettings, cluster::Epoch, interfaces::NotificationReceiver};
 use swell_raft::{Leadership, Node};
-use swell_repositories::HostedRepositories;
+use swell_repositories::{Commits, HostedRepositories};
 
 /// How long a stopping tree may take.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
@@ -34,6 +35,10 @@ pub struct Options {
     pub content: Arc<dyn ContentStore>,
     /// The repositories that Groundswell hosts.
     pub repositories: HostedRepositories,
+    /// Finds the commits of refs.
+    pub commits: Commits,
+    /// Repositories elsewhere, and their forges.
+    pub remotes: Arc<Remotes>,
     /// The destinations of notifications.
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     /// When events and records go to the archive.
@@ -210,6 +215,8 @@ impl NodeState {
             runners: self.sessions.runner_liveness(),
             content: Arc::clone(&self.options.content),
             repositories: self.options.repositories.clone(),
+            commits: self.options.commits.clone(),
+            remotes: Arc::clone(&self.options.remotes),
             receivers: self.options.receivers.clone(),
             archive: self.options.archive,
         };

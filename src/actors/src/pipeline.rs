@@ -1,36 +1,29 @@
 //! One pipeline: considers each push to its repository, and proposes what its stragglers are to do. Which pushes concern it is for
 //! `model::pipeline::push` to say.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use super::{
     leader_context::LeaderContext,
-    push_reads::PushedRange,
+    push_steps::{ACTOR, BRANCH_PAUSE, BRANCHES_AT_ONCE, PushSteps},
     reconciler::{ReconcileError, Reconciler, Requeue},
     stragglers::{NextSteps, Stragglers},
 };
 use swell_model::{
-    build::Cause,
-    command::{BuildAction, PipelineAction},
     ids::{PipelineName, RepositoryName},
     interfaces::ProposeError,
     pipeline::{
-        ConsideredRef, Pipeline, SkipReason, Source, considered_key,
-        push::{MovedRef, PushDecision, decide_unreadable_push, default_ref, moved_refs},
+        ConsideredRef, Pipeline, Source, considered_key,
+        push::{MovedRef, default_ref, moved_refs},
     },
     rejection::Rejection,
-    repository::{CommitId, Ref, Repository},
+    repository::{Ref, Repository},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 use swell_projections::moved_refs::MovedSince;
 
 /// Between a push that could not be read and the next try.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// Branches that are considered without a pause. Hundreds that were pushed together would take a processor from other people's requests,
-/// only to wait in the queue of builds.
-const BRANCHES_AT_ONCE: usize = 32;
-const BRANCH_PAUSE: Duration = Duration::from_millis(100);
 
 /// Interval between steps of stragglers, while more are expected.
 const STRAGGLERS_EVERY: Duration = Duration::from_secs(1);
@@ -44,15 +37,14 @@ pub(super) struct PipelineReconciler {
     stragglers: Stragglers,
     /// As of when every branch was considered.
     considered: Option<Revisions>,
-    /// How often each push could not be read, in a row.
-    failures: BTreeMap<(String, CommitId), u32>,
+    steps: PushSteps,
     /// Whether a push waits for open builds to end.
     is_full: bool,
 }
 
 impl PipelineReconciler {
     pub fn new(name: PipelineName) -> Self {
-        Self { name, stragglers: Stragglers::default(), considered: None, failures: BTreeMap::new(), is_full: false }
+        Self { name, stragglers: Stragglers::default(), considered: None, steps: PushSteps::default(), is_full: false }
     }
 
     /// The branches of `repository` that moved since they were considered, and as of when. `since` says which refs may have moved since a
@@ -96,47 +88,6 @@ impl PipelineReconciler {
         Ok(moved_refs(&considered, &refs))
     }
 
-    /// Considers one push. False: it could not be read, and is to be considered again.
-    async fn consider(
-        &mut self,
-        context: &LeaderContext,
-        pipeline: &Pipeline,
-        repository: &RepositoryName,
-        moved: MovedRef,
-    ) -> Result<bool, ReconcileError> {
-        let name = pipeline.name.clone();
-        let MovedRef { git_ref, old, new } = moved;
-        let propose = |action: PipelineAction| async move { context.propose(Self::NAME, action).await.map(drop) };
-        let Some((commit, pusher)) = new else {
-            context.skipped_pushes.skip(name, (git_ref, None), SkipReason::RefDeleted, propose).await?;
-            return Ok(true);
-        };
-        let push = PushedRange { repository: repository.clone(), old, new: commit.clone() };
-        let others = || context.projections().pipeline_files(repository);
-        let decision = match context.pushes.decision(&push, &pipeline.file, others).await {
-            Ok(decision) => decision,
-            Err(_) => {
-                let failures = self.failures.entry((git_ref.clone(), commit.clone())).or_default();
-                *failures += 1;
-                let Some(decision) = decide_unreadable_push(*failures) else { return Ok(false) };
-                decision
-            }
-        };
-        self.failures.remove(&(git_ref.clone(), commit.clone()));
-        match decision {
-            PushDecision::Build(resources) => {
-                let request =
-                    BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again: false, resources };
-                let _right = context.build_requests.acquire().await;
-                context.propose_for(pusher, Self::NAME, request).await?;
-            }
-            PushDecision::Skip(reason) => {
-                context.skipped_pushes.skip(name, (git_ref, Some(commit)), reason, propose).await?;
-            }
-        }
-        Ok(true)
-    }
-
     /// Considers the branches that moved, the default one before each other: it may move while hundreds wait. Returns whether all of them were.
     async fn consider_moved(&mut self, context: &LeaderContext, pipeline: &Pipeline) -> Result<bool, ReconcileError> {
         let Source::Hosted(repository) = &pipeline.source else { return Ok(true) };
@@ -148,7 +99,7 @@ impl PipelineReconciler {
         loop {
             let first = self.moved_among(&context.node.view(), repository, default.as_slice())?.pop();
             if let Some(first) = first
-                && !self.consider(context, pipeline, repository, first).await?
+                && !self.steps.consider(context, pipeline, first).await?
             {
                 return Ok(false);
             }
@@ -156,7 +107,7 @@ impl PipelineReconciler {
             if number >= BRANCHES_AT_ONCE {
                 tokio::time::sleep(BRANCH_PAUSE).await;
             }
-            considered_all &= self.consider(context, pipeline, repository, other).await?;
+            considered_all &= self.steps.consider(context, pipeline, other).await?;
         }
         if considered_all {
             self.considered = Some(revisions);
@@ -181,7 +132,7 @@ impl PipelineReconciler {
 }
 
 impl Reconciler for PipelineReconciler {
-    const NAME: &'static str = "pipeline";
+    const NAME: &'static str = ACTOR;
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         let pipeline: Option<Pipeline> = context.node.view().get(&key(self.name.as_str()))?;
@@ -207,7 +158,7 @@ mod tests {
     use super::*;
     use swell_model::{
         apply::testing::{World, commit, name},
-        command::RepositoryAction,
+        command::{PipelineAction, RepositoryAction},
         event::Subject,
         pipeline::Retention,
         repository::RefUpdate,

@@ -13,10 +13,14 @@ use futures::{
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::remotes::Remotes;
 use swell_git::GitError;
 use swell_model::{
-    ids::RepositoryName,
-    pipeline::push::{PushDecision, PushedFile, decide_push},
+    pipeline::{
+        Pipeline, SkipReason, Source,
+        affected::AffectedFiles,
+        push::{PushDecision, PushedFile},
+    },
     pipeline_file::FILE_BYTES_MAX,
     repository::CommitId,
 };
@@ -29,7 +33,7 @@ const READS_KEPT: usize = 32;
 /// A branch that moved from `old` (none: it is new, or was never considered) to `new`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PushedRange {
-    pub repository: RepositoryName,
+    pub source: Source,
     pub old: Option<CommitId>,
     pub new: CommitId,
 }
@@ -39,9 +43,10 @@ type Decisions = BTreeMap<String, PushDecision>;
 
 type Read = Shared<BoxFuture<'static, Result<Arc<Decisions>, Arc<GitError>>>>;
 
-/// Reads pushes to hosted repositories.
+/// Reads pushes to hosted repositories and to others.
 pub(super) struct PushReads {
     repositories: HostedRepositories,
+    remotes: Arc<Remotes>,
     reads: SharedReads,
 }
 
@@ -50,12 +55,12 @@ pub(super) struct PushReads {
 struct SharedReads(Mutex<VecDeque<(PushedRange, Read)>>);
 
 impl PushReads {
-    /// Reads from the caches of `repositories`: nothing is fetched.
-    pub fn new(repositories: HostedRepositories) -> Self {
-        Self { repositories, reads: SharedReads::default() }
+    /// Reads from the caches of `repositories`, and fetches only from `remotes`.
+    pub fn new(repositories: HostedRepositories, remotes: Arc<Remotes>) -> Self {
+        Self { repositories, remotes, reads: SharedReads::default() }
     }
 
-    /// Returns the decision on a push for the pipelines with this `file`. `others` are the files of all pipelines of the repository, which
+    /// Returns the decision on a push for `pipeline`. `others` are the files of all pipelines of the repository, which
     /// are read with it.
     ///
     /// # Errors
@@ -63,28 +68,30 @@ impl PushReads {
     pub async fn decision(
         &self,
         push: &PushedRange,
-        file: &str,
+        pipeline: &Pipeline,
         others: impl FnOnce() -> BTreeSet<String>,
     ) -> Result<PushDecision, Arc<GitError>> {
+        let file = pipeline.file.as_str();
         let read_all = || {
             let mut files = others();
             files.insert(file.to_owned());
-            self.read(push, files)
+            self.read(pipeline, push, files)
         };
         if let Some(decision) = self.reads.of(push, read_all).await?.get(file) {
             return Ok(decision.clone());
         }
         // The pipeline is newer than what was read.
-        let own = self.read(push, BTreeSet::from([file.to_owned()])).await?;
-        Ok(own.get(file).cloned().unwrap_or_else(|| decide_push(PushedFile::Missing, None)))
+        let own = self.read(pipeline, push, BTreeSet::from([file.to_owned()])).await?;
+        Ok(own.get(file).cloned().unwrap_or(PushDecision::Skip(SkipReason::NoPipelineFile)))
     }
 
     fn read(
         &self,
+        pipeline: &Pipeline,
         push: &PushedRange,
         files: BTreeSet<String>,
     ) -> impl Future<Output = Result<Decisions, GitError>> + Send + use<> {
-        read(self.repositories.clone(), push.clone(), files)
+        read(self.repositories.clone(), Arc::clone(&self.remotes), pipeline.clone(), push.clone(), files)
     }
 }
 
@@ -112,8 +119,8 @@ impl SharedReads {
             let count = reads.len();
             reads.retain(|(_, kept)| !kept.ptr_eq(&read));
             if reads.len() < count {
-                let PushedRange { repository, new, .. } = push;
-                tracing::warn!(%repository, commit = %new, %error, "failed to read a pushed commit");
+                let PushedRange { source, new, .. } = push;
+                tracing::warn!(?source, commit = %new, %error, "failed to read a pushed commit");
             }
         }
         found
@@ -136,23 +143,26 @@ async fn aside(
 /// Reads at the pushed commit what the rules need to decide on it, for the pipelines with `files`.
 async fn read(
     repositories: HostedRepositories,
-    PushedRange { repository, old, new }: PushedRange,
+    remotes: Arc<Remotes>,
+    pipeline: Pipeline,
+    PushedRange { source, old, new }: PushedRange,
     files: BTreeSet<String>,
 ) -> Result<Decisions, GitError> {
-    let commits = repositories.commit_files(&repository).await?;
+    let commits = match &source {
+        Source::Hosted(repository) => repositories.commit_files(repository).await?,
+        Source::Remote(url) => remotes.commit_files(&pipeline, url, &new).await?,
+    };
     let changed = commits.changed_paths(old.as_ref(), &new).await.ok();
-    let mut decisions = Decisions::new();
-    let paths: Vec<&str> = files.iter().map(String::as_str).collect();
-    let found = commits.files_at(&new, &paths, FILE_BYTES_MAX, |path, content| {
-        let text = content.map(String::from_utf8_lossy);
-        let file = text.as_deref().map_or(PushedFile::TooLarge, PushedFile::Text);
-        decisions.insert(path.to_owned(), decide_push(file, changed.as_deref()));
-    });
-    found.await?;
-    for path in files {
-        decisions.entry(path).or_insert_with(|| decide_push(PushedFile::Missing, changed.as_deref()));
+    let mut affected = AffectedFiles::new(files, changed);
+    while let Some(unread) = affected.take_unread() {
+        let paths: Vec<&str> = unread.iter().map(String::as_str).collect();
+        let found = commits.files_at(&new, &paths, FILE_BYTES_MAX, |path, content| {
+            let text = content.map(String::from_utf8_lossy);
+            affected.add(path, text.as_deref().map_or(PushedFile::TooLarge, PushedFile::Text));
+        });
+        found.await?;
     }
-    Ok(decisions)
+    Ok(affected.decisions())
 }
 
 #[cfg(test)]
@@ -163,7 +173,7 @@ mod tests {
     use super::*;
 
     fn push(new: u8) -> PushedRange {
-        PushedRange { repository: "shop".parse().unwrap(), old: None, new: format!("{new:040x}").parse().unwrap() }
+        PushedRange { source: Source::Hosted("shop".parse().unwrap()), old: None, new: format!("{new:040x}").parse().unwrap() }
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use swell_model::{
     cluster::Cluster,
     command::{Action, ArtifactAction},
     digest::Digest,
-    release::retention::expired_artifacts,
+    release::retention::{expired_artifacts, without_layers},
 };
 use swell_raft::Node;
 
@@ -49,12 +49,13 @@ async fn delete_expired(node: &Node, content: &Arc<dyn ContentStore>, propose: P
         expired_artifacts(&view, now, DELETED_AT_ONCE)?
     };
     let may_be_more = digests.len() == DELETED_AT_ONCE;
-    delete_artifacts(digests, content, propose).await?;
+    delete_artifacts(node, digests, content, propose).await?;
     Ok(may_be_more)
 }
 
 /// Deletes artifacts from state, and then their bytes.
 pub(super) async fn delete_artifacts(
+    node: &Node,
     digests: Vec<Digest>,
     content: &Arc<dyn ContentStore>,
     propose: Propose<'_>,
@@ -63,7 +64,8 @@ pub(super) async fn delete_artifacts(
         return Ok(());
     }
     propose(ArtifactAction::Delete { digests: digests.clone() }.into()).await?;
-    for digest in &digests {
+    let unshared = without_layers(&node.view(), digests)?;
+    for digest in &unshared {
         match content.delete(*digest).await {
             // The artifacts of a removed pipeline may be too young. The sweep takes them.
             Ok(_) | Err(StoreError::Leased { .. }) => {}
@@ -112,7 +114,8 @@ mod tests {
         for number in 0..=DELETED_AT_ONCE as u8 {
             let stored = content.put(stream_of(vec![number]), None).await.unwrap();
             let (digest, size) = (stored.digest, ByteSize(1));
-            let artifact = StoredArtifact { digest, size, unpacked_size: size, manifest: digest, lost_manifest: None };
+            let artifact =
+                StoredArtifact { digest, size, unpacked_size: size, manifest: digest, lost_manifest: None, provenance: None };
             let file = Box::new(PipelineFile::parse(FILE).unwrap());
             let import = BuildAction::ImportArtifact {
                 pipeline: name("shop"),

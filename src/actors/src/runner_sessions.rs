@@ -2,8 +2,10 @@
 //! build concerns its runner. Knows nothing of how attempts run.
 //!
 //! - `logs`: live logs, read from a runner for whoever follows them; `remote_logs`: from the runners of other servers
+//! - `pools`: advice for the runners that have a scale hook
 
 mod logs;
+mod pools;
 mod remote_logs;
 
 use std::{
@@ -24,6 +26,7 @@ use super::{
     supervise::blocking,
 };
 use logs::LogRelay;
+use pools::Pools;
 use remote_logs::RemoteLogs;
 use swell_model::{
     build::{
@@ -68,6 +71,7 @@ pub(super) struct RunnerSessions {
     node: Node,
     server: u64,
     remote_logs: Option<RemoteLogs>,
+    pools: Arc<Pools>,
     pub liveness: Arc<RunnerLiveness>,
     connected: Mutex<BTreeMap<RunnerName, Connected>>,
 }
@@ -77,6 +81,7 @@ pub(super) struct RunnerSessions {
 struct Connected {
     assignments_changed: Arc<Notify>,
     logs: Arc<LogRelay>,
+    is_pooled: bool,
 }
 
 /// Holds a runner's name until its session is dropped.
@@ -98,7 +103,14 @@ impl RunnerSessions {
             let this = this.clone();
             let local = move |attempt, start| this.upgrade()?.follow_here(attempt, start);
             let remote_logs = node.peers().map(|peers| RemoteLogs::new(peers.clone(), local));
-            Self { node, server, remote_logs, liveness: Arc::new(RunnerLiveness::new()), connected: Mutex::default() }
+            Self {
+                node,
+                server,
+                remote_logs,
+                pools: Arc::default(),
+                liveness: Arc::new(RunnerLiveness::new()),
+                connected: Mutex::default(),
+            }
         })
     }
 
@@ -132,17 +144,17 @@ impl RunnerSessions {
     }
 
     async fn converse(&self, name: &RunnerName, link: &mut RunnerLink) -> Result<Infallible, SessionEnd> {
-        let RunnerToServer::Hello { version, resources } = receive(link, Instant::now()).await? else {
+        let RunnerToServer::Hello { version, info } = receive(link, Instant::now()).await? else {
             return Err(SessionEnd::Unexpected);
         };
         if version != PROTOCOL_VERSION {
             return refuse(link, RunnerRefusal::Version { server: PROTOCOL_VERSION }).await;
         }
         let (logs, mut log_requests) = LogRelay::new();
-        let session = Connected { assignments_changed: Arc::default(), logs };
+        let session = Connected { assignments_changed: Arc::default(), logs, is_pooled: info.is_pooled };
         let Some(_registration) = self.register(name, &session) else { return refuse(link, RunnerRefusal::NameInUse).await };
         // Once this is applied here, so is all before it: a runner deletes the attempts that older state would leave out.
-        let action = FleetAction::RegisterRunner { name: name.clone(), resources };
+        let action = FleetAction::RegisterRunner { name: name.clone(), info };
         self.node.propose(Proposal::new(action, Principal::new(Role::Runner, name.as_str()))).await?;
         tracing::info!(runner = %name, "runner connected");
         let mut assigned = self.send_assignments(name, link).await?;
@@ -184,7 +196,13 @@ impl RunnerSessions {
                 }
                 // Heartbeats go to all servers, so a runner must not choose their size.
                 self.liveness.heartbeat(name, &status.attempts & assigned, status.accepts_work);
-                send(link, ServerToRunner::Heartbeat).await
+                if !session.is_pooled {
+                    return send(link, ServerToRunner::Heartbeat).await;
+                }
+                let (pools, liveness, view, name) =
+                    (Arc::clone(&self.pools), Arc::clone(&self.liveness), self.node.view(), name.clone());
+                let advice = blocking(move || pools.advice(&view, &liveness, &name)).await.ok_or(SessionEnd::Closed)??;
+                send(link, ServerToRunner::Pool(advice)).await
             }
             RunnerToServer::Log { reader, chunks } => {
                 session.logs.deliver(reader, chunks).then_some(()).ok_or(SessionEnd::Unexpected)

@@ -1,14 +1,24 @@
 //! The scheduler: gives queued builds to runners as `model::build::schedule` says, as many at once as it may.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::{StreamExt as _, stream};
 
 use super::{
+    awake_clock,
     leader_context::LeaderContext,
     reconciler::{ReconcileError, Reconciler, Requeue},
 };
-use swell_model::{build::queue::is_queue_held, command::BuildAction, interfaces::ProposeError};
+use swell_model::{
+    build::{pool::POOLED_RUNNER_KEPT, queue::is_queue_held},
+    cluster::Cluster,
+    command::{BuildAction, FleetAction},
+    ids::RunnerName,
+    interfaces::ProposeError,
+};
 
 /// How often the queue is looked at when nothing changes: a runner may have connected.
 const TICK: Duration = Duration::from_secs(2);
@@ -17,19 +27,40 @@ const TICK: Duration = Duration::from_secs(2);
 const ASSIGN_AT_ONCE: usize = 256;
 
 /// Reconciles the build queue.
-pub(super) struct SchedulerReconciler;
+#[derive(Default)]
+pub(super) struct SchedulerReconciler {
+    /// The runners of pools that are away, and since when by [`awake_clock`].
+    absent: BTreeMap<RunnerName, Duration>,
+}
+
+impl SchedulerReconciler {
+    /// Removes a runner that has left its pool for good. Needs no timer: the leader wakes each actor now and then.
+    async fn forget_absent(&mut self, context: &LeaderContext, available: &BTreeSet<RunnerName>) -> Result<(), ReconcileError> {
+        let now = awake_clock::now();
+        let since = |name: &RunnerName| (name.clone(), self.absent.get(name).copied().unwrap_or(now));
+        self.absent = context.projections().queue.pooled_runners().filter(|name| !available.contains(*name)).map(since).collect();
+        let gone = self.absent.iter().find(|(_, since)| now.saturating_sub(**since) > POOLED_RUNNER_KEPT.as_duration());
+        if let Some(name) = gone.map(|(name, _)| name.clone()) {
+            self.absent.remove(&name);
+            context.propose(Self::NAME, FleetAction::RemoveRunner { name }).await?;
+        }
+        Ok(())
+    }
+}
 
 impl Reconciler for SchedulerReconciler {
     const NAME: &'static str = "scheduler";
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         let available = context.runners.available();
+        self.forget_absent(context, &available).await?;
+        let at = Cluster::load(&context.node.view())?.clock.now;
         let found = {
             let projections = context.projections();
             if projections.queue.is_empty() {
                 return Ok(Requeue::OnChange);
             }
-            projections.queue.scheduler_input(|runner| available.contains(runner))
+            projections.queue.scheduler_input(at, |runner| available.contains(runner))
         };
         if is_queue_held(&context.node.view())? {
             return Ok(Requeue::After(TICK));

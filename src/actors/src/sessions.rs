@@ -196,6 +196,10 @@ impl SessionSink for Sessions {
         Box::pin(self.runners.serve(name, link))
     }
 
+    fn available_runners(&self) -> std::collections::BTreeSet<RunnerName> {
+        self.runners.liveness.available()
+    }
+
     fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()> {
         Box::pin(self.gateways.serve(&self.agents.node, hello, link))
     }

@@ -1,19 +1,25 @@
 //! Deletes content that no record of state names any more: what refused pushes, canceled builds and expired artifacts left in a server's
 //! store. What a record is and names is the model's to say.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use super::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError};
 use swell_artifacts::{
+    cache::objects::{MAGIC, objects_of, size_if_begins_with},
     segments::{Limits, SegmentError, SegmentReader, list},
     store::{ContentStore, StoreError},
 };
 use swell_model::{
     archive::{ArchiveKind, SegmentSummary, segments_of},
+    build::cache::{CacheTotals, SavedCache},
     digest::Digest,
     interfaces::ProposeError,
     release::retention::unnamed_content,
-    tables::TablesError,
+    tables::{ReadTables as _, Scan, TablesError},
     units::Millis,
 };
 use swell_raft::{Node, View};
@@ -28,8 +34,15 @@ const UNNAMED_KEPT: Millis = Millis::from_secs(24 * 3600);
 const AT_ONCE: usize = 4 << 20;
 const PAGE: usize = 10_000;
 
+/// A sweep is due before its time once forgotten caches have so many bytes, and as many as those that are kept.
+const FORGOTTEN_BYTES_MIN: u64 = 1 << 30;
+
 /// Sweeps the content store.
-pub(super) struct SweepTask;
+#[derive(Default)]
+pub(super) struct SweepTask {
+    /// The time of the last sweep, and the bytes of all caches that were forgotten by then.
+    last: Option<(Instant, u64)>,
+}
 
 impl PeriodicTask for SweepTask {
     const NAME: &'static str = "sweep";
@@ -37,6 +50,13 @@ impl PeriodicTask for SweepTask {
     const FIRST_AFTER: Duration = Duration::from_secs(3600);
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
+        let caches = CacheTotals::load(&context.node.view())?;
+        let forgotten = caches.saved_bytes.saturating_sub(caches.bytes);
+        if self.last.is_some_and(|(at, then)| {
+            at.elapsed() < SWEEP_EVERY && forgotten.saturating_sub(then) < FORGOTTEN_BYTES_MIN.max(caches.bytes)
+        }) {
+            return Ok(Self::FIRST_AFTER);
+        }
         match sweep_unnamed(&context.node, &context.content, UNNAMED_KEPT).await {
             Ok(0) => {}
             Ok(deleted) => tracing::info!(deleted, "deleted unreferenced content"),
@@ -46,7 +66,8 @@ impl PeriodicTask for SweepTask {
                 return Ok(Self::FIRST_AFTER);
             }
         }
-        Ok(SWEEP_EVERY)
+        self.last = Some((Instant::now(), forgotten));
+        Ok(Self::FIRST_AFTER)
     }
 }
 
@@ -85,13 +106,28 @@ pub(super) async fn sweep_unnamed(node: &Node, content: &Arc<dyn ContentStore>, 
         after = Some(last);
         // Only after the listing, so that whatever was named before its content was seen here is in it.
         let view = node.linearizable_view().await?;
-        let (unnamed, lists) =
-            tokio::task::spawn_blocking(move || Ok::<_, TablesError>((unnamed_content(&view, stored)?, archive_lists(&view)?)))
-                .await??;
+        let read = move || Ok::<_, TablesError>((unnamed_content(&view, stored)?, archive_lists(&view)?, cache_indexes(&view)?));
+        let (unnamed, lists, indexes) = tokio::task::spawn_blocking(read).await??;
         let mut reader = SegmentReader::new(Arc::clone(content), Limits::of_background_work());
-        let listed: BTreeSet<Digest> = list::below(&mut reader, lists).await?.into_iter().collect();
+        let mut listed: BTreeSet<Digest> = list::below(&mut reader, lists).await?.into_iter().collect();
+        let mut knows_caches = true;
+        for index in indexes {
+            match objects_of(&**content, index).await {
+                Ok(objects) => listed.extend(objects.unwrap_or_default()),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read the index of a cache, keeping all chunks");
+                    knows_caches = false;
+                    break;
+                }
+            }
+        }
         for digest in unnamed.into_iter().filter(|digest| !listed.contains(digest)) {
-            match content.delete_unused(digest, unused_for).await {
+            // Caches come and go by the gigabyte, and are named within their lease.
+            let is_of_cache = matches!(size_if_begins_with(&**content, digest, MAGIC).await, Ok(Some(_)));
+            if is_of_cache && !knows_caches {
+                continue;
+            }
+            match content.delete_unused(digest, if is_of_cache { Millis(0) } else { unused_for }).await {
                 Ok(went) => deleted += usize::from(went),
                 Err(StoreError::Leased { .. }) => {}
                 Err(error) => return Err(error.into()),
@@ -109,6 +145,12 @@ fn archive_lists(view: &View) -> Result<Vec<SegmentSummary>, TablesError> {
     Ok(lists)
 }
 
+fn cache_indexes(view: &View) -> Result<Vec<Digest>, TablesError> {
+    let mut indexes = Vec::new();
+    view.for_each(Scan::all(), |saved: SavedCache| indexes.push(saved.cache.index))?;
+    Ok(indexes)
+}
+
 async fn some_stored(content: &dyn ContentStore, mut after: Option<Digest>) -> Result<Vec<Digest>, StoreError> {
     let mut stored = Vec::new();
     while stored.len() < AT_ONCE {
@@ -124,10 +166,13 @@ async fn some_stored(content: &dyn ContentStore, mut after: Option<Digest>) -> R
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use swell_artifacts::cache::objects::{CacheIndex, header};
     use swell_artifacts::store::{Embedded, EmbeddedOptions, stream_of};
     use swell_model::{
-        apply::testing::FILE,
-        command::{Action, ArtifactAction, BuildAction, PipelineAction, RepositoryAction, StoredArtifact},
+        apply::testing::{FILE, name, request},
+        build::cache::{CacheAction, Lookup, NewCache},
+        command::{Action, ArtifactAction, BuildAction, FleetAction, PipelineAction, RepositoryAction, StoredArtifact},
+        ids::BuildId,
         interfaces::{Proposal, Proposer},
         pipeline::{Retention, Source},
         pipeline_file::PipelineFile,
@@ -143,14 +188,56 @@ mod tests {
         node.propose(Proposal::new(action, Principal::new(Role::Admin, "ada"))).await.unwrap();
     }
 
-    #[tokio::test(flavor = "multi_thread")]
-    async fn garbage_goes_and_what_state_names_stays() {
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::start(Options::new(dir.path().join("raft"), 1)).await.unwrap();
+    async fn start(dir: &std::path::Path) -> (Node, Arc<dyn ContentStore>) {
+        let node = Node::start(Options::new(dir.join("raft"), 1)).await.unwrap();
         tokio::time::timeout(SOON, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
         // As if all of this had been stored long ago.
         let old = EmbeddedOptions { lease: Millis(0), tombstone: Millis(0), ..EmbeddedOptions::default() };
-        let content: Arc<dyn ContentStore> = Arc::new(Embedded::open(dir.path().join("content"), old).await.unwrap());
+        let content: Arc<dyn ContentStore> = Arc::new(Embedded::open(dir.join("content"), old).await.unwrap());
+        (node, content)
+    }
+
+    fn create_shop() -> PipelineAction {
+        PipelineAction::Create {
+            name: "shop".parse().unwrap(),
+            source: Source::Remote("https://git.example/shop".into()),
+            file: "swell.toml".into(),
+            concurrency: 1,
+            supersede: true,
+            retention: Retention { age: Millis(0), ..Retention::default() },
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn chunks_stay_while_a_cache_lists_them_and_no_longer_than_their_lease_after() {
+        let dir = tempfile::tempdir().unwrap();
+        let (node, content) = start(dir.path()).await;
+        let (build, attempt, owner) = (BuildId(1), 1, Digest::default());
+        apply(&node, create_shop()).await;
+        apply(&node, FleetAction::RegisterRunner { name: name("r1"), info: swell_model::build::Resources::default().into() })
+            .await;
+        apply(&node, request(1)).await;
+        apply(&node, BuildAction::Assign { build, runner: name("r1") }).await;
+        apply(&node, CacheAction::Offer { build, attempt, lookup: Lookup { inputs: owner, caches: Vec::new() }, intact: None })
+            .await;
+        let put = async |object: Vec<u8>| content.put(stream_of(object), None).await.unwrap().digest;
+        let shared = put(header(owner)).await;
+        for (number, swept) in [(1, 0), (2, 2)] {
+            let own = put([header(owner), vec![number]].concat()).await;
+            let index = put(CacheIndex { disk_bytes: 1, chunks: vec![shared, own] }.to_object(owner).unwrap()).await;
+            let cache = NewCache { key: Default::default(), index };
+            apply(&node, CacheAction::Save { build, attempt, cache, bytes: 1, total_bytes_max: 9 }).await;
+            assert_eq!(sweep_unnamed(&node, &content, UNNAMED_KEPT).await.unwrap(), swept);
+            let left: BTreeSet<_> = content.list(None, 10).await.unwrap().into_iter().map(|object| object.digest).collect();
+            assert_eq!(left, [shared, own, index].into());
+        }
+        node.shutdown().await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn garbage_goes_and_what_state_names_stays() {
+        let dir = tempfile::tempdir().unwrap();
+        let (node, content) = start(dir.path()).await;
         let mut stored = Vec::new();
         for text in ["archive", "manifest", "bundle", "garbage", "more garbage"] {
             stored.push(content.put(stream_of(text), None).await.unwrap().digest);
@@ -162,15 +249,7 @@ mod tests {
         let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new, is_forced: false }];
         let repository = "shop".parse().unwrap();
         apply(&node, RepositoryAction::Push { repository, updates, bundle: Some((bundle, ByteSize(6))) }).await;
-        let create = PipelineAction::Create {
-            name: "shop".parse().unwrap(),
-            source: Source::Remote("https://git.example/shop".into()),
-            file: "swell.toml".into(),
-            concurrency: 1,
-            supersede: true,
-            retention: Retention { age: Millis(0), ..Retention::default() },
-        };
-        apply(&node, create).await;
+        apply(&node, create_shop()).await;
         let push = BuildAction::ImportArtifact {
             pipeline: "shop".parse().unwrap(),
             commit: "4b825dc642cb6eb9a060e54bf8d69288fbee4904".parse().unwrap(),
@@ -181,6 +260,7 @@ mod tests {
                 unpacked_size: ByteSize(9),
                 manifest,
                 lost_manifest: None,
+                provenance: None,
             },
             file: Box::new(PipelineFile::parse(FILE).unwrap()),
         };

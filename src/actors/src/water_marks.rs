@@ -41,7 +41,7 @@ impl PeriodicTask for WaterMarksTask {
         } else if level > Level::Normal && self.evicted_at.is_none_or(|at| at.elapsed() >= EVICT_EVERY) {
             let digests = evictable_artifacts(&context.node.view(), DELETED_AT_ONCE)?;
             let propose = |action: Action| -> BoxFuture<'_, _> { Box::pin(context.propose(Self::NAME, action)) };
-            delete_artifacts(digests, &context.content, &propose).await?;
+            delete_artifacts(&context.node, digests, &context.content, &propose).await?;
             self.evicted_at = Some(Instant::now());
         }
         Ok(LOOK_EVERY)

@@ -84,6 +84,10 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
             }
         }
     }
+    // Also where its instances exist: they need them to start again.
+    if view.lacks_secrets && !view.is_refused && !view.fetching && alarm.is_due(view.hold_until) {
+        return Some(Step::Fetch);
+    }
     let candidate = |service: &ServiceName| view.staying().find(|instance| instance.service == *service && is_desired(instance));
     let mut ready = |service: &ServiceName| candidate(service).is_some_and(|instance| is_ready(view, instance, alarm));
     let ready: BTreeSet<&ServiceName> = release.services.keys().filter(|service| ready(service)).collect();
@@ -101,7 +105,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     if view.is_refused {
         return Some(Step::Refuse);
     }
-    if !view.on_disk.contains(&release.artifact) {
+    if view.lacks_secrets || !view.on_disk.contains(&release.artifact) {
         return (!view.fetching).then_some(Step::Fetch);
     }
     for (service, settings) in missing().filter(|(_, settings)| starts_beside(settings)) {

@@ -61,12 +61,12 @@ pub(super) struct DeliverError {
 }
 
 impl DeliverError {
-    fn new(reason: impl Into<String>, hint: &str, retryable: bool) -> Self {
+    pub fn new(reason: impl Into<String>, hint: &str, retryable: bool) -> Self {
         Self { reason: reason.into(), hint: hint.to_owned(), retryable }
     }
 }
 
-const UNREACHABLE: &str = "see whether this target reaches the servers; it tries again by itself";
+pub(super) const UNREACHABLE: &str = "see whether this target reaches the servers; it tries again by itself";
 const DAMAGED: &str = "build the commit again, which stores its artifact anew; see the servers' disks";
 
 /// Removes archives in `archives`, also partial ones, of every release but `desired`. Blocking.
@@ -285,8 +285,7 @@ mod tests {
         fs::write(folder.path().join("file"), "x").unwrap();
         let packed = pack(folder.path(), &mut Vec::new(), PackOptions { mtime_secs: 0 }).unwrap();
         let (pipeline, commit, created_at) = ("shop".parse().unwrap(), "0".repeat(40), Timestamp(0));
-        let made_by =
-            MadeBy { pipeline, build: None, commit, git_ref: None, created_at, host_fingerprint: None, provenance: None };
+        let made_by = MadeBy { pipeline, build: None, commit, git_ref: None, created_at, host_fingerprint: None };
         Manifest::new(packed, made_by)
     }
 

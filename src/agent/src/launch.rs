@@ -9,11 +9,11 @@ use super::{confinement::Confinement, journal::Instance, refusal::Refusal};
 use swell_model::{
     fleet::TargetInfo,
     ids::PipelineName,
-    pipeline_file::{InterpolationError, Log, Variable, expand},
+    pipeline_file::{InterpolationError, Log, SecretUse, Variable, expand},
 };
 use swell_sandbox::{
     cgroup::Limits,
-    shim::{Isolation, ShimSpec, StopPolicy},
+    shim::{Isolation, SECRETS_FOLDER, ShimSpec, StopPolicy},
     spool::OutputPolicy,
 };
 
@@ -52,12 +52,6 @@ impl Launch {
                 "give the service a `command` in place of `systemd`",
             ));
         }
-        if let Some(secret) = service.secrets.values().next() {
-            return Err(Refusal::new(
-                format!("service {} needs the secret `{}`, which did not reach this agent", instance.service, secret.name()),
-                "leave it out of `secrets`, or upgrade servers and agent to a version that delivers secrets",
-            ));
-        }
         if service.log == Log::Journald {
             tracing::warn!(service = %instance.service, "keeping output in files, this agent does not write to journald");
         }
@@ -68,6 +62,11 @@ impl Launch {
         let mut env = own_env(pipeline, instance, &id, &around.info);
         for (name, value) in &service.env {
             env.insert(name.clone(), fill(value)?);
+        }
+        for (variable, used) in &service.secrets {
+            if let SecretUse::File(name) = used {
+                env.insert(variable.clone(), format!("{SECRETS_FOLDER}/{name}"));
+            }
         }
         let policy = &around.confinement.policy;
         Ok(Self {

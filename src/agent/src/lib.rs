@@ -13,6 +13,7 @@
 //! - `pipeline`: takes the steps of one pipeline, one after the other
 //! - `steps`, `start`, `recover`, `disk`: what each step does to the disk and to processes
 //! - `deliver`: brings a release to the disk
+//! - `secrets`: fetches the secrets of a release, and keeps them sealed
 //! - `launch`: what an instance is started with: command, environment, limits
 //! - `policy`: what the operator lets services do
 //! - `confinement`: the user, folders and rights of one instance
@@ -31,11 +32,12 @@
 //! | path | meaning |
 //! |---|---|
 //! | `lock` | held by the agent as long as it lives |
-//! | `identity/` | the key and certificate of an agent that joined, and the servers that it knows |
+//! | `identity/` | the key and certificate of an agent that joined, the servers that it knows, and the key of its secrets |
 //! | `incarnation` | the agent's id and how often it was started |
 //! | `desired` | the last desired state, with its state version |
 //! | `current/PIPELINE` | link to the folder of the release that is active |
 //! | `pipelines/PIPELINE/journal` | which instances there are and why |
+//! | `pipelines/PIPELINE/secrets` | sealed values of the releases that run or should |
 //! | `pipelines/PIPELINE/releases/HEX` | releases by the digest of their artifact |
 //! | `pipelines/PIPELINE/logs/SERVICE-RUN` | output of the last processes that ended |
 //! | `pipelines/PIPELINE/fetch/` | archives on their way |
@@ -69,6 +71,7 @@ mod probe;
 mod recover;
 mod refusal;
 mod reports;
+mod secrets;
 mod session;
 mod session_error;
 mod start;

@@ -23,12 +23,14 @@ use super::{
     journal::{Attempt, Journal, Role},
     options::backoff_ms,
     reports::Confirmed,
+    secrets::{Delivery, Secrets},
     watch::{ProbeEvent, Watcher},
 };
 use swell_model::{
     digest::Digest,
     fleet::observation::{AssignedBy, InstanceObserved, Report, TargetFailure},
     ids::{PipelineName, ReleaseId},
+    rollout::assignment::DesiredRelease,
 };
 use swell_sandbox::{
     runtime::{self, RuntimeError},
@@ -60,6 +62,7 @@ pub(super) enum StepError {
 #[derive(Debug)]
 pub(super) enum Event {
     Fetched(Digest, Result<(), DeliverError>),
+    SecretsFetched(Box<DesiredRelease>, Result<Delivery, DeliverError>),
     /// The output of a release's failure is in the content store; `None` where no server took it.
     Uploaded(ReleaseId, Option<Digest>),
 }
@@ -80,7 +83,8 @@ pub(super) struct Pipeline {
     /// Whether `folder` was removed because nothing is desired.
     pub(super) has_left: bool,
     pub(super) desired: Desired,
-    assigned_by: Option<AssignedBy>,
+    pub(super) assigned_by: Option<AssignedBy>,
+    pub(super) secrets: Secrets,
     pub(super) journal: Journal,
     pub(super) on_disk: BTreeSet<Digest>,
     pub(super) observed: BTreeMap<u64, Observed>,
@@ -125,6 +129,7 @@ pub(super) async fn run(
         has_left: false,
         desired,
         assigned_by,
+        secrets: Secrets::default(),
         journal: Journal::default(),
         on_disk: BTreeSet::new(),
         observed: BTreeMap::new(),
@@ -190,6 +195,7 @@ impl Pipeline {
             observed: &self.observed,
             on_disk: &self.on_disk,
             is_refused: self.refusal().is_some(),
+            lacks_secrets: self.desired.release().is_some_and(|release| self.secrets.lacks(release, self.assigned_by)),
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
@@ -209,6 +215,7 @@ impl Pipeline {
             self.commit_best_effort(journal).await;
         }
         for _ in 0..STEPS_MAX {
+            self.save_secrets().await;
             // Before the report: whoever hears that the pipeline has stopped finds nothing of it.
             let folder = self.reconcile_folder().await;
             let wake_at = self.report();
@@ -285,8 +292,8 @@ impl Pipeline {
                         *passed && *failures < probe_state.failures && probe_state.failures == decide::UNHEALTHY_AFTER_FAILURES;
                     (*passing_since, *failures, *passed) = (probe_state.passing_since, probe_state.failures, probe_state.passed);
                 }
-                if probe_state.answer.is_some() {
-                    self.last.entry(id).or_default().probe = probe_state.answer;
+                if let Some(answer) = probe_state.answer {
+                    self.last.entry(id).or_default().probe = Some(self.secrets.mask(answer));
                 }
                 if turns_unhealthy {
                     self.stopped_answering(id).await;
@@ -338,11 +345,7 @@ impl Pipeline {
                 match result {
                     Ok(()) => {
                         self.on_disk.insert(digest);
-                        self.fetch_failures = 0;
-                        // What went wrong on the way is no news any more.
-                        if self.journal.attempt.as_ref().is_some_and(|attempt| attempt.run.is_none()) {
-                            self.journal.attempt = None;
-                        }
+                        self.on_fetched();
                     }
                     // It may be desired again by now: then it is fetched again.
                     Err(_) if was_stopped => {
@@ -356,6 +359,7 @@ impl Pipeline {
                     Err(_) => {}
                 }
             }
+            Event::SecretsFetched(release, result) => self.on_secrets_fetched(&release, result).await,
             Event::Uploaded(release, kept) => {
                 self.uploads_output = false;
                 let Some(digest) = kept else { return };
@@ -369,7 +373,13 @@ impl Pipeline {
         }
     }
 
-    async fn on_fetch_failed(&mut self, error: DeliverError) {
+    /// Forgets what went wrong on the way, which is no news any more.
+    pub(super) fn on_fetched(&mut self) {
+        self.fetch_failures = 0;
+        self.journal.attempt.take_if(|attempt| attempt.run.is_none());
+    }
+
+    pub(super) async fn on_fetch_failed(&mut self, error: DeliverError) {
         let timing = self.context.timing;
         self.fetch_failures = self.fetch_failures.saturating_add(1);
         let wait_ms = if error.retryable {

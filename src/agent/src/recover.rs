@@ -15,6 +15,7 @@ use super::{
     launch::Launch,
     pipeline::{Pipeline, StepError},
     probe::Question,
+    secrets::Secrets,
     watch::ProbeState,
 };
 use swell_model::digest::Digest;
@@ -31,10 +32,10 @@ use swell_system::{
 impl Pipeline {
     /// Loads the journal, ends processes that it does not know and adopts those that it knows.
     pub(super) async fn recover(&mut self) -> Result<(), StepError> {
-        let folder = self.folder.clone();
-        (self.journal, self.on_disk) = blocking(move || {
+        let (data, folder) = (self.context.data_dir.clone(), self.folder.clone());
+        (self.journal, self.on_disk, self.secrets) = blocking(move || {
             make_folders(&folder)?;
-            Ok::<_, StepError>((load_journal(&folder)?, releases_in(&folder.join("releases"))?))
+            Ok::<_, StepError>((load_journal(&folder)?, releases_in(&folder.join("releases"))?, Secrets::load(&data, &folder)))
         })
         .await?;
         (self.observed, self.last) = (BTreeMap::new(), BTreeMap::new());

@@ -73,10 +73,11 @@ impl Pipeline {
 
     async fn try_launch(&mut self, instance: &Instance) -> Result<(), Refusal> {
         let launch = Launch::of(&self.name, instance, &self.release_dir(instance.artifact), &self.context.around)?;
+        let secrets = self.secrets.of(instance)?;
         self.check_ports(instance).await?;
         let dir = self.dir_of(instance);
         let spec = launch.spec(self.prepare(instance).await?);
-        let started = self.context.runtime.start(&dir, &spec).await;
+        let started = self.context.runtime.start_with_secrets(&dir, &spec, &secrets).await;
         let handle = match started {
             Ok(handle) => handle,
             // As if that had happened a moment later.

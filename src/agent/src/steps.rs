@@ -10,15 +10,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     decide::{self, Fault, Observed, Process, Step},
-    deliver::{self, Place},
+    deliver::{self, DeliverError, Place},
     disk::{blocking, ignore_missing, remove_shim},
     failure_details::{self, LastSeen},
     journal::{Departure, Instance, Journal, Role},
     logs,
     options::backoff_ms,
     pipeline::{Event, Pipeline, StepError},
+    secrets::{self, Delivery},
 };
-use swell_model::{digest::Digest, fleet::observation::TargetFailure, ids::ReleaseId, pipeline_file::Start};
+use swell_model::{
+    digest::Digest, fleet::observation::TargetFailure, ids::ReleaseId, pipeline_file::Start, rollout::assignment::DesiredRelease,
+};
 use swell_system::{files::failed, removal::remove_tree};
 
 impl Pipeline {
@@ -57,6 +60,14 @@ impl Pipeline {
         let stop = CancellationToken::new();
         self.fetching = Some((release.artifact, stop.clone()));
         let (origin, events) = (self.context.origin(), self.events.clone());
+        if self.secrets.lacks(&release, self.assigned_by) {
+            let assigned_by = self.assigned_by;
+            tokio::spawn(async move {
+                let result = secrets::fetch(&origin, &release, assigned_by).await;
+                events.send(Event::SecretsFetched(Box::new(release), result)).await.ok();
+            });
+            return;
+        }
         let place = Place {
             release: self.release_dir(release.artifact),
             archives: self.folder.join("fetch"),
@@ -67,6 +78,31 @@ impl Pipeline {
             // Nobody receives it once the pipeline's task has ended: the next one fetches on.
             events.send(Event::Fetched(release.artifact, result)).await.ok();
         });
+    }
+
+    pub(super) async fn on_secrets_fetched(&mut self, release: &DesiredRelease, result: Result<Delivery, DeliverError>) {
+        self.fetching = None;
+        match result {
+            _ if self.desired.release() != Some(release) => {}
+            Ok(delivery) => {
+                self.secrets.insert(release, delivery);
+                self.on_fetched();
+            }
+            Err(error) => self.on_fetch_failed(error).await,
+        }
+    }
+
+    /// Forgets the secrets that nothing needs, and saves the others if they changed. A full disk must not keep a rollback away.
+    pub(super) async fn save_secrets(&mut self) {
+        self.secrets.retain(self.desired.release(), &self.journal.instances);
+        if !self.secrets.is_unsaved || self.has_left {
+            return;
+        }
+        let (secrets, data, folder) = (self.secrets.clone(), self.context.data_dir.clone(), self.folder.clone());
+        match tokio::task::spawn_blocking(move || secrets.save(&data, &folder)).await {
+            Ok(Err(error)) => tracing::error!(pipeline = %self.name, %error, "failed to save secrets, keeping them in memory"),
+            _ => self.secrets.is_unsaved = false,
+        }
     }
 
     async fn fail(&mut self, id: u64, fault: Fault) {

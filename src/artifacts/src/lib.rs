@@ -4,8 +4,11 @@
 //! A build's `$OUT` goes through [`pack::pack`] into a [`store::ContentStore`], is described by a [`manifest::Manifest`], leaves
 //! through [`serve::serve_content`], arrives through [`fetch::fetch`] and is unpacked on a target's disk by [`unpack::unpack`].
 
+pub mod blocking_read;
+pub mod cache;
 pub mod fetch;
 mod hash;
+pub mod image;
 pub mod log;
 pub mod manifest;
 pub mod pack;

@@ -52,8 +52,6 @@ pub struct Origin {
     pub created_at: Timestamp,
     /// Of the runner's own `/usr`, for an artifact built with `image = "host"`, since it depends on it.
     pub host_fingerprint: Option<String>,
-    /// Digest of the provenance statement.
-    pub provenance: Option<Digest>,
 }
 
 /// One artifact, described. Immutable. Its stored form is JSON with these fields in this order and no spaces, so that it has a digest.
@@ -80,7 +78,6 @@ pub struct Manifest {
     pub git_ref: Option<String>,
     pub created_at: Timestamp,
     pub host_fingerprint: Option<String>,
-    pub provenance: Option<Digest>,
 }
 
 /// Why a manifest, or a piece of its artifact, was refused.
@@ -124,7 +121,6 @@ impl Manifest {
             git_ref: origin.git_ref,
             created_at: origin.created_at,
             host_fingerprint: origin.host_fingerprint,
-            provenance: origin.provenance,
         }
     }
 

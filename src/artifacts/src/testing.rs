@@ -46,7 +46,6 @@ pub fn origin() -> Origin {
         git_ref: Some("main".to_owned()),
         created_at: Timestamp(1_760_000_000_000),
         host_fingerprint: None,
-        provenance: None,
     }
 }
 

@@ -29,7 +29,6 @@ use swell_system::{
 const NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.backup";
 /// The name of one that lacks objects.
 const INCOMPLETE_NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.incomplete.backup";
-const NAMES: &[&str] = &[NAME, INCOMPLETE_NAME];
 const UNFINISHED: &str = "swell-unfinished";
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// Bytes that are written between two looks at the free space.
@@ -97,14 +96,13 @@ impl Schedule {
             File::options().write(true).create_new(true).mode(0o600).open(&unfinished).map_err(failed("create", &unfinished))?;
         let out = BufWriter::with_capacity(WRITE_BYTES, WithinSpace { file: &file, folder });
         let manifest = backups.write(view, recipients, out).inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
-        // Older backups may be the last that have what this one lacks.
-        let (name, replaced) =
-            if manifest.totals.missing_objects == 0 { (NAME, NAMES) } else { (INCOMPLETE_NAME, &[INCOMPLETE_NAME][..]) };
+        // Complete backups may be the last that have what this one lacks, so each kind replaces only its own.
+        let name = if manifest.totals.missing_objects == 0 { NAME } else { INCOMPLETE_NAME };
         let path = folder.join(began.strftime(name).to_string());
         let renamed = file.sync_all().and_then(|()| fs::rename(&unfinished, &path));
         renamed.and_then(|()| File::open(folder)?.sync_all()).map_err(failed("write", &path))?;
         tracing::info!(file = %path.display(), index = manifest.point.index, "backup written");
-        prune(folder, replaced, &path, *keep).map_err(failed("remove old backups from", folder))?;
+        prune(folder, name, &path, *keep).map_err(failed("remove old backups from", folder))?;
         Ok(manifest)
     }
 }
@@ -141,12 +139,12 @@ fn list(folder: &Path, names: &[&str]) -> io::Result<Vec<(DateTime, PathBuf)>> {
 
 /// A backup that a wrong clock dated in the future does not count.
 fn age_of_newest(folder: &Path, now: DateTime) -> Option<Duration> {
-    list(folder, NAMES).ok()?.into_iter().find_map(|(at, _)| now.duration_since(at).try_into().ok())
+    list(folder, &[NAME, INCOMPLETE_NAME]).ok()?.into_iter().find_map(|(at, _)| now.duration_since(at).try_into().ok())
 }
 
-/// Keeps `written`, whatever its date, and the newest others.
-fn prune(folder: &Path, names: &[&str], written: &Path, keep: usize) -> io::Result<()> {
-    list(folder, names)?
+/// Keeps `written`, whatever its date, and the newest others with `name`.
+fn prune(folder: &Path, name: &str, written: &Path, keep: usize) -> io::Result<()> {
+    list(folder, &[name])?
         .into_iter()
         .filter(|(_, path)| path != written)
         .skip(keep - 1)
@@ -165,7 +163,7 @@ mod tests {
         };
         let files = [(2025, NAME), (2026, INCOMPLETE_NAME), (2027, INCOMPLETE_NAME)].map(path);
         files.iter().for_each(|file| fs::write(file, "").unwrap());
-        prune(folder.path(), &[INCOMPLETE_NAME], &files[2], 1).unwrap();
+        prune(folder.path(), INCOMPLETE_NAME, &files[2], 1).unwrap();
         assert_eq!(files.map(|file| file.exists()), [true, false, true]);
     }
 
@@ -178,7 +176,7 @@ mod tests {
         files.iter().for_each(|file| fs::write(file, "").unwrap());
         assert_eq!(age_of_newest(folder.path(), at(2027)), Some(Duration::from_secs(365 * 24 * 3600)));
         assert_eq!(age_of_newest(folder.path(), at(2020)), None);
-        prune(folder.path(), NAMES, &path(2026), 2).unwrap();
+        prune(folder.path(), NAME, &path(2026), 2).unwrap();
         assert_eq!(files.map(|file| file.exists()), [false, true, false, true, true]);
     }
 }

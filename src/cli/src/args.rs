@@ -4,9 +4,9 @@ use clap::{Parser, Subcommand};
 
 use super::{
     commands::{
-        act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, env, events, fleet, git_credential,
-        history, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, status, token, undeploy, upgrade,
-        validate, why,
+        act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, env, events, fleet, forge,
+        git_credential, history, image, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, secret, status,
+        test_results, token, trigger, undeploy, upgrade, validate, why,
     },
     globals::Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, RunnerArgs, ServerArgs},
@@ -48,7 +48,7 @@ pub enum Command {
     Dev(DevArgs),
     /// Runs a server of the cluster
     Server(ServerArgs),
-    /// Runs builds on this machine
+    /// Runs builds on this machine, or manages the runners of the cluster
     Runner(RunnerArgs),
     /// Makes this machine a target that releases are deployed to
     Agent(AgentArgs),
@@ -90,6 +90,8 @@ pub enum Command {
     Status(status::StatusArgs),
     /// Prints the output of a pipeline's services, a build, or a rollout's failed targets
     Logs(logs::LogsArgs),
+    /// Shows the results in a build's JUnit reports
+    Tests(test_results::TestsArgs),
     /// Lists builds and rollouts, newest first
     History(history::HistoryArgs),
     /// Explains the state of a build or rollout, or the health of a pipeline
@@ -104,12 +106,21 @@ pub enum Command {
     /// Manages pipelines: repositories that are built and deployed
     #[command(subcommand)]
     Pipeline(pipeline::PipelineCommand),
+    /// Manages forges, which send webhooks and get commit statuses
+    #[command(subcommand)]
+    Forge(forge::ForgeCommand),
+    /// Manages how a pipeline learns of pushes to a repository elsewhere
+    #[command(subcommand)]
+    Trigger(trigger::TriggerCommand),
     /// Manages git repositories hosted by Groundswell
     #[command(subcommand)]
     Repo(repo::RepoCommand),
     /// Manages artifacts: the output of builds
     #[command(subcommand)]
     Artifact(artifact::ArtifactCommand),
+    /// Manages the OCI images in which builds run
+    #[command(subcommand)]
+    Image(image::ImageCommand),
     /// Manages targets: the machines that releases run on
     #[command(subcommand)]
     Fleet(fleet::FleetCommand),
@@ -123,6 +134,9 @@ pub enum Command {
     #[command(subcommand)]
     Backup(backup::BackupCommand),
 
+    /// Manages secrets for builds, services and logins
+    #[command(subcommand)]
+    Secret(secret::SecretCommand),
     /// Manages tokens: one for each person, agent, runner and gateway
     #[command(subcommand)]
     Token(token::TokenCommand),

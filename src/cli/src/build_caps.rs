@@ -32,6 +32,12 @@ pub struct BuildCapsArgs {
     /// Most time that one build gets for all its phases
     #[arg(long, default_value = "6h", value_name = "DURATION")]
     build_timeout_max: Millis,
+    /// Most disk space of all unpacked images
+    #[arg(long, default_value = "20GiB", value_name = "SIZE", value_parser = size)]
+    image_disk_max: ByteSize,
+    /// Most disk space of the caches that are kept unpacked on this runner
+    #[arg(long, default_value = "50GiB", value_name = "SIZE", value_parser = size)]
+    cache_size: ByteSize,
 }
 
 impl BuildCapsArgs {
@@ -42,7 +48,14 @@ impl BuildCapsArgs {
             memory: self.build_memory_max.unwrap_or(total.memory),
         };
         let each = BuildLimits { resources, disk: self.build_disk_max, timeout: self.build_timeout_max };
-        BuildCaps { total, each, inodes: self.build_inodes_max, pids: self.build_pids_max }
+        BuildCaps {
+            total,
+            each,
+            inodes: self.build_inodes_max,
+            pids: self.build_pids_max,
+            image_disk: self.image_disk_max,
+            caches: self.cache_size,
+        }
     }
 }
 

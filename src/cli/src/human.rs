@@ -39,13 +39,13 @@ pub fn ago(at_ms: u64, now_ms: u64) -> String {
 /// The time of day in `zone`: `14:03:59`.
 pub fn clock(at_ms: u64, zone: &TimeZone) -> String {
     let moment = Moment::from_millisecond(at_ms as i64).unwrap_or_default();
-    moment.to_zoned(zone.clone()).strftime("%H:%M:%S").to_string()
+    moment.to_zoned_datetime(zone.clone()).strftime("%H:%M:%S").to_string()
 }
 
 /// The day and time in `zone`: `2026-05-01 14:03:59`.
 pub fn date_time(at_ms: u64, zone: &TimeZone) -> String {
     let moment = Moment::from_millisecond(at_ms as i64).unwrap_or_default();
-    moment.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string()
+    moment.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
 /// A size: `1.2MiB`.

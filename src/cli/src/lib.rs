@@ -36,6 +36,7 @@ mod follow;
 mod globals;
 mod human;
 mod interrupt;
+mod new_file;
 mod output;
 mod problem;
 pub mod recovery;

@@ -147,6 +147,16 @@ impl Output {
         self.print(&format!("{line}\n"))
     }
 
+    /// Prints `bytes` unchanged, or `value` with `--json`.
+    pub fn bytes(&self, value: &Value, bytes: &[u8]) -> Result<()> {
+        if self.json {
+            return self.json(value);
+        }
+        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        out.write_all(bytes)?;
+        Ok(out.flush()?)
+    }
+
     /// Prints text to standard output.
     pub fn print(&self, text: &str) -> Result<()> {
         let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);

@@ -53,7 +53,7 @@ impl RoleFile {
             "gateway" => &GATEWAY_TABLES,
             "agent" => &["policy"],
             "server" => &SERVER_TABLES,
-            "runner" => &["git"],
+            "runner" => &["git", "network"],
             _ => &[],
         };
         let beside = ["listen", "service"].into_iter().find(|key| self.table.contains_key(*key));

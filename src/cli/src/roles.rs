@@ -12,7 +12,7 @@ use swell_model::{
     fleet::PortRange,
     ids::{EnvironmentName, ServerName},
     routing::table::ServiceKey,
-    units::ByteSize,
+    units::{ByteSize, Millis},
 };
 
 /// The default data folder of a role: below `/var/lib/swell` for root, else below the user's state folder.
@@ -57,10 +57,13 @@ pub struct DevArgs {
     /// Configuration file of all agents, whose `[policy]` grants services more
     #[arg(long, value_name = "FILE")]
     pub agent_config: Option<PathBuf>,
+    /// Configuration file of the runner, such as for its `[network]`
+    #[arg(long, value_name = "FILE")]
+    pub runner_config: Option<PathBuf>,
 }
 
 /// The keys of a server's configuration file that have no flag.
-pub const SERVER_TABLES: [&str; 4] = ["backup", "content", "webhook", "git"];
+pub const SERVER_TABLES: [&str; 6] = ["registry", "vault", "backup", "content", "webhook", "git"];
 
 /// The folder, name and addresses of a server
 #[derive(Debug, Clone, Args)]
@@ -105,6 +108,9 @@ pub struct ServerArgs {
     /// Requests of one kind that one token may have under way; 0 for no limit
     #[arg(long, default_value_t = 64, value_name = "N")]
     pub token_concurrency: u32,
+    /// Most space of all caches of builds in the content store; 0 saves none
+    #[arg(long, default_value = "20GiB", value_name = "SIZE")]
+    pub cache_size: ByteSize,
     /// Settings of the configuration file that have no flag.
     #[arg(skip)]
     pub tuning: Tuning,
@@ -137,6 +143,8 @@ impl ServerArgs {
 /// Options of `swell runner`
 #[derive(Debug, Clone, Args)]
 pub struct RunnerArgs {
+    #[command(subcommand)]
+    pub command: Option<RunnerCommand>,
     #[command(flatten)]
     pub upstream: Upstream,
     /// CPUs that builds may use [default: all]
@@ -147,12 +155,51 @@ pub struct RunnerArgs {
     pub memory: Option<ByteSize>,
     #[command(flatten)]
     pub caps: BuildCapsArgs,
+    /// Program that is called with `grow N` when builds wait for this runner's pool, and with `shrink` when this runner may be stopped
+    #[arg(long, value_name = "PROGRAM")]
+    pub scale_hook: Option<PathBuf>,
+    /// Time without a build after which a runner with a scale hook leaves its pool
+    #[arg(long, default_value = "10m", value_name = "TIME")]
+    pub scale_idle: Millis,
     /// Run builds as plain processes where this machine forbids containers; only for `swell dev`
     #[arg(long, hide = true)]
     pub allow_unisolated: bool,
     /// The table `[git]` of the configuration file.
     #[arg(skip)]
     pub tuning: Tuning,
+}
+
+/// Subcommands of `swell runner`
+#[derive(Debug, Clone, clap::Subcommand)]
+pub enum RunnerCommand {
+    /// Lists the runners of the cluster
+    Ls,
+    /// Replaces the labels by which pipelines select a runner
+    Label {
+        /// Name of the runner
+        name: String,
+        /// Labels that it gets, besides `os` and `arch`
+        #[arg(value_name = "NAME=VALUE", value_parser = key_value)]
+        labels: Vec<(String, String)>,
+    },
+    /// Assigns a runner no further builds, and waits until those that it has have ended
+    Drain {
+        /// Name of the runner
+        name: String,
+        /// Return without waiting
+        #[arg(long)]
+        detach: bool,
+    },
+    /// Lets a drained runner take builds again
+    Resume {
+        /// Name of the runner
+        name: String,
+    },
+    /// Removes a runner that was stopped, with its labels
+    Rm {
+        /// Name of the runner
+        name: String,
+    },
 }
 
 /// The connection of an agent, runner or gateway to the servers.

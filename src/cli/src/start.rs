@@ -7,15 +7,16 @@ use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind};
 use super::{
     args::{Cli, Command},
     commands::{
-        act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet,
-        git_credential, history, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, schema, status, token,
-        undeploy, upgrade, validate, version, whoami, why,
+        act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, forge,
+        git_credential, history, image, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, runner, schema,
+        secret, status, test_results, token, trigger, undeploy, upgrade, validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
     globals::Globals,
     output::Output,
     role_file::{self, RoleFile, RoleSources},
+    roles::RunnerArgs,
     suggest::suggest,
 };
 
@@ -79,7 +80,7 @@ pub(super) fn parse_with(
         Command::Server(_)
         | Command::Cluster(cluster::ClusterCommand::Init(_) | cluster::ClusterCommand::Recover(_))
         | Command::Backup(backup::BackupCommand::Restore { .. }) => "server",
-        Command::Runner(_) => "runner",
+        Command::Runner(RunnerArgs { command: None, .. }) => "runner",
         Command::Agent(_) => "agent",
         Command::Gateway(_) => "gateway",
         Command::Dev(_) if cli.globals.config_file.is_some() => {
@@ -141,6 +142,7 @@ pub(super) async fn dispatch(context: &Context, command: Command) -> Result<Exit
 
 async fn execute(context: &Context, command: Command) -> Result<Exit> {
     match command {
+        Command::Runner(RunnerArgs { command: Some(command), .. }) => runner::run(context, command).await,
         Command::Dev(_) | Command::Server(_) | Command::Runner(_) | Command::Agent(_) | Command::Gateway(_) => {
             Err(Failure::new(Exit::Failed, "role", "a role was passed to the client; this is a bug in swell"))
         }
@@ -161,15 +163,20 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Status(args) => status::run(context, args).await,
         Command::Restart(args) => restart::run(context, args).await,
         Command::Logs(args) => logs::run(context, args).await,
+        Command::Tests(args) => test_results::run(context, args).await,
         Command::History(args) => history::run(context, args).await,
         Command::Why(args) => why::run(context, args).await,
         Command::Diff(args) => diff::run(context, args).await,
         Command::Events(args) => events::run(context, args).await,
+        Command::Secret(command) => secret::run(context, command).await,
         Command::Token(command) => token::run(context, command).await,
         Command::Audit(args) => audit::run(context, args).await,
         Command::Pipeline(command) => pipeline::run(context, command).await,
+        Command::Forge(command) => forge::run(context, command).await,
+        Command::Trigger(command) => trigger::run(context, command).await,
         Command::Repo(command) => repo::run(context, command).await,
         Command::Artifact(command) => artifact::run(context, command).await,
+        Command::Image(command) => image::run(context, command).await,
         Command::Fleet(command) => fleet::run(context, command).await,
         Command::Env(command) => env::run(context, command).await,
         Command::Cluster(command) => cluster::run(context, command).await,

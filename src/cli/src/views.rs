@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::failure::{Exit, Failure, Result};
 use swell_model::{
-    build::BuildState,
+    build::{BuildState, test_results::TestSummary},
     health::HealthState,
     rollout::{Purpose, RestartState, RolloutState, Verdict},
 };
@@ -84,13 +84,23 @@ views! {
     Build {
         id: String, pipeline: String, commit: String, git_ref: String, state: Named<BuildState>, ended: bool, waits_for: Option<String>,
         cancel_requested: bool, failure: Option<String>, attempts: Vec<Attempt>, attempt_count: u32, artifact: Option<String>,
-        release: Option<String>, by: String, cause: String, created_at: u64, ended_at: Option<u64>,
+        unchanged_since: Option<String>,
+        release: Option<String>, by: String, cause: String, created_at: u64, ended_at: Option<u64>, verification: Option<String>,
     }
     /// An attempt at a build, on one runner.
     Attempt {
         number: u32, runner: String, phases: Vec<Phase>, unisolated: Option<String>, end: Option<String>,
+        image: Option<String>, sbom: Option<String>, egress: Egress,
+        tests: Option<TestSummary>,
+        caches: Vec<Cache>,
         failure: Option<BuildFailure>, ended_at: Option<u64>,
     }
+    /// The traffic of an attempt with the outside.
+    Egress { entries: Vec<EgressEntry>, omitted: u64, incomplete: bool, }
+    /// All tries to reach one host that ended alike.
+    EgressEntry { host: String, port: Option<u16>, outcome: String, count: u64, sent_bytes: u64, received_bytes: u64, }
+    /// The use that an attempt made of one cache.
+    Cache { path: String, result: String, restored_from: Option<String>, restore_ms: u64, uploaded_bytes: Option<u64>, }
     /// A phase of an attempt.
     Phase {
         phase: String, started_at: u64, ended_at: Option<u64>, skipped: bool, exit_code: Option<i32>,
@@ -101,13 +111,21 @@ views! {
 
     /// A rollout of one release to an environment, with its waves.
     Rollout {
-        health: Option<Health>,
+        health: Option<Health>, replaced_secrets: Vec<String>,
         id: String, pipeline: String, environment: String, release: String, stable: Option<String>, purpose: Named<Purpose>,
         state: Named<RolloutState>, ended: bool, waits_for: Option<String>, paused: Option<Pause>, total: u64, counts: Counts, wave: u32,
         gate: Option<Gate>, waves: Vec<Wave>, verdicts: Vec<VerdictRecord>, failures: Vec<FailedTarget>, timing: Option<Timing>,
         preempted_by: Option<String>, why: Option<String>, by: String, created_at: u64, started_at: Option<u64>,
         ended_at: Option<u64>,
     }
+    /// A secret, without values.
+    Secret { name: String, entries: Vec<SecretEntry>, usages: Option<Vec<SecretUsage>>, }
+    /// Versions for one environment or for all, newest first.
+    SecretEntry { environment: Option<String>, scope: swell_model::secret::Scope, versions: Vec<SecretVersion>, }
+    /// A version of a secret.
+    SecretVersion { number: u32, vault: Option<String>, by: String, created_at: u64, revoked_at: Option<u64>, }
+    /// A release that runs with a secret.
+    SecretUsage { pipeline: String, environment: String, release: String, version: u32, outdated: bool, }
     /// A pause or freeze, with its reason and author.
     Pause { why: Option<String>, by: String, at: u64, }
     /// Targets by state.
@@ -166,7 +184,22 @@ views! {
     Pipeline {
         name: String, source: Value, file: String, concurrency: u32, supersede: bool, retention_releases: u32,
         retention_age_ms: u64, retention_history_ms: u64, newest_release: Option<String>, created_at: u64,
+        logins: Vec<GitLogin>, submodule_repos: Vec<String>,
+        scheduling: Scheduling,
         skipped_pushes: Vec<SkippedPush>,
+    }
+    /// A deploy key or token of a pipeline.
+    GitLogin { address: String, secret: String, }
+    /// The order, runners and times of a pipeline's builds.
+    Scheduling {
+        hotfix: Vec<String>, background: Vec<String>, runner_labels: BTreeMap<String, String>, cron: Option<Cron>,
+        next_scheduled_at: Option<u64>,
+    }
+    /// The times of scheduled builds.
+    Cron { expression: String, time_zone: String, git_ref: Option<String>, }
+    /// A machine that runs builds.
+    Runner {
+        name: String, state: String, cpu_millis: u32, memory_bytes: u64, labels: BTreeMap<String, String>, builds: Vec<String>,
     }
     /// The last push to a branch, which led to no build.
     SkippedPush { git_ref: String, commit: String, pushed_at: u64, why: String, }
@@ -181,6 +214,8 @@ views! {
         digest: String, size_bytes: u64, unpacked_bytes: u64, manifest: String, pipeline: String, commit: String,
         created_at: u64, deleted_at: Option<u64>,
     }
+    /// An OCI image in which builds run.
+    Image { digest: String, names: Vec<String>, architecture: String, size_bytes: u64, imported_at: u64, }
     /// A numbered release of a pipeline: an artifact with the pipeline file of its commit.
     Release {
         id: String, pipeline: String, number: u64, artifact: String, build: String, commit: String, git_ref: String, by: String,

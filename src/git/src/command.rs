@@ -3,31 +3,28 @@
 
 use std::{
     ffi::OsStr,
+    fs::File,
     io,
     os::unix::{
         fs::{MetadataExt as _, lchown},
         process::ExitStatusExt as _,
     },
     path::{Path, PathBuf},
-    process::{ExitStatus, Stdio},
+    process::Command,
     sync::Arc,
     time::Duration,
 };
 
-use nix::{
-    sys::signal::{Signal, killpg},
-    unistd::{Pid, geteuid},
-};
-use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _},
-    process::{Child, Command},
-};
+use nix::unistd::geteuid;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::{
     confinement::{Confinement, Grants},
     error::{GitError, known_cause},
     files,
     jail::{GIT_ID, Jail},
+    key_file::{self, KeyFile},
+    process::{Child, Prepared},
 };
 use swell_model::{pipeline::Transport, repository::CommitId};
 
@@ -35,8 +32,6 @@ use swell_model::{pipeline::Transport, repository::CommitId};
 pub const LOCAL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for a command that moves objects over the network, such as the first fetch of a large repository.
 pub const NETWORK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Time for a command to remove its locks after it was asked to end.
-const GRACE: Duration = Duration::from_secs(5);
 /// Memory of one process: enough to pack some million objects. A few nested trees can name more paths than any machine holds.
 const MEMORY_BYTES_MAX: u64 = 4 << 30;
 const STDOUT_BYTES_MAX: usize = 1 << 20;
@@ -79,6 +74,7 @@ impl Git {
         let program = programs.find(|program| program.is_file()).unwrap_or_else(|| "git".into());
         let mut git = Self { confinement: Arc::new(Confinement::of(&program)), program, folder };
         files::aside("write", &git.config(), |path| files::publish(path, CONFIG.as_bytes(), 0o644)).await?;
+        key_file::remove_leftovers(&git.folder);
         if geteuid().is_root() {
             git.try_jail().await?;
             let owner = git.user().unwrap_or(0);
@@ -146,8 +142,6 @@ impl Git {
     pub fn command(&self, what: impl Into<String>) -> Invocation {
         let mut command = Command::new(&self.program);
         command
-            .env_clear()
-            .current_dir("/")
             .env("PATH", PATH)
             .env("LC_ALL", "C")
             .env("GIT_CONFIG_NOSYSTEM", "1")
@@ -158,15 +152,11 @@ impl Git {
             .env("GIT_LITERAL_PATHSPECS", "1")
             // A pushed `refs/replace/…` would give any commit other parents or files.
             .env("GIT_NO_REPLACE_OBJECTS", "1")
-            .env("GIT_ALLOW_PROTOCOL", "")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .process_group(0)
-            .kill_on_drop(true);
+            .env("GIT_ALLOW_PROTOCOL", "");
         Invocation {
             command,
-            confinement: Arc::clone(&self.confinement),
+            git: self.clone(),
+            keys: Vec::new(),
             grants: Grants { read: vec![self.config()], memory_bytes: MEMORY_BYTES_MAX, ..Grants::default() },
             what: what.into(),
             timeout: LOCAL_TIMEOUT,
@@ -201,7 +191,9 @@ pub struct Output {
 /// A git command under construction.
 pub struct Invocation {
     command: Command,
-    confinement: Arc<Confinement>,
+    git: Git,
+    /// Contents of files, by the variable that gets the path.
+    keys: Vec<(&'static str, Vec<u8>)>,
     grants: Grants,
     what: String,
     timeout: Duration,
@@ -234,10 +226,15 @@ impl Invocation {
         self.envs([("GIT_ALLOW_PROTOCOL", transport.name())])
     }
 
-    /// The confined command with all three streams closed, for a caller who streams and keeps the time itself.
-    pub fn into_command(mut self) -> Result<Command, GitError> {
-        self.confinement.apply(&mut self.command, self.grants).map_err(GitError::Start)?;
-        Ok(self.command)
+    /// Gives it a file with `bytes` while it runs, at the path in `variable`.
+    pub(crate) fn key(mut self, variable: &'static str, bytes: &[u8]) -> Self {
+        self.keys.push((variable, bytes.to_vec()));
+        self
+    }
+
+    /// The confined command, for a caller who streams and keeps the time itself.
+    pub fn prepare(self) -> Result<Prepared, GitError> {
+        self.git.confinement.apply(self.command, self.grants).map_err(GitError::Start)
     }
 
     /// Appends arguments, without a shell.
@@ -278,7 +275,7 @@ impl Invocation {
 
     /// Runs to the end and returns the output, whatever the exit code. One that was killed has none: [`GitError::Killed`].
     pub async fn run(self) -> Result<Output, GitError> {
-        self.run_to(None).await
+        self.run_to(None, None).await
     }
 
     /// Runs to the end; an exit code other than 0 is an error.
@@ -289,37 +286,28 @@ impl Invocation {
     }
 
     /// Like [`Self::run_ok`], with standard input from `input` or standard output to `output`.
-    pub async fn run_with_files(mut self, input: Option<std::fs::File>, output: Option<std::fs::File>) -> Result<(), GitError> {
+    pub async fn run_with_files(self, input: Option<File>, output: Option<File>) -> Result<(), GitError> {
         let what = self.what.clone();
-        if let Some(file) = output {
-            self.command.stdout(file);
-        }
-        let output = self.run_to(Some(input)).await?;
+        let output = output.map_or_else(|| File::options().write(true).open("/dev/null"), Ok).map_err(GitError::Start)?;
+        let output = self.run_to(input, Some(output)).await?;
         if output.success { Ok(()) } else { Err(GitError::Failed { what, detail: known_cause(&output.stderr) }) }
     }
 
-    /// `files` says whether streams were given as files, and which one is standard input.
-    async fn run_to(mut self, files: Option<Option<std::fs::File>>) -> Result<Output, GitError> {
-        match files {
-            None => {
-                self.command.stdin(Stdio::piped()).stdout(Stdio::piped());
-            }
-            Some(Some(input)) => {
-                self.command.stdin(input);
-            }
-            Some(None) => {
-                self.command.stdin(Stdio::piped());
-            }
+    async fn run_to(mut self, input: Option<File>, output: Option<File>) -> Result<Output, GitError> {
+        let mut key_files = Vec::new();
+        for (variable, bytes) in &self.keys {
+            let file =
+                KeyFile::create(&self.git.folder, self.git.user(), bytes).map_err(GitError::io("write to", key_file::FOLDER))?;
+            self.command.env(variable, &file.0);
+            self.grants.read.push(file.0.clone());
+            key_files.push(file);
         }
-        self.confinement.apply(&mut self.command, self.grants).map_err(GitError::Start)?;
-        self.command.stderr(Stdio::piped());
-        let mut child = spawn(self.command).await?;
-        let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-        let mut group = ProcessGroup::of(child);
+        let mut prepared = self.git.confinement.apply(self.command, self.grants).map_err(GitError::Start)?;
+        prepared.files = [input.map(Into::into), output.map(Into::into), None, None];
+        let Child { mut group, stdin, stdout, stderr } = prepared.spawn().await?;
         let feed = async {
-            if let Some(mut stdin) = stdin
-                && let Err(error) = stdin.write_all(&self.stdin).await
-            {
+            let mut stdin = stdin;
+            if let Err(error) = stdin.write_all(&self.stdin).await {
                 // Git closed its input early; its exit code says whether that is an error.
                 tracing::debug!(%error, what = %self.what, "git read only a part of its input");
             }
@@ -344,89 +332,24 @@ impl Invocation {
     }
 }
 
-/// Starts `command` and closes this process's copies of its files. On a blocking thread: forking and confining take milliseconds.
-pub async fn spawn(mut command: Command) -> Result<Child, GitError> {
-    tokio::task::spawn_blocking(move || command.spawn()).await.map_err(io::Error::other).flatten().map_err(GitError::Start)
-}
-
 /// Reads to the end; `None` when there is more than `bytes_max` (the writer then finds its pipe closed).
-async fn read_bounded(stream: Option<impl AsyncRead + Unpin>, bytes_max: usize) -> Option<Vec<u8>> {
+async fn read_bounded(stream: impl AsyncRead + Unpin, bytes_max: usize) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
-    if let Some(stream) = stream {
-        let read = stream.take(bytes_max as u64 + 1).read_to_end(&mut bytes).await;
-        if read.is_err() || bytes.len() > bytes_max {
-            return None;
-        }
-    }
-    Some(bytes)
+    stream.take(bytes_max as u64 + 1).read_to_end(&mut bytes).await.ok()?;
+    (bytes.len() <= bytes_max).then_some(bytes)
 }
 
 /// Reads to the end and keeps the last part.
-pub async fn read_tail(stream: Option<impl AsyncRead + Unpin>) -> String {
+pub async fn read_tail(mut stream: impl AsyncRead + Unpin) -> String {
     let mut kept = Vec::new();
-    let mut buffer = [0; 4096];
-    if let Some(mut stream) = stream {
-        while let Ok(read @ 1..) = stream.read(&mut buffer).await {
-            kept.extend_from_slice(&buffer[..read]);
-            if kept.len() > 2 * STDERR_BYTES_KEPT {
-                kept.drain(..kept.len() - STDERR_BYTES_KEPT);
-            }
+    let mut buffer = vec![0; 4096];
+    while let Ok(read @ 1..) = stream.read(&mut buffer).await {
+        kept.extend_from_slice(&buffer[..read]);
+        if kept.len() > 2 * STDERR_BYTES_KEPT {
+            kept.drain(..kept.len() - STDERR_BYTES_KEPT);
         }
     }
     String::from_utf8_lossy(&kept).into_owned()
-}
-
-/// A command and all its processes. When dropped before [`Self::wait`] has returned, they are asked to end, and killed after [`GRACE`]:
-/// a git that is killed at once leaves its locks.
-pub struct ProcessGroup(Option<Ending>);
-
-/// The command is not reaped while this lives, so that its id, which is the group's, is not reused. Kills the group at the end.
-struct Ending {
-    group: Pid,
-    child: Child,
-}
-
-impl ProcessGroup {
-    /// The group of a child that was started from [`Invocation::into_command`].
-    pub fn of(child: Child) -> Self {
-        let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
-        Self(group.map(|group| Ending { group, child }))
-    }
-
-    /// Waits until the command has ended.
-    pub async fn wait(&mut self) -> io::Result<ExitStatus> {
-        match &mut self.0 {
-            Some(ending) => ending.child.wait().await,
-            None => Err(io::Error::other("it has no process id")),
-        }
-    }
-}
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        // Once reaped, its id may be reused.
-        let Some(ending) = self.0.take().filter(|ending| ending.child.id().is_some()) else { return };
-        if let Err(error) = killpg(ending.group, Signal::SIGTERM) {
-            tracing::debug!(%error, group = %ending.group, "failed to ask a git command to end");
-        }
-        // Without a runtime nothing can wait, so it is killed at once.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move {
-                tokio::time::sleep(GRACE).await;
-                drop(ending);
-            });
-        }
-    }
-}
-
-impl Drop for Ending {
-    fn drop(&mut self) {
-        if self.child.id().is_some()
-            && let Err(error) = killpg(self.group, Signal::SIGKILL)
-        {
-            tracing::debug!(%error, group = %self.group, "failed to kill a git command");
-        }
-    }
 }
 
 /// The refs of a local repository: full name and object.

@@ -10,6 +10,8 @@ use swell_model::repository::CommitId;
 
 /// The most bytes of the paths that one push changed; more cannot be filtered.
 const CHANGED_PATHS_BYTES_MAX: usize = 16 << 20;
+/// The most bytes of the list of all files of a commit, which is enough for a million.
+const LISTING_BYTES_MAX: usize = 128 << 20;
 /// Memory of one command: a server runs these for every pushed branch.
 const MEMORY_BYTES_MAX: u64 = 512 << 20;
 /// How many paths one command is given: with the longest names, a tenth of what the system allows.
@@ -36,6 +38,29 @@ impl CommitFiles {
     pub async fn subject(&self, commit: &CommitId) -> Result<String, GitError> {
         let log = self.local("reading a commit").args(["log", "-1", "--format=%<(100,trunc)%s", commit.as_str(), "--"]);
         Ok(String::from_utf8_lossy(&log.stdout_bytes_max(4096).run_ok().await?).trim_end().to_owned())
+    }
+
+    /// The id of a commit's tree, which stands for all of its files.
+    ///
+    /// Errors: `Failed` where the commit is not here.
+    pub async fn tree_id(&self, commit: &CommitId) -> Result<String, GitError> {
+        let parse =
+            self.local("reading a commit").args(["rev-parse", "--verify"]).args([format!("{}^{{tree}}", commit.as_str())]);
+        Ok(String::from_utf8_lossy(&parse.run_ok().await?).trim_end().to_owned())
+    }
+
+    /// The paths of all files, links and submodules of a commit, each with the mode and id of its content.
+    ///
+    /// Errors: `TooLarge`; `Failed` where the commit is not here.
+    pub async fn content_ids(&self, commit: &CommitId) -> Result<Vec<(String, String)>, GitError> {
+        let list = self.local("listing files").stdout_bytes_max(LISTING_BYTES_MAX);
+        let lines = list.args(["ls-tree", "-r", "-z", "--full-tree", commit.as_str()]).run_ok().await?;
+        let lines = String::from_utf8_lossy(&lines);
+        Ok(lines
+            .split('\0')
+            .filter_map(|line| line.split_once('\t'))
+            .map(|(id, path)| (path.to_owned(), id.to_owned()))
+            .collect())
     }
 
     /// Paths that differ between two commits, both sides of a rename; all paths of `new` without `old`.

@@ -5,6 +5,7 @@ use std::{
     io,
     os::fd::{AsRawFd as _, OwnedFd},
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use landlock::{
@@ -19,9 +20,8 @@ use nix::{
         resource::{Resource, getrlimit, setrlimit},
     },
 };
-use tokio::process::Command;
 
-use crate::jail::Jail;
+use crate::{jail::Jail, process::Prepared, vfork::BeforeExec};
 
 /// The newest rights that are taken away, as far as the kernel knows them.
 const LANDLOCK: ABI = ABI::V9;
@@ -94,7 +94,7 @@ impl Confinement {
     }
 
     /// Makes `command` confine itself before git starts. Where a step of that fails, git does not start.
-    pub fn apply(&self, command: &mut Command, mut grants: Grants) -> io::Result<()> {
+    pub fn apply(&self, mut command: Command, mut grants: Grants) -> io::Result<Prepared> {
         grants.read.extend(self.system.iter().cloned());
         grants.write.push("/dev/null".into());
         if grants.network {
@@ -102,7 +102,9 @@ impl Confinement {
             command.envs(PROXIES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
             for name in CERTIFICATES {
                 let Some(path) = std::env::var_os(name).and_then(|path| std::fs::canonicalize(path).ok()) else { continue };
-                command.env(name, &path);
+                if command.get_envs().all(|(given, _)| given != name) {
+                    command.env(name, &path);
+                }
                 grants.read.push(path);
             }
         }
@@ -123,8 +125,7 @@ impl Confinement {
             Ok(())
         };
         // SAFETY: the closure makes system calls on what was prepared above; it allocates nothing and takes no lock.
-        unsafe { command.pre_exec(confine) };
-        Ok(())
+        Ok(Prepared { confine: Some(unsafe { BeforeExec::new(confine) }), ..command.into() })
     }
 }
 

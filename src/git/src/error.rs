@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf, time::Duration};
 
-use swell_model::pipeline::AddressError;
+use swell_model::{pipeline::AddressError, secret::SecretError};
 use swell_system::disk_space::NoSpace;
 
 /// Why an operation on a repository failed.
@@ -10,18 +10,25 @@ use swell_system::disk_space::NoSpace;
 #[non_exhaustive]
 pub enum GitError {
     /// There is no repository at the address, or it is hidden from these credentials.
-    #[error(
-        "no repository at `{url}`; check the address, and where it is private ask the operator for a `[[git.credential]]` ({detail})"
-    )]
+    #[error("no repository at `{url}`; check the address, and where it is private give the pipeline a login ({detail})")]
     NoRepository { url: String, detail: String },
     /// The machine at the address does not answer.
     #[error("cannot reach `{url}`; check the host name, the network and its proxy, then try again ({detail})")]
     Unreachable { url: String, detail: String },
     /// The server refuses these credentials, or requires some.
     #[error(
-        "`{url}` refuses access; ask the operator for a `[[git.credential]]` that may read it; some forges say this of an unknown repository ({detail})"
+        "`{url}` refuses access; the pipeline needs a login that may read it (`swell pipeline edit --login`); some forges say this of an unknown repository ({detail})"
     )]
     Denied { url: String, detail: String },
+    /// The secret of a pipeline's login could not be opened.
+    #[error(transparent)]
+    Login(Box<SecretError>),
+    /// The LFS server lacks or refuses a file, or `git-lfs` is not installed.
+    #[error("failed to fetch LFS files from `{url}` ({detail})")]
+    Lfs { url: String, detail: String },
+    /// The commit describes its submodules or LFS files wrongly.
+    #[error("{0}")]
+    Unusable(String),
     /// The address is none that git may see.
     #[error("source: {0}")]
     Address(#[from] AddressError),
@@ -78,13 +85,23 @@ impl GitError {
         matches!(
             self,
             Self::Unreachable { .. } | Self::TimedOut { .. } | Self::Killed { .. } | Self::State { .. } | Self::Io { .. }
-        )
+        ) || matches!(self, Self::Login(error) if matches!(**error, SecretError::Unavailable { .. }))
     }
 
     /// Makes a function that turns an I/O error into [`Self::Io`]; `what` completes "failed to …".
     pub fn io(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::Io { what, path, source }
+    }
+
+    /// Finds out from the message of `git-lfs` whether another try may help.
+    pub(crate) fn of_lfs(url: String, stderr: &str) -> Self {
+        let detail = known_cause(stderr);
+        if UNREACHABLE.iter().any(|phrase| stderr.contains(phrase)) {
+            Self::Unreachable { url, detail }
+        } else {
+            Self::Lfs { url, detail }
+        }
     }
 
     /// Finds out why an operation on `url` failed from git's message.
@@ -123,6 +140,7 @@ const DENIED: &[&str] = &[
     "Access denied",
     "access denied",
     "Host key verification failed",
+    "error in libcrypto",
 ];
 const UNREACHABLE: &[&str] = &[
     "Could not resolve host",
@@ -144,6 +162,12 @@ const UNREACHABLE: &[&str] = &[
     "unexpected disconnect",
     "hung up unexpectedly",
     "Could not read from remote repository",
+    // Of git-lfs.
+    "dial tcp",
+    "i/o timeout",
+    "connection reset",
+    "unexpected EOF",
+    "Server error",
 ];
 const MISSING_OBJECTS: &[&str] = &[
     // Of a push that arrived, whatever its unpacker met first: `unresolved deltas`, `object of unexpected type`.
@@ -166,6 +190,9 @@ const OTHER: &[&str] = &[
     "exceeded maximum allowed tree depth",
     "certificate verification failed",
     "SSL certificate problem",
+    "x509: certificate",
+    "Authorization error",
+    "'lfs' is not a git command",
     "error: 301",
     "error: 302",
     "not found",

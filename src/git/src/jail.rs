@@ -10,10 +10,12 @@ use std::{
 };
 
 use nix::{
+    errno::Errno,
+    libc,
     mount::{MsFlags, mount},
     sched::{CloneFlags, unshare},
     sys::stat::{Mode, SFlag, mknod, umask},
-    unistd::{Gid, Uid, chdir, chroot, mkdir, setgid, setgroups, setuid},
+    unistd::{chdir, chroot, mkdir},
 };
 
 use crate::files;
@@ -94,8 +96,11 @@ impl Layout {
         }
         // Unlike `pivot_root` this also forbids user namespaces, in which git would have capabilities again.
         chroot(c".")?;
-        setgroups(&[])?;
-        setgid(Gid::from_raw(GIT_ID))?;
-        setuid(Uid::from_raw(GIT_ID))
+        // Not through the C library, which would have every thread of the parent do the same.
+        for (call, argument) in [(libc::SYS_setgroups, 0), (libc::SYS_setgid, GIT_ID), (libc::SYS_setuid, GIT_ID)] {
+            // SAFETY: only numbers go in; an empty list of groups is not read.
+            Errno::result(unsafe { libc::syscall(call, argument, 0_usize) })?;
+        }
+        Ok(())
     }
 }

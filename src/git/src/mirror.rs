@@ -1,6 +1,9 @@
 //! Mirrors of remote repositories: fetched once a machine, then read locally. Knows nothing of builds.
 
+mod lfs;
+mod logins;
 mod size;
+mod submodules;
 mod unused;
 
 use std::{
@@ -21,7 +24,7 @@ use crate::{
     leftovers, packs,
     sources::{GitSettings, Remote, Sources},
 };
-use swell_model::{digest::Digest, pipeline::Transport, repository::CommitId, units::ByteSize};
+use swell_model::{digest::Digest, interfaces::SecretSource, pipeline::Transport, repository::CommitId, units::ByteSize};
 
 /// Time to list a repository's refs, which is done often and for many repositories.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,14 +43,21 @@ struct Turns {
 }
 
 /// The mirrors of one machine, below one folder. Cheap to clone.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Mirrors {
     root: PathBuf,
     git: Git,
     sources: Arc<Sources>,
+    secrets: Option<Arc<dyn SecretSource>>,
     size_max: ByteSize,
     /// As many entries as there are repositories.
     turns: Arc<Mutex<HashMap<String, Turns>>>,
+}
+
+impl std::fmt::Debug for Mirrors {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Mirrors").field("root", &self.root).field("sources", &self.sources).finish_non_exhaustive()
+    }
 }
 
 /// Refs of a remote repository, as `git ls-remote` lists them.
@@ -82,7 +92,7 @@ impl Mirrors {
     pub async fn open(root: impl Into<PathBuf>) -> Result<Self, GitError> {
         let git = Git::with_config_in(&root.into()).await?;
         let size_max = GitSettings::default().mirror_size_max;
-        Ok(Self { root: git.folder().to_owned(), git, sources: Arc::default(), size_max, turns: Arc::default() })
+        Ok(Self { root: git.folder().to_owned(), git, sources: Arc::default(), secrets: None, size_max, turns: Arc::default() })
     }
 
     /// Follows the operator's settings instead of the defaults, and reads the credentials that they name. Errors: `Settings`; the disk.
@@ -122,11 +132,16 @@ impl Mirrors {
         Ok(mirror)
     }
 
-    /// What the repository at `url` has now, without fetching it: for polling. Errors: as of [`Mirror::fetch`].
+    /// What the repository at `url` has now, without fetching it. Errors: as of [`Mirror::fetch`].
     pub async fn ls_remote(&self, url: &str) -> Result<RemoteRefs, GitError> {
+        self.ls_remote_with(url, &["refs/tags/*"]).await
+    }
+
+    /// The same for its branches, and the refs that match one of `patterns`.
+    pub async fn ls_remote_with(&self, url: &str, patterns: &[&str]) -> Result<RemoteRefs, GitError> {
         let listing = self.sources.remote(url)?.reach(self.git.command("listing its refs").args(["ls-remote", "--symref"]));
         let listing =
-            listing.args(["HEAD", "refs/heads/*", "refs/tags/*"]).timeout(LISTING_TIMEOUT).stdout_bytes_max(LISTING_BYTES_MAX);
+            listing.args(["HEAD", "refs/heads/*"]).args(patterns).timeout(LISTING_TIMEOUT).stdout_bytes_max(LISTING_BYTES_MAX);
         Ok(parse_listing(&String::from_utf8_lossy(&ask_remote(listing, url, "listing its refs").await?)))
     }
 }
@@ -137,7 +152,7 @@ fn parse_listing(listing: &str) -> RemoteRefs {
     for line in listing.lines() {
         let Some((left, name)) = line.split_once('\t') else { continue };
         if let Some(branch) = left.strip_prefix("ref: ") {
-            found.head = Some(branch.to_owned());
+            found.head = if name == "HEAD" { Some(branch.to_owned()) } else { found.head };
         } else if let Ok(id) = left.parse::<CommitId>() {
             match (name.strip_suffix("^{}"), found.refs.last_mut()) {
                 (Some(tag), Some(last)) if last.0 == tag => last.1 = id,
@@ -309,8 +324,13 @@ impl Mirror {
         self.read_file(commit, path, bytes_max).await
     }
 
+    /// The files of the commits that were fetched.
+    pub fn commit_files(&self) -> CommitFiles {
+        CommitFiles { git: self.git.clone(), git_dir: self.git_dir.clone(), name: self.url() }
+    }
+
     async fn read_file(&self, commit: &CommitId, path: &str, bytes_max: usize) -> Result<Vec<u8>, GitError> {
-        let files = CommitFiles { git: self.git.clone(), git_dir: self.git_dir.clone(), name: self.url() };
+        let files = self.commit_files();
         let mut found = Err(GitError::PathNotFound { commit: commit.short().to_owned(), path: path.to_owned() });
         let keep = |_: &str, content: Option<&[u8]>| {
             found = content.map(<[u8]>::to_vec).ok_or_else(|| GitError::TooLarge { what: format!("`{path}`"), bytes_max });

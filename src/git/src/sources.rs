@@ -15,7 +15,7 @@ use crate::{
     files,
 };
 use swell_model::{
-    pipeline::{Address, Transport},
+    pipeline::{Address, OpenLogins, Transport},
     units::ByteSize,
 };
 
@@ -26,6 +26,13 @@ const SSH: &str = "ssh -F none -oBatchMode=yes -oConnectTimeout=15 -oStrictHostK
 /// Reads the one local repository that was named although another user owns it. Git passes no `-c` on to this process.
 const UPLOAD_PACK: &str =
     "--upload-pack=git -c safe.directory=\"$SWELL_SOURCE\" -c safe.directory=\"$SWELL_SOURCE/.git\" upload-pack";
+
+/// Answers `git-lfs` with the user and password in its environment.
+const CREDENTIAL_HELPER: &str = r#"!f() { printf 'username=%s\npassword=%s\n' "$SWELL_USER" "$SWELL_PASSWORD"; }; f"#;
+
+/// Places of the system's authorities, by distribution.
+const SYSTEM_AUTHORITIES: [&str; 4] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
 
 /// The user name that goes with a token; the common forges accept it.
 const TOKEN_USER: &str = "oauth2";
@@ -38,6 +45,8 @@ pub struct GitSettings {
     pub local_roots: Vec<String>,
     /// Addresses below which a source may be plain http.
     pub http_roots: Vec<String>,
+    /// PEM file of the site's own authorities, trusted beside those of the system.
+    pub ca_file: Option<PathBuf>,
     /// The most disk space of one mirror.
     pub mirror_size_max: ByteSize,
     #[serde(rename = "credential")]
@@ -46,7 +55,13 @@ pub struct GitSettings {
 
 impl Default for GitSettings {
     fn default() -> Self {
-        Self { local_roots: Vec::new(), http_roots: Vec::new(), mirror_size_max: ByteSize(10 << 30), credentials: Vec::new() }
+        Self {
+            local_roots: Vec::new(),
+            http_roots: Vec::new(),
+            ca_file: None,
+            mirror_size_max: ByteSize(10 << 30),
+            credentials: Vec::new(),
+        }
     }
 }
 
@@ -69,14 +84,16 @@ enum Access {
     Anonymous,
     /// The local root that it lies in. All of it is granted, so that no link within it decides what is.
     Root(PathBuf),
-    /// User and password, encoded for basic authentication.
-    Password(String),
-    /// The same for a server of this cluster, which is reached without a proxy.
+    Password {
+        user: String,
+        password: String,
+    },
+    /// The password for a server of this cluster, which is reached without a proxy.
     Cluster(String),
-    /// Copies that git's user can read.
+    /// Contents of the files for ssh.
     Key {
-        key: PathBuf,
-        known_hosts: Option<PathBuf>,
+        key: Vec<u8>,
+        known_hosts: Vec<u8>,
     },
 }
 
@@ -93,13 +110,18 @@ pub(crate) struct Remote {
     /// Tells credentials apart, and is no secret: what one has fetched, another must not find.
     pub identity: String,
     access: Access,
+    /// The file of trusted authorities, where the site has its own.
+    authorities: Option<PathBuf>,
 }
 
 /// The checked settings, with their secrets read.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Sources {
     roots: Vec<Address>,
     credentials: Vec<Remote>,
+    /// Credentials of one pipeline.
+    logins: Vec<Remote>,
+    authorities: Option<PathBuf>,
 }
 
 impl Sources {
@@ -113,28 +135,51 @@ impl Sources {
         for root in &settings.http_roots {
             sources.roots.push(prefix(root, &[Transport::Http], "http://git.internal").map_err(wrong("http_roots"))?);
         }
-        let copies = git.folder().join(".keys");
-        swell_system::removal::remove_tree(&copies).map_err(GitError::io("remove", &copies))?;
-        for (number, given) in settings.credentials.iter().enumerate() {
-            sources.credentials.push(credential(given, git, &copies.join(number.to_string())).map_err(wrong("credential"))?);
+        for given in &settings.credentials {
+            sources.credentials.push(credential(given).map_err(wrong("credential"))?);
         }
+        sources.authorities =
+            settings.ca_file.as_deref().map(|site| authorities(site, git)).transpose().map_err(wrong("ca_file"))?;
         Ok(sources)
+    }
+
+    pub fn with_logins(&self, opened: OpenLogins) -> Result<Self, GitError> {
+        let mut logins = Vec::new();
+        for (login, value) in opened {
+            let known_hosts: String = login.host_keys.iter().map(|key| format!("* {key}\n")).collect();
+            let origin = format!("secret {}", login.secret);
+            logins.push(Remote::private(
+                login.address.parse()?,
+                &origin,
+                login.user.as_deref(),
+                value.0,
+                known_hosts.into_bytes(),
+            ));
+        }
+        Ok(Self { logins, ..self.clone() })
+    }
+
+    pub fn anonymous(&self) -> Self {
+        Self { roots: self.roots.clone(), authorities: self.authorities.clone(), ..Self::default() }
     }
 
     /// Decides by the text of `url` alone, so that a refusal does not tell what exists. The credential with the longest prefix applies.
     pub fn remote(&self, url: &str) -> Result<Remote, GitError> {
         let address: Address = url.parse()?;
         let root = self.roots.iter().find(|root| address.is_below(root));
-        let credentials = self.credentials.iter().filter(|credential| address.is_below(&credential.address));
-        let credential = credentials.max_by_key(|credential| credential.address.as_str().len());
+        let credential = [&self.logins, &self.credentials].into_iter().find_map(|credentials| {
+            let above = credentials.iter().filter(|credential| address.is_below(&credential.address));
+            above.max_by_key(|credential| credential.address.as_str().len())
+        });
+        let authorities = self.authorities.clone();
         let access = match (address.transport(), root, credential) {
             (Transport::File, None, _) => return Err(GitError::NotAllowed { url: url.to_owned(), key: "local_roots" }),
             (Transport::Http, None, _) => return Err(GitError::NotAllowed { url: url.to_owned(), key: "http_roots" }),
             (Transport::File, Some(root), _) => Access::Root(root.as_str().into()),
-            (.., Some(credential)) => return Ok(Remote { address, ..credential.clone() }),
+            (.., Some(credential)) => return Ok(Remote { address, authorities, ..credential.clone() }),
             (.., None) => Access::Anonymous,
         };
-        Ok(Remote { address, identity: String::new(), access })
+        Ok(Remote { address, identity: String::new(), access, authorities })
     }
 }
 
@@ -155,69 +200,123 @@ fn local_root(text: &str, git: &Git) -> Result<Address, String> {
     Ok(root)
 }
 
-/// Reads a credential. Files for ssh are copied into the folder `copies`.
-fn credential(given: &CredentialSettings, git: &Git, copies: &Path) -> Result<Remote, String> {
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    std::fs::read(path).map_err(|error| format!("failed to read {}: {error}", path.display()))
+}
+
+/// Writes the site's authorities and the system's into one file, since git takes only one.
+fn authorities(site: &Path, git: &Git) -> Result<PathBuf, String> {
+    let own = read(site)?;
+    let text = String::from_utf8_lossy(&own).into_owned();
+    if !text.contains("-----BEGIN CERTIFICATE-----") || text.contains("PRIVATE KEY") {
+        return Err(format!("{} must hold certificates in PEM, and no key", site.display()));
+    }
+    let named = ["GIT_SSL_CAINFO", "SSL_CERT_FILE"].into_iter().filter_map(std::env::var_os);
+    let system = named.chain(SYSTEM_AUTHORITIES.map(std::ffi::OsString::from)).find_map(|path| std::fs::read(path).ok());
+    let path = git.folder().join("authorities.pem");
+    let written = files::publish(&path, &[own, system.unwrap_or_default()].join(&b'\n'), 0o644);
+    written.map_err(|error| format!("failed to write {}: {error}", path.display()))?;
+    Ok(path)
+}
+
+fn credential(given: &CredentialSettings) -> Result<Remote, String> {
     let address = prefix(&given.prefix, &[Transport::Https, Transport::Ssh, Transport::Http], "https://host/team")?;
-    let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| format!("failed to read {}: {error}", path.display()));
-    let copy = |path: &Path, name: &str| -> Result<PathBuf, String> {
-        let (text, copy) = (read(path)?, copies.join(name));
-        let written = std::fs::create_dir_all(copies).and_then(|()| files::publish(&copy, text.as_bytes(), 0o600));
-        written.map_err(GitError::io("write", &copy)).and_then(|()| git.hand_over(&copy)).map_err(|error| error.to_string())?;
-        Ok(copy)
-    };
-    let user = given.user.as_deref().unwrap_or(TOKEN_USER);
-    let access = match address.transport() {
-        Transport::Ssh if given.user.is_some() => {
-            return Err(format!("{address} takes no `user`; write `USER@HOST` in addresses"));
-        }
-        Transport::Ssh => {
-            let known_hosts = given.known_hosts.as_deref().map(|path| copy(path, "known_hosts")).transpose()?;
-            Access::Key { key: copy(&given.file, "key")?, known_hosts }
-        }
-        _ if given.known_hosts.is_some() => return Err(format!("{address} is not ssh; remove `known_hosts`")),
-        _ => Access::Password(BASE64.encode(format!("{user}:{}", read(&given.file)?.trim()))),
-    };
-    Ok(Remote { address, identity: format!("{user} {}", given.file.display()), access })
+    let is_ssh = address.transport() == Transport::Ssh;
+    if is_ssh && given.user.is_some() {
+        return Err(format!("{address} takes no `user`; write `USER@HOST` in addresses"));
+    }
+    if !is_ssh && given.known_hosts.is_some() {
+        return Err(format!("{address} is not ssh; remove `known_hosts`"));
+    }
+    let known_hosts = given.known_hosts.as_deref().map(read).transpose()?.unwrap_or_default();
+    let origin = format!("file {}", given.file.display());
+    Ok(Remote::private(address, &origin, given.user.as_deref(), read(&given.file)?, known_hosts))
 }
 
 impl Remote {
     /// A repository that a server of this cluster hosts. Its address is the operator's, not a developer's.
     pub fn of_cluster(url: &str, token: &str) -> Result<Self, GitError> {
-        let access = Access::Cluster(BASE64.encode(format!("{TOKEN_USER}:{token}")));
-        Ok(Self { address: url.parse()?, identity: "cluster".to_owned(), access })
+        Ok(Self {
+            address: url.parse()?,
+            identity: "cluster".to_owned(),
+            access: Access::Cluster(token.to_owned()),
+            authorities: None,
+        })
+    }
+
+    /// The sources below `address`, with a `secret` that came from `origin`.
+    fn private(address: Address, origin: &str, user: Option<&str>, secret: Vec<u8>, known_hosts: Vec<u8>) -> Self {
+        let user = user.unwrap_or(TOKEN_USER);
+        let access = match address.transport() {
+            Transport::Ssh => Access::Key { key: secret, known_hosts },
+            _ => Access::Password { user: user.to_owned(), password: String::from_utf8_lossy(&secret).trim().to_owned() },
+        };
+        Self { address, identity: format!("{user} {origin}"), access, authorities: None }
     }
 
     /// Ends the options of a `fetch` or `ls-remote` with the address, and grants it what it needs to get there. Secrets go into its
     /// environment, which other users cannot read.
-    pub fn reach(&self, command: Invocation) -> Invocation {
-        let mut command = command.over(self.address.transport()).envs([("GIT_SSH_COMMAND", SSH)]);
+    pub fn reach(&self, mut command: Invocation) -> Invocation {
+        let header = |user: &str, password: &str| {
+            ("http.extraHeader", format!("Authorization: Basic {}", BASE64.encode(format!("{user}:{password}"))))
+        };
         let mut config = Vec::new();
         match &self.access {
-            Access::Anonymous => {}
-            Access::Root(root) => {
-                let source = self.address.as_str().trim_end_matches('/');
-                command = command.reading(root).args([UPLOAD_PACK]).envs([("SWELL_SOURCE", source)]);
+            Access::Anonymous | Access::Key { .. } => {}
+            Access::Root(_) => {
+                command = command.args([UPLOAD_PACK]).envs([("SWELL_SOURCE", self.address.as_str().trim_end_matches('/'))])
             }
-            Access::Password(basic) | Access::Cluster(basic) => {
-                config.push(("http.extraHeader", format!("Authorization: Basic {basic}")))
-            }
-            Access::Key { key, known_hosts } => {
-                command = command.reading(key).envs([("SWELL_KEY", key)]);
-                if let Some(known_hosts) = known_hosts {
-                    command = command.reading(known_hosts).envs([("SWELL_KNOWN_HOSTS", known_hosts)]);
-                }
-            }
+            Access::Password { user, password } => config.push(header(user, password)),
+            Access::Cluster(password) => config.extend([header(TOKEN_USER, password), ("http.proxy", String::new())]),
         }
         // A redirect would lead the password, or plain http, beyond the prefix that it is allowed for.
         if !config.is_empty() || self.address.transport() == Transport::Http {
             config.push(("http.followRedirects", "false".to_owned()));
         }
-        if matches!(self.access, Access::Cluster(_)) {
-            config.push(("http.proxy", String::new()));
+        self.grant(command, &config).args(["--", self.address.as_str()])
+    }
+
+    /// Makes this the `origin` of `git-lfs`, whatever the commit's `.lfsconfig` says.
+    pub fn reach_lfs(&self, mut command: Invocation, is_lfs_url: bool) -> Invocation {
+        let (address, transport) = (self.address.as_str().trim_end_matches('/'), self.address.transport());
+        let url = match transport {
+            Transport::File => format!("file://{address}"),
+            Transport::Https | Transport::Http if !is_lfs_url => format!("{}.git/info/lfs", address.trim_end_matches(".git")),
+            _ => address.to_owned(),
+        };
+        // Not a header: the server names further hosts to download from, which must not get the password.
+        let helper = format!("credential.{}://{}.helper", transport.name(), self.address.host());
+        let access = format!("lfs.{url}.access");
+        let mut config =
+            vec![("remote.origin.url", url.clone()), ("lfs.url", url), ("lfs.ssh.automultiplex", "false".to_owned())];
+        match &self.access {
+            Access::Password { user, password } => {
+                config.extend([(helper.as_str(), CREDENTIAL_HELPER.to_owned()), (access.as_str(), "basic".to_owned())]);
+                command = command.envs([("SWELL_USER", user), ("SWELL_PASSWORD", password)]);
+            }
+            // It copies from beside alternates, whereas its transport for files refuses a repository of another user.
+            Access::Root(_) => {
+                command =
+                    command.envs([("GIT_ALTERNATE_OBJECT_DIRECTORIES", format!("{address}/objects:{address}/.git/objects"))]);
+            }
+            Access::Anonymous | Access::Cluster(_) | Access::Key { .. } => {}
+        }
+        self.grant(command, &config)
+    }
+
+    fn grant(&self, command: Invocation, config: &[(&str, String)]) -> Invocation {
+        let command = command.over(self.address.transport()).envs([("GIT_SSH_COMMAND", SSH)]);
+        let mut command = match &self.access {
+            Access::Root(root) => command.reading(root),
+            Access::Key { key, known_hosts } => command.key("SWELL_KEY", key).key("SWELL_KNOWN_HOSTS", known_hosts),
+            _ => command,
+        };
+        if let Some(authorities) = &self.authorities {
+            command = command.reading(authorities).envs([("GIT_SSL_CAINFO", authorities)]);
         }
         for (number, (key, value)) in config.iter().enumerate() {
             command = command.envs([(format!("GIT_CONFIG_KEY_{number}"), *key), (format!("GIT_CONFIG_VALUE_{number}"), value)]);
         }
-        command.envs([("GIT_CONFIG_COUNT", config.len().to_string())]).args(["--", self.address.as_str()])
+        command.envs([("GIT_CONFIG_COUNT", config.len().to_string())])
     }
 }

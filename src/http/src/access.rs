@@ -60,7 +60,7 @@ pub async fn guard(State(app): State<App>, matched: MatchedPath, request: Reques
         Err(exceeded) => return exceeded.answer(sender),
     };
     let Some(slot) = app.request_slots.enter(rule.class) else { return rule.class.busy(request.version()) };
-    if rule.needs == Needs::Nothing {
+    if matches!(rule.needs, Needs::Nothing | Needs::Signature) {
         // A stranger keeps no place by sending or reading slowly.
         return within(app.options.request_timeout, next.run(request)).await;
     }
@@ -99,7 +99,7 @@ async fn within(limit: Duration, answer: impl Future<Output = Response>) -> Resp
 
 async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Principal>, Problem> {
     let needed: &[Role] = match rule.needs {
-        Needs::Nothing => return Ok(None),
+        Needs::Nothing | Needs::Signature => return Ok(None),
         Needs::OneOf(roles) => roles,
         Needs::JoinToken | Needs::Certificate => &Role::JOINING,
         Needs::Git => {

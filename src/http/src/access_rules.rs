@@ -16,6 +16,8 @@ pub enum Needs {
     OneOf(&'static [Role]),
     /// A viewer's or runner's token to fetch, a developer's to push; git sends it as the password.
     Git,
+    /// The signature of a forge, which the endpoint verifies, since it covers the body.
+    Signature,
     /// The secret of a join token.
     JoinToken,
     /// The certificate of a machine, which may have expired.

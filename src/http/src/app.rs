@@ -16,7 +16,7 @@ use tokio::{runtime::Handle, sync::Semaphore};
 
 use super::{
     access_rules::Rules,
-    attempt_uploads::AttemptUploads,
+    attempt_uploads::{AttemptUploads, CacheUploads},
     caller::Caller,
     catch_up::CatchUp,
     denials::Denials,
@@ -26,13 +26,14 @@ use super::{
     problem::Problem,
     quotas::{Quota, Quotas},
     request_classes::{Limits, RequestSlots},
+    secrets::Secrets,
     server_list::ServerList,
     shared_event_tail::SharedEventTail,
     tls::ApiTls,
     token_uses::TokenUses,
     waits::Waits,
 };
-use swell_artifacts::store::ContentStore;
+use swell_artifacts::{image::RegistrySettings, store::ContentStore};
 use swell_model::{
     cluster::IdempotencyRecord,
     command::{Action, Outcome},
@@ -47,6 +48,8 @@ use swell_security::ServerIdentity;
 
 /// How many requests read the archive at the same time; the others wait in turn. Each may hold some dozens of MiB.
 const ARCHIVE_READS_MAX: usize = 4;
+/// How many large deliveries of forges are in memory at the same time.
+const LARGE_DELIVERIES_MAX: usize = 2;
 /// The log index of the state that was read.
 pub const APPLIED_HEADER: HeaderName = HeaderName::from_static("swell-applied");
 /// Set when the answer repeats that of an earlier request with the same `Idempotency-Key`.
@@ -63,6 +66,7 @@ pub struct Api {
     pub sessions: Arc<dyn SessionSink>,
     /// The logs of running builds.
     pub logs: Arc<dyn LogSource>,
+    pub secrets: Arc<Secrets>,
     /// The hosted repositories; none if this server hosts none.
     pub git: Option<HostedRepositories>,
     /// Resolves refs to commits.
@@ -85,6 +89,10 @@ pub struct Options {
     pub heartbeat: Duration,
     /// The largest artifact that may be uploaded, in bytes. 64 GiB.
     pub artifact_bytes_max: u64,
+    /// Registries from which images may be pulled.
+    pub registries: Vec<RegistrySettings>,
+    /// The most bytes of all caches of builds. Unless set, none is saved.
+    pub cache_bytes_max: u64,
     /// How many requests and connections there are at once.
     pub limits: Limits,
     /// The part of them that one principal may use. Unless set, all.
@@ -105,6 +113,8 @@ impl Default for Options {
             idle_timeout: Duration::from_secs(60),
             heartbeat: Duration::from_secs(10),
             artifact_bytes_max: swell_artifacts::pieces::CONTENT_BYTES_MAX,
+            cache_bytes_max: 0,
+            registries: Vec::new(),
             limits: Limits::default(),
             quota: Quota::default(),
             identity: None,
@@ -129,9 +139,11 @@ pub struct AppState {
     pub(super) events: SharedEventTail,
     pub(super) request_slots: Arc<RequestSlots>,
     pub(super) attempt_uploads: Arc<AttemptUploads>,
+    pub(super) cache_uploads: CacheUploads,
     pub(super) quotas: Arc<Quotas>,
     pub(super) server_list: Arc<ServerList>,
     pub(super) waits: Arc<Waits>,
+    pub(super) large_deliveries: Arc<Semaphore>,
     pub(super) log_relay: Arc<LogRelay>,
     /// Bounds how many requests read the archive at a time.
     pub(super) archive_reads: Arc<Semaphore>,
@@ -160,7 +172,8 @@ impl App {
         let log_relay = LogRelay::start(api.node.clone(), Arc::clone(&api.sessions));
         let denials = Arc::new(Denials::start(Arc::clone(&api.proposer)));
         let rules = Arc::new(rules);
-        let (waits, archive_reads) = (Arc::new(Waits::new()), Arc::new(Semaphore::new(ARCHIVE_READS_MAX)));
+        let (waits, archive_reads) =
+            (Arc::new(Waits::new(Arc::clone(&api.sessions))), Arc::new(Semaphore::new(ARCHIVE_READS_MAX)));
         let quotas = Arc::new(Quotas::new(api.options.quota, api.options.limits.clone()));
         Self(Arc::new(AppState {
             server_list: Arc::new(ServerList::new(api.node.clone())),
@@ -173,8 +186,10 @@ impl App {
             events,
             request_slots,
             attempt_uploads: Arc::default(),
+            cache_uploads: CacheUploads::default(),
             quotas,
             waits,
+            large_deliveries: Arc::new(Semaphore::new(LARGE_DELIVERIES_MAX)),
             log_relay,
             archive_reads,
         }))

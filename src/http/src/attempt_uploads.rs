@@ -28,3 +28,21 @@ impl AttemptUploads {
         digests.contains(&digest)
     }
 }
+
+/// The attempts whose uploads of caches are counted: many more than run at a time.
+const COUNTED_MAX: usize = 16_384;
+
+/// Bytes of caches that the newest attempts have uploaded.
+#[derive(Default)]
+pub struct CacheUploads(Mutex<BTreeMap<AttemptKey, u64>>);
+
+impl CacheUploads {
+    /// Counts an upload, and returns the attempt's sum.
+    pub fn add(&self, attempt: AttemptKey, bytes: u64) -> u64 {
+        let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if attempts.len() >= COUNTED_MAX && !attempts.contains_key(&attempt) {
+            attempts.pop_first();
+        }
+        *attempts.entry(attempt).and_modify(|sum| *sum += bytes).or_insert(bytes)
+    }
+}

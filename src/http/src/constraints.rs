@@ -5,7 +5,10 @@
 use serde_json::{Map, Value, json};
 
 use super::page::LIMIT_MAX;
-use swell_model::{build::BuildState, ids::NAME_BYTES_MAX, pipeline_file::FILE_BYTES_MAX, rollout::RolloutState};
+use swell_model::{
+    build::BuildState, ids::NAME_BYTES_MAX, image::IMAGE_NAME_BYTES_MAX, pipeline_file::FILE_BYTES_MAX, rollout::RolloutState,
+    trigger::Provider,
+};
 
 const NAME: &str = r"[a-z0-9](\.?[a-z0-9_-])*";
 /// Any such number fits 64 bits.
@@ -23,15 +26,23 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("releases", "id") | ("rollbacks", "to") | (_, "release") => pattern(&format!("{NAME}@{NUMBER}")),
         ("builds", "state") => states(&BuildState::ALL.map(BuildState::name)),
         ("rollouts", "state") => states(&RolloutState::ALL.map(RolloutState::name)),
+        ("forges", "provider") => json!({ "enum": Provider::ALL.map(Provider::name) }),
         ("artifacts", "prefix") => pattern("[0-9a-f]{0,63}"),
         ("events", "after") => pattern(&format!(r"{NUMBER}\.[0-9]{{1,9}}")),
         ("events", "subject") => pattern(&format!("{SUBJECT}(,{SUBJECT}){{0,31}}")),
-        (_, "name" | "to" | "pipeline" | "environment" | "service" | "target" | "hosted") => {
+        (
+            _,
+            "name" | "to" | "pipeline" | "environment" | "service" | "target" | "hosted" | "hook_secret" | "token_secret"
+            | "submodule_repo",
+        ) => {
             json!({ "pattern": format!("^{NAME}$"), "maxLength": NAME_BYTES_MAX })
         }
         (_, "digest" | "if_plan") => pattern("(sha256:)?[0-9a-fA-F]{64}"),
+        (_, "image" | "reference") => json!({ "pattern": "^[A-Za-z0-9][A-Za-z0-9._:/@-]*$", "maxLength": IMAGE_NAME_BYTES_MAX }),
         (_, "commit") => pattern("[0-9a-f]{40}([0-9a-f]{24})?"),
-        (_, "min_bake" | "age" | "history" | "retention_age" | "retention_history") => pattern("([0-9]{1,9}(ms|s|m|h|d)){1,5}"),
+        (_, "min_bake" | "poll" | "age" | "history" | "retention_age" | "retention_history") => {
+            pattern("([0-9]{1,9}(ms|s|m|h|d)){1,5}")
+        }
         (_, "max_first_wave") => pattern(r"([0-9]{1,9}|100%|[0-9]{1,2}(\.[0-9]{1,2})?%)"),
         _ => return None,
     })

@@ -75,8 +75,10 @@ impl SubjectFilter {
 fn subject(text: &str) -> Option<Subject> {
     match text.split_once('/')? {
         ("token", id) => Some(Subject::Token(id.parse().ok()?)),
+        ("secret", name) => Some(Subject::Secret(name.parse().ok()?)),
         ("build", id) => Some(Subject::Build(id.parse().ok()?)),
         ("rollout", id) => Some(Subject::Rollout(id.parse().ok()?)),
+        ("forge", name) => Some(Subject::Forge(name.parse().ok()?)),
         ("pipeline", name) => Some(Subject::Pipeline(name.parse().ok()?)),
         ("environment", name) => Some(Subject::Environment(name.parse().ok()?)),
         ("target", name) => Some(Subject::Target(name.parse().ok()?)),

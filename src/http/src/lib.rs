@@ -20,6 +20,8 @@
 //! - `waits`: what builds and rollouts wait for, and `memo`, which keeps expensive answers
 //! - `meters`, `metrics`, `metrics_text`: what this server measures of itself, and metrics for Prometheus
 //! - `webhooks`: notifications as signed requests to their receivers
+//! - `commit_statuses`: the states of builds, sent to forges
+//! - `secrets`, `vault`: sealing and opening secrets, and reading those that Vault keeps
 //! - `serve`, `tls`: the API on a socket, and its certificates
 //! - `server_list`: the addresses of the servers, which machines learn in their sessions
 
@@ -32,6 +34,7 @@ mod attempt_uploads;
 mod authentication;
 mod caller;
 mod catch_up;
+pub mod commit_statuses;
 mod connections;
 mod consistency;
 mod constraints;
@@ -55,11 +58,13 @@ mod quotas;
 mod request_classes;
 mod resources;
 mod routes;
+mod secrets;
 mod serve;
 mod server_list;
 mod shared_event_tail;
 mod tls;
 mod token_uses;
+pub mod vault;
 mod views;
 mod waits;
 pub mod webhooks;
@@ -70,6 +75,7 @@ pub use quotas::Quota;
 pub use request_classes::{Limits, Machine, RequestClass};
 
 pub use routes::{openapi, router, rules};
+pub use secrets::Secrets;
 pub use serve::serve;
 pub use tls::{ApiTls, CertificateError, CertificateFiles, GivenCertificate};
 

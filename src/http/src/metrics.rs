@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use super::{app::App, metrics_text::MetricsText, problem::Problem};
 use swell_model::{
-    build::{BuildCount, BuildState},
+    build::{
+        BuildCount, BuildState, Resources,
+        cache::{CacheResult, CacheTotals},
+        queue::QueueStatus,
+    },
     cluster::Cluster,
     fleet::connected,
     rollout::{OpenRollout, RolloutHead, RolloutState},
@@ -18,7 +22,7 @@ use swell_system::clock::unix_ms;
 
 /// All metrics, in the text format of Prometheus.
 pub async fn text(app: &App) -> Result<String, Problem> {
-    let node = app.node.clone();
+    let (node, waits) = (app.node.clone(), app.waits.clone());
     let mut out = app
         .read(move |view| {
             let mut out = MetricsText::default();
@@ -35,6 +39,7 @@ pub async fn text(app: &App) -> Result<String, Problem> {
                 out.line("swell_disk_bytes", Some(("what", what)), bytes as f64);
             }
             of_state(view, &mut out)?;
+            of_queue(&*waits.queue(view, &[])?, &mut out);
             Ok(out)
         })
         .await?;
@@ -50,6 +55,23 @@ pub async fn text(app: &App) -> Result<String, Problem> {
     of_servers(&app.node.survey().await?, &mut out);
     app.meters.write(&mut out);
     Ok(out.finish())
+}
+
+fn of_queue(QueueStatus { demand, runners, .. }: &QueueStatus, out: &mut MetricsText) {
+    out.one("swell_runners_ready", "gauge", "Runners that are connected and not drained.", runners.len() as f64);
+    out.one("swell_builds_demanding", "gauge", "Queued builds that would start if there were more runners.", demand.len() as f64);
+    let offered: Vec<Resources> = runners.iter().map(|capacity| capacity.runner.resources).collect();
+    let free: Vec<Resources> = runners.iter().map(|capacity| capacity.left).collect();
+    let mut write = |name: &str, help: &str, amount: fn(&Resources) -> f64| {
+        out.head(name, "gauge", help);
+        for (what, all) in [("offered", &offered), ("free", &free), ("demanded", demand)] {
+            out.line(name, Some(("what", what)), all.iter().fold(0.0, |sum, one| sum + amount(one)));
+        }
+    };
+    write("swell_build_cpus", "CPUs of ready runners, and of builds that wait for more.", |one| {
+        f64::from(one.cpu_millis) / 1000.0
+    });
+    write("swell_build_memory_bytes", "Memory of ready runners, and of builds that wait for more.", |one| one.memory.0 as f64);
 }
 
 fn of_servers(survey: &Survey, out: &mut MetricsText) {
@@ -79,6 +101,16 @@ fn of_state(view: &View, out: &mut MetricsText) -> Result<(), Problem> {
     out.one("swell_content_level", "gauge", "1 at the low water mark of the content store, 2 at the high one.", level);
     out.one("swell_targets", "gauge", "Targets in the fleet.", f64::from(cluster.target_count));
     out.one("swell_targets_connected", "gauge", "Targets whose agents are connected.", connected(view)?.len() as f64);
+
+    let caches = CacheTotals::load(view)?;
+    out.one("swell_caches", "gauge", "Caches of builds.", caches.count as f64);
+    out.one("swell_cache_bytes", "gauge", "Size of all caches, with shared chunks counted for each.", caches.bytes as f64);
+    out.head("swell_cache_lookups_total", "counter", "Caches that ended attempts asked for, by result.");
+    for result in CacheResult::ALL {
+        out.line("swell_cache_lookups_total", Some(("result", result.name())), caches.results[result as usize] as f64);
+    }
+    let help = "Builds that took the artifact of the same inputs.";
+    out.one("swell_builds_unchanged_total", "counter", help, caches.unchanged_builds as f64);
 
     out.head("swell_builds_open", "gauge", "Builds that have not ended, by state.");
     for state in BuildState::ALL.into_iter().filter(|state| !state.is_end()) {

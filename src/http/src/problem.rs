@@ -18,6 +18,7 @@ use swell_artifacts::store::StoreError;
 use swell_model::{
     interfaces::ProposeError,
     rejection::{Rejection, RuleError},
+    secret::SecretError,
     server::ServerRejection,
     tables::TablesError,
 };
@@ -164,7 +165,9 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         Rejection::Exists(_)
         | Rejection::TokenRevoked(_)
         | Rejection::Identity(_)
+        | Rejection::Secret(_)
         | Rejection::Illegal { .. }
+        | Rejection::RunnerInUse(_)
         | Rejection::StaleEpoch { .. }
         | Rejection::Server(_)
         | Rejection::StaleAttempt(..)
@@ -233,6 +236,16 @@ impl From<ProposeError> for Problem {
     }
 }
 
+impl From<SecretError> for Problem {
+    fn from(error: SecretError) -> Self {
+        if let SecretError::Refused(rejection) = error {
+            return rejection.into();
+        }
+        let hint = "retry in a moment; `swell secret history` shows where the value is kept";
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "secret_unavailable", error.to_string(), hint).retryable()
+    }
+}
+
 impl From<TablesError> for Problem {
     fn from(error: TablesError) -> Self {
         match error {
@@ -271,9 +284,11 @@ impl From<ResolveError> for Problem {
                     "use an https or ssh address without credentials, or push to a hosted repository: `swell repo create NAME`";
                 (StatusCode::UNPROCESSABLE_ENTITY, "source_refused", hint.to_owned())
             }
-            ResolveError::Remote(_) => {
-                (StatusCode::BAD_GATEWAY, "repository_unreachable", "check the address of the repository".to_owned())
-            }
+            ResolveError::Remote(_) => (
+                StatusCode::BAD_GATEWAY,
+                "repository_unreachable",
+                "check the address of the repository, and the pipeline's login".to_owned(),
+            ),
             _ => return Problem::internal(error),
         };
         Problem::new(status, code, error.to_string(), hint).retryable_if(error.retryable())

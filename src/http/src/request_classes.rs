@@ -39,6 +39,8 @@ pub enum RequestClass {
     Transfer,
     /// Joins and renewals, which a whole fleet may ask for at once after an outage.
     Certificates,
+    /// Deliveries of forges, whose senders are known only once the body is read.
+    Hook,
     /// Output of failed instances, which all targets of a wave may send at once.
     Output,
 }
@@ -54,7 +56,7 @@ impl RequestClass {
     /// When a client that finds the class full should come back, in seconds. Clients add jitter.
     fn retry_after_s(self) -> u16 {
         match self {
-            RequestClass::Change | RequestClass::Read | RequestClass::Certificates => 1,
+            RequestClass::Change | RequestClass::Read | RequestClass::Certificates | RequestClass::Hook => 1,
             RequestClass::Agents
             | RequestClass::Gateways
             | RequestClass::Runners
@@ -76,6 +78,7 @@ impl RequestClass {
             RequestClass::Content => "downloads",
             RequestClass::Transfer => "uploads",
             RequestClass::Certificates => "joins and renewals",
+            RequestClass::Hook => "deliveries of forges",
             RequestClass::Output => "uploads of output",
         }
     }
@@ -130,6 +133,9 @@ pub struct Machine {
     /// All of its memory, in bytes.
     pub memory: u64,
 }
+
+/// Deliveries of forges under way. Their descriptors are among those that a server keeps for other files.
+const HOOKS: usize = 128;
 
 /// Half of a fleet of 50,000: what a server has when one of three is lost, and some more.
 const AGENTS_WANTED: usize = 25_600;
@@ -199,6 +205,7 @@ impl Limits {
             RequestClass::Content => self.contents,
             RequestClass::Transfer => self.transfers,
             RequestClass::Certificates => self.certificates,
+            RequestClass::Hook => HOOKS,
             RequestClass::Output => self.outputs,
         }
     }
@@ -222,8 +229,8 @@ pub struct RequestSlots([Arc<Semaphore>; RequestClass::COUNT]);
 impl RequestSlots {
     /// All places are free.
     pub fn new(limits: &Limits) -> Self {
-        use RequestClass::{Agents, Certificates, Change, Content, Gateways, Output, Read, Runners, Transfer, Watch};
-        let classes = [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, Certificates, Output];
+        use RequestClass::{Agents, Certificates, Change, Content, Gateways, Hook, Output, Read, Runners, Transfer, Watch};
+        let classes = [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, Certificates, Hook, Output];
         Self(classes.map(|class| Arc::new(Semaphore::new(limits.of(class)))))
     }
 

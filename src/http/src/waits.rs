@@ -1,14 +1,24 @@
 //! What builds and rollouts wait for. Working that out reads the whole queue, or every target that is left, so it is done once for all who
 //! ask. Knows nothing of how waits are shown.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{memo::Memo, problem::Problem};
 use swell_model::{
     actor_failure::{ActorFailure, actor_failure_key},
-    build::{Build, BuildState, queue::queue_waits, schedule::BuildWait},
+    build::{
+        Build, BuildState,
+        queue::{QueueStatus, queue_status},
+        schedule::BuildWait,
+    },
     event::Subject,
     ids::{BuildId, RolloutId},
+    interfaces::SessionSink,
     rollout::{
         Rollout, RolloutHead, Stage, WaitReason,
         decide::{Conditions, next},
@@ -24,9 +34,10 @@ const LISTED_FOR: Duration = Duration::from_secs(5);
 const ROLLOUTS_MAX: usize = 1024;
 
 /// What builds and rollouts wait for that this server's clients asked about lately.
-#[derive(Debug)]
 pub struct Waits {
-    queue: Memo<(), BTreeMap<BuildId, BuildWait>>,
+    sessions: Arc<dyn SessionSink>,
+    /// By a hash of the connected runners, which come and go without a change of state.
+    queue: Memo<u64, QueueStatus>,
     rollouts: Memo<RolloutId, StageWait>,
 }
 
@@ -47,8 +58,19 @@ struct StageWait {
 
 impl Waits {
     /// Nothing was asked yet.
-    pub fn new() -> Self {
-        Self { queue: Memo::new(1), rollouts: Memo::new(ROLLOUTS_MAX) }
+    pub fn new(sessions: Arc<dyn SessionSink>) -> Self {
+        Self { sessions, queue: Memo::new(1), rollouts: Memo::new(ROLLOUTS_MAX) }
+    }
+
+    /// The status of the queue, recent enough to know the builds `queued`. Blocking.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn queue(&self, view: &View, queued: &[BuildId]) -> Result<Arc<QueueStatus>, TablesError> {
+        let connected = self.sessions.available_runners();
+        let runners = BuildHasherDefault::<DefaultHasher>::new().hash_one(&connected);
+        let knows_all = |status: &QueueStatus| queued.iter().all(|build| status.waits.contains_key(build));
+        self.queue.get(runners, view.applied(), Duration::ZERO, knows_all, || queue_status(view, &connected))
     }
 
     /// What the queued ones of `builds` wait for. Blocking.
@@ -61,9 +83,8 @@ impl Waits {
         if queued.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let knows_all = |waits: &BTreeMap<BuildId, BuildWait>| queued.iter().all(|build| waits.contains_key(build));
-        let waits = self.queue.get((), view.applied(), Duration::ZERO, knows_all, || queue_waits(view))?;
-        Ok(queued.into_iter().filter_map(|build| Some((build, waits.get(&build)?.clone()))).collect())
+        let status = self.queue(view, &queued)?;
+        Ok(queued.into_iter().filter_map(|build| Some((build, status.waits.get(&build)?.clone()))).collect())
     }
 
     /// What `rollout` waits for; nothing after its end. Blocking.

@@ -11,11 +11,11 @@ use serde_json::json;
 
 use super::views::event::EventView;
 use swell_model::{
-    digest::Digest,
     ids::ReceiverName,
     interfaces::NotificationReceiver,
     notification::{Notification, Topic},
 };
+use swell_security::hook_signatures::hmac_sha256;
 use swell_system::{clock::unix_ms, error_chain};
 
 /// Each receiver reads the event log for itself.
@@ -124,23 +124,17 @@ fn payload(notification: &Notification) -> String {
     json!({ "type": notification.topic, "timestamp": at, "data": { "count": notification.count, "events": events } }).to_string()
 }
 
-/// A secret, padded with zeros as HMAC uses it.
-struct SigningKey([u8; SECRET_BYTES_MAX]);
+/// The decoded bytes of a secret.
+struct SigningKey(Vec<u8>);
 
 impl SigningKey {
     fn parse(text: &str) -> Option<Self> {
-        let secret =
-            STANDARD.decode(text.trim().strip_prefix("whsec_")?).ok().filter(|secret| secret.len() >= SECRET_BYTES_MIN)?;
-        let mut padded = [0; SECRET_BYTES_MAX];
-        padded.get_mut(..secret.len())?.copy_from_slice(&secret);
-        Some(Self(padded))
+        let secret = STANDARD.decode(text.trim().strip_prefix("whsec_")?).ok()?;
+        (SECRET_BYTES_MIN..=SECRET_BYTES_MAX).contains(&secret.len()).then_some(Self(secret))
     }
 
-    /// HMAC-SHA256 (RFC 2104) of id, time and body.
     fn sign(&self, id: &str, at_secs: u64, body: &str) -> String {
-        let hash = |pad: u8, message: &[u8]| Digest::of(&[&self.0.map(|byte| byte ^ pad)[..], message].concat()).0;
-        let inner = hash(0x36, format!("{id}.{at_secs}.{body}").as_bytes());
-        format!("v1,{}", STANDARD.encode(hash(0x5c, &inner)))
+        format!("v1,{}", STANDARD.encode(hmac_sha256(&self.0, &[format!("{id}.{at_secs}.{body}").as_bytes()])))
     }
 }
 

@@ -10,7 +10,8 @@ use crate::{
     digest::Digest,
     event::EventSeq,
     fleet::{connected_to, lost},
-    release::{Artifact, ArtifactUse},
+    image::StoredImage,
+    release::{Artifact, ArtifactUse, Release},
     repository::Bundle,
     server::Servers,
     tables::{Key, ReadTables, Record, Scan, Table, TablesError},
@@ -105,7 +106,7 @@ pub fn has_fleet_reported<T: ReadTables>(tables: &T) -> Result<bool, TablesError
     Ok(known.len() >= u64::from(Cluster::load(tables)?.target_count))
 }
 
-/// The content without which a cluster cannot go on: bundles of hosted repositories, segments of the archive, and the artifacts that run or
+/// The content without which a cluster cannot go on: bundles of hosted repositories, images, segments of the archive, and the artifacts that run or
 /// could be rolled back to. The caller adds the segments that other segments list.
 pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, TablesError> {
     let mut needed = BTreeSet::new();
@@ -116,6 +117,10 @@ pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, 
             content.extend([artifact.digest, artifact.manifest]);
         }
     })?;
+    tables.for_each(Scan::all(), |release: Release| {
+        content.extend(release.provenance.filter(|_| needed.contains(&release.artifact)));
+    })?;
+    tables.for_each(Scan::all(), |stored: StoredImage| content.extend(stored.image.layers.iter().map(|layer| layer.digest)))?;
     tables.for_each(Scan::all(), |bundle: Bundle| content.extend([bundle.digest]))?;
     tables.for_each(Scan::all(), |segment: ArchiveSegment| content.extend([segment.summary.digest]))?;
     Ok(content)

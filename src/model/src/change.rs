@@ -11,6 +11,7 @@ use crate::{
     fleet::{
         Environment, EnvironmentMembers, LostTargets, PortLeases, Presence, RegisteredGateway, Target, observation::Observation,
     },
+    ids::PipelineName,
     pipeline::{ConsideredRef, Pipeline},
     release::{Artifact, Release, Uses},
     repository::{Bundle, Ref, Repository},
@@ -27,6 +28,8 @@ pub enum Change {
     Bundle(Arc<Bundle>),
     Pipeline(Arc<Pipeline>),
     ConsideredRef(Arc<ConsideredRef>),
+    /// The trigger of this pipeline changed, or it has a commit status to send.
+    Trigger(PipelineName),
     Build(Arc<Build>),
     OpenBuild(Arc<OpenBuild>),
     Artifact(Arc<Artifact>),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     archive::{ArchiveEntry, SealedEntry, SegmentSummary},
-    build::{AttemptEnd, Cause, PhaseRecord, Resources},
+    build::{AttemptEnd, Cause, PhaseRecord, Resources, cache::CacheAction, messages::RunnerInfo},
     clock::MonotonicTime,
     digest::Digest,
     event::{EventSeq, Subject},
@@ -17,6 +17,7 @@ use crate::{
     ids::{
         BuildId, EnvironmentName, Epoch, GatewayId, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName,
     },
+    image::ImageAction,
     notification::NotificationCursor,
     pipeline::{PipelineEdit, Retention, SkipReason, Source},
     pipeline_file::PipelineFile,
@@ -24,8 +25,10 @@ use crate::{
     rejection::Rejection,
     repository::{BundleRange, CommitId, RefUpdate},
     rollout::{Evidence, Gate, Purpose, Verdict, plan::Plan, plan_input::PlanBasis},
+    secret::SecretAction,
     server::ServerAction,
     token::TokenAction,
+    trigger::TriggerAction,
     units::{ByteSize, Millis, Timestamp},
 };
 
@@ -79,10 +82,14 @@ pub enum Action {
     Server(ServerAction),
     Token(TokenAction),
     Identity(IdentityAction),
+    Secret(SecretAction),
     Repository(RepositoryAction),
     Pipeline(PipelineAction),
+    Trigger(TriggerAction),
     Build(BuildAction),
+    Cache(CacheAction),
     Artifact(ArtifactAction),
+    Image(ImageAction),
     Archive(ArchiveAction),
     Environment(EnvironmentAction),
     /// Targets and runners.
@@ -212,6 +219,8 @@ pub struct StoredArtifact {
     pub manifest: Digest,
     /// Manifest that state has for the artifact, where the content store has lost it. The new one takes its place.
     pub lost_manifest: Option<Digest>,
+    /// Its signed provenance, which a server sets. None where it was built elsewhere.
+    pub provenance: Option<Digest>,
 }
 
 /// Actions on builds. Those with an attempt are proposed by its runner, and rejected unless it is the live attempt.
@@ -252,6 +261,8 @@ pub enum BuildAction {
     },
     /// Records that a phase began or ended. Rejected before the attempt is acknowledged.
     RecordPhase { build: BuildId, attempt: u32, phase: PhaseRecord },
+    /// Records the findings of the live attempt, in place of earlier ones.
+    RecordFacts { build: BuildId, attempt: u32, facts: Box<crate::build::facts::AttemptFacts> },
     /// Ends the build with its artifact, makes the release (`build.succeeded`, `release.created`) and creates the rollouts that start
     /// automatically. Ends a build as canceled if that was asked before. Rejected before the upload.
     Succeed {
@@ -393,7 +404,11 @@ pub enum FleetAction {
         targets: Vec<TargetReports>,
     },
     /// Adds a runner, or changes the resources that it offers: `runner.registered`. Proposed by the runner's server.
-    RegisterRunner { name: RunnerName, resources: Resources },
+    RegisterRunner { name: RunnerName, info: RunnerInfo },
+    /// Replaces the labels of a runner, drains it, or ends its drain: `runner.edited` for each. Proposed by admins.
+    EditRunner { name: RunnerName, labels: Option<BTreeMap<String, String>>, is_drained: Option<bool> },
+    /// Forgets a runner: `runner.removed`. Proposed by admins, and by the scheduler for one that left its pool. Rejected while it has attempts.
+    RemoveRunner { name: RunnerName },
     /// Has every server wait for a gateway before instances drain. No event. Proposed by its server before that sends it routes.
     RegisterGateway { id: GatewayId, name: String },
     /// Ends that for gateways that have had no session for their grace. No event. Proposed by the leader.
@@ -485,10 +500,14 @@ into_action!(
     ServerAction => Server,
     TokenAction => Token,
     IdentityAction => Identity,
+    SecretAction => Secret,
     RepositoryAction => Repository,
     PipelineAction => Pipeline,
+    TriggerAction => Trigger,
     BuildAction => Build,
+    CacheAction => Cache,
     ArtifactAction => Artifact,
+    ImageAction => Image,
     ArchiveAction => Archive,
     EnvironmentAction => Environment,
     FleetAction => Fleet,

@@ -44,10 +44,10 @@ pub struct Event {
 }
 
 impl Event {
-    /// Whether the audit lists it: what people did, changes of tokens, and denials. Stores keep an index of these.
+    /// Whether the audit lists it: what people did, changes of tokens, uses of secrets, and denials. Stores keep an index of these.
     pub fn is_audited(&self) -> bool {
         self.principal.role.is_person()
-            || matches!(self.subject, Subject::Token(_))
+            || matches!(self.subject, Subject::Token(_) | Subject::Secret(_))
             || matches!(self.kind, EventKind::AccessDenied | EventKind::ServerJoined)
     }
 

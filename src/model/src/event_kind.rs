@@ -95,6 +95,15 @@ names! {
     /// The token got another expiry; its secret stays.
     TokenRenewed => "token.renewed",
     TokenRevoked => "token.revoked",
+    SecretVersionAdded => "secret.version-added",
+    SecretVersionRevoked => "secret.version-revoked",
+    /// A value got another scope.
+    SecretEdited => "secret.edited",
+    SecretRemoved => "secret.removed",
+    /// A person, a build or a server got a value.
+    SecretRead => "secret.read",
+    /// The targets of an environment may fetch a version while they run a release.
+    SecretGranted => "secret.granted",
     /// A server refused a request for its token, or as many as `count` says.
     AccessDenied => "access.denied",
     /// The actor that drives the subject keeps failing.
@@ -114,6 +123,11 @@ names! {
     PipelineRemoved => "pipeline.removed",
     PipelineEdited => "pipeline.edited",
     PipelineRenamed => "pipeline.renamed",
+    /// Its repository elsewhere can no longer be read.
+    PipelinePollFailed => "pipeline.poll-failed",
+    /// A forge was registered, or a setting of it changed.
+    ForgeEdited => "forge.edited",
+    ForgeRemoved => "forge.removed",
     /// Nothing is left under the name of a removed or renamed resource, and the name is free.
     CleanupFinished => "cleanup.finished",
     /// A moved ref was considered and leads to no build.
@@ -143,6 +157,8 @@ names! {
     BuildArchived => "build.archived",
     /// Marked as deleted, after which its bytes leave the content store.
     ArtifactDeleted => "artifact.deleted",
+    ImageImported => "image.imported",
+    ImageRemoved => "image.removed",
     ReleaseCreated => "release.created",
     /// An automatic rollout could not start.
     ReleaseDeploySkipped => "release.deploy-skipped",
@@ -172,6 +188,8 @@ names! {
     /// Removed from the fleet by a person.
     TargetRemoved => "target.removed",
     RunnerRegistered => "runner.registered",
+    RunnerEdited => "runner.edited",
+    RunnerRemoved => "runner.removed",
     /// Agents connected or disconnected.
     FleetPresenceChanged => "fleet.presence-changed",
     /// Targets were declared lost, or connected again after they were.
@@ -195,6 +213,8 @@ names! {
     /// The numbers of healthy, failed or restored targets changed.
     RolloutProgressed => "rollout.progressed",
     RolloutGateJudged => "rollout.gate-judged",
+    /// Targets get the current version of a secret, since the one of their release is revoked.
+    RolloutSecretReplaced => "rollout.secret-replaced",
     RolloutPaused => "rollout.paused",
     RolloutResumed => "rollout.resumed",
     RolloutAbortRequested => "rollout.abort-requested",
@@ -235,6 +255,7 @@ names! {
     Gate => "gate",
     Healthy => "healthy",
     Holder => "holder",
+    Image => "image",
     Labels => "labels",
     /// The uses of a join token, and what joiners may claim.
     Terms => "terms",
@@ -254,6 +275,7 @@ names! {
     Restored => "restored",
     Rollout => "rollout",
     Runner => "runner",
+    Secret => "secret",
     Segment => "segment",
     Server => "server",
     Service => "service",
@@ -267,6 +289,7 @@ names! {
     Unreachable => "unreachable",
     UpTo => "up_to",
     Verdict => "verdict",
+    Version => "version",
     Wave => "wave",
     Waves => "waves",
     Zone => "zone",
@@ -281,7 +304,7 @@ impl EventKind {
             BuildState::Testing => Self::BuildTestingStarted,
             BuildState::Packaging => Self::BuildPackagingStarted,
             BuildState::Uploading => Self::BuildUploadingStarted,
-            BuildState::ReadyToDeploy => Self::BuildSucceeded,
+            BuildState::ReadyToDeploy | BuildState::Passed => Self::BuildSucceeded,
             BuildState::BuildFailed | BuildState::TestFailed => Self::BuildFailed,
             BuildState::Canceled => Self::BuildCanceled,
             BuildState::Superseded => Self::BuildSuperseded,

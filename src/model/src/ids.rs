@@ -94,8 +94,12 @@ names! {
     ServerName, "a server's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a runner.
     RunnerName, "a runner's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
+    /// Name of a secret.
+    SecretName, "a secret's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a receiver of notifications.
     ReceiverName, "a receiver's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
+    /// Name of a registered forge.
+    ForgeName, "a forge's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a port of a service, as `swell.toml` has it.
     PortName, "a port's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
 }

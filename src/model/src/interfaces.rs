@@ -10,11 +10,12 @@ use crate::{
     cluster::Epoch,
     command::{Action, Outcome},
     digest::Digest,
-    ids::{BuildId, ReceiverName, RunnerName},
+    ids::{BuildId, ReceiverName, RunnerName, SecretName},
     notification::{Notification, Topic},
     principal::Principal,
     rejection::Rejection,
     routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
+    secret::{Purpose, SecretError, SecretValue},
     service_logs::LogRequest,
     wire::{AgentToServer, ServerToAgent},
 };
@@ -92,6 +93,12 @@ pub trait Proposer: Send + Sync {
     fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, ProposeError>>;
 }
 
+/// Opens secrets for the servers' own use.
+pub trait SecretSource: Send + Sync {
+    /// Returns the current value if the secret's scope allows `purpose`. Bounds its wait. Cheap enough for each use: keep no copy.
+    fn open<'s>(&'s self, name: &'s SecretName, purpose: Purpose) -> BoxFuture<'s, Result<SecretValue, SecretError>>;
+}
+
 /// The frames of a session. Whoever holds them reads and writes the connection itself, so that a frame wakes one task and is queued nowhere.
 pub struct Link<In, Out> {
     /// Frames from the agent or gateway, until the connection ends.
@@ -121,6 +128,9 @@ pub trait SessionSink: Send + Sync {
 
     /// Serves the session of the runner whose token has `name`, until it ends.
     fn runner<'s>(&'s self, name: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()>;
+
+    /// The runners that are connected to any server and accept work.
+    fn available_runners(&self) -> BTreeSet<RunnerName>;
 
     /// Serves a gateway's session until it ends.
     fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()>;

@@ -1,7 +1,8 @@
 //! Entities, commands, events and the rules of Groundswell. Pure: no I/O, no clock, no randomness; time and ids arrive inside commands.
 //!
 //! One folder an entity, each with its state, its part of `apply` and the decisions about it:
-//! - `build`, `rollout`, `fleet`, `pipeline`, `release`, `repository`, `routing`, `server`, `token`, `identity`
+//! - `build`, `rollout`, `fleet`, `image`, `pipeline`, `release`, `repository`, `routing`, `secret`, `server`, `token`, `identity`
+//! - `trigger`: forges, their deliveries, and pipelines that follow a repository elsewhere
 //! - `health`: how a deployment is now, by the last reports of its targets
 //! - `pipeline_file`: the sections and keys of `swell.toml`
 //!
@@ -12,6 +13,7 @@
 //! - `lifecycle`: the dependents of what is changed, renamed or removed, and the cleanup after it
 //! - `archive`: records that leave state some time after their end
 //! - `backup`: the content that a backup holds, and the record of backups
+//! - `scrub`: masking secrets in output
 //! - `notification`: the events that people are alerted to
 //! - `cluster`, `clock`, `actor_failure`: records of the cluster as a whole
 //! - `interfaces`, `wire`, `service_logs`: traits between crates, and messages between processes
@@ -35,6 +37,7 @@ pub mod fleet;
 pub mod health;
 pub mod identity;
 pub mod ids;
+pub mod image;
 pub mod interfaces;
 pub mod lifecycle;
 pub mod notification;
@@ -46,11 +49,14 @@ pub mod release;
 pub mod repository;
 pub mod rollout;
 pub mod routing;
+pub mod scrub;
+pub mod secret;
 pub mod server;
 pub mod service_logs;
 mod subject;
 pub mod tables;
 pub mod token;
+pub mod trigger;
 pub mod units;
 pub mod wire;
 

@@ -13,6 +13,7 @@ use crate::{
     identity::IdentityRejection,
     ids::{EnvironmentName, Epoch, PipelineName, PortName, ReleaseId, RepositoryName, RolloutId, ServiceName, TargetName},
     lifecycle::Blocker,
+    secret::SecretRejection,
     server::ServerRejection,
     tables::{SCAN_RECORDS_MAX, TablesError},
 };
@@ -32,6 +33,12 @@ pub enum RuleError {
 
 impl From<ArchiveRejection> for RuleError {
     fn from(rejection: ArchiveRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<SecretRejection> for RuleError {
+    fn from(rejection: SecretRejection) -> Self {
         Self::Rejected(rejection.into())
     }
 }
@@ -102,12 +109,18 @@ pub enum Rejection {
     /// The subject is in a state in which this is not possible.
     #[error("{subject} is {state}: it cannot {step}")]
     Illegal { subject: Subject, state: String, step: RefusedStep },
+    /// A runner is removed once it is stopped and its attempts have ended.
+    #[error("{0} is connected, or has builds that have not ended")]
+    RunnerInUse(Subject),
     /// A revoked token never becomes valid again, and changes no other token.
     #[error("{0} was revoked")]
     TokenRevoked(Subject),
     /// A join, a renewal or a new CA is refused.
     #[error(transparent)]
     Identity(#[from] IdentityRejection),
+    /// A secret is not given, or not changed.
+    #[error(transparent)]
+    Secret(#[from] SecretRejection),
     /// The command is of a leader that was deposed.
     #[error("sent in epoch {sent:?}, but epoch {now:?} has begun")]
     StaleEpoch { sent: Epoch, now: Epoch },
@@ -254,6 +267,8 @@ impl Rejection {
             Rejection::Exists(_) => "exists",
             Rejection::Invalid { .. } => "invalid",
             Rejection::Illegal { .. } => "illegal_transition",
+            Rejection::RunnerInUse(_) => "runner_in_use",
+            Rejection::Secret(rejection) => rejection.code(),
             Rejection::Identity(rejection) => rejection.code(),
             Rejection::TokenRevoked(_) => "token_revoked",
             Rejection::StaleEpoch { .. } => "stale_epoch",
@@ -302,15 +317,20 @@ impl Rejection {
             Rejection::NotFound(Subject::Pipeline(_)) => {
                 "`swell pipeline ls` lists them; `swell pipeline create` registers one".into()
             }
+            Rejection::NotFound(Subject::Forge(_)) => "`swell forge ls` lists them".into(),
             Rejection::NotFound(Subject::Token(_)) => "`swell token ls` lists them".into(),
+            Rejection::NotFound(Subject::Secret(_)) => "`swell secret ls` lists them".into(),
+            Rejection::Secret(rejection) => rejection.hint(),
             Rejection::Identity(rejection) => rejection.hint(),
             Rejection::TokenRevoked(_) => "an administrator makes a new one with `swell token create`".into(),
             Rejection::NotFound(Subject::Environment(_)) => "`swell env ls` lists them; `swell env create` makes one".into(),
+            Rejection::NotFound(Subject::Image(_)) => "`swell image ls` lists them".into(),
             Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
             Rejection::NotFound(_) => "`swell status` and `swell history` list what there is".into(),
             Rejection::Exists(_) => "choose another name, or use what is there".into(),
             Rejection::Invalid { .. } => "correct the value and try again".into(),
             Rejection::Archive(_) => "nothing: the leader's archiver tries again".into(),
+            Rejection::RunnerInUse(runner) => format!("run `swell runner drain {}`, then stop the runner", id_of(runner)),
             Rejection::Illegal { subject, .. } => format!("`swell status {}` shows where it is", id_of(subject)),
             Rejection::StaleEpoch { .. } | Rejection::StaleAttempt(..) => "nothing: whoever took over goes on".into(),
             Rejection::Server(rejection) => rejection.hint(),

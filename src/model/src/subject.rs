@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     digest::Digest,
-    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName, TokenId},
+    ids::{
+        BuildId, EnvironmentName, ForgeName, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, SecretName,
+        TargetName, TokenId,
+    },
 };
 
 /// Subject of an event, an answer or a rejection. Written `build/b42`.
@@ -18,10 +21,14 @@ pub enum Subject {
     /// What ended, kept outside state.
     Archive,
     Token(TokenId),
+    Secret(SecretName),
     Repository(RepositoryName),
+    Forge(ForgeName),
     Pipeline(PipelineName),
     Build(BuildId),
     Artifact(Digest),
+    /// An image, by name or digest.
+    Image(String),
     Release(ReleaseId),
     Environment(EnvironmentName),
     Target(TargetName),
@@ -35,10 +42,13 @@ impl fmt::Display for Subject {
             Subject::Cluster => f.write_str("cluster"),
             Subject::Archive => f.write_str("archive"),
             Subject::Token(id) => write!(f, "token/{id}"),
+            Subject::Secret(name) => write!(f, "secret/{name}"),
             Subject::Repository(name) => write!(f, "repository/{name}"),
+            Subject::Forge(name) => write!(f, "forge/{name}"),
             Subject::Pipeline(name) => write!(f, "pipeline/{name}"),
             Subject::Build(id) => write!(f, "build/{id}"),
             Subject::Artifact(digest) => write!(f, "artifact/{digest}"),
+            Subject::Image(name) => write!(f, "image/{name}"),
             Subject::Release(id) => write!(f, "release/{id}"),
             Subject::Environment(name) => write!(f, "environment/{name}"),
             Subject::Target(name) => write!(f, "target/{name}"),

@@ -29,6 +29,12 @@ pub enum Table {
     TokensByExpiry,
     /// The cluster's certificate authority.
     Authority,
+    /// Secrets, without their values.
+    Secrets,
+    /// Ciphertexts, by secret and version.
+    SealedValues,
+    /// Versions of secrets that releases pin.
+    ReleaseSecrets,
     Repositories,
     /// Refs of hosted repositories.
     Refs,
@@ -43,13 +49,32 @@ pub enum Table {
     ConsideredRefs,
     /// The same, by commit.
     ConsideredRefsByCommit,
+    /// Registered forges, by name.
+    Forges,
+    /// Triggers, by pipeline.
+    Triggers,
+    /// Pipelines, by forge and repository.
+    TriggersByRepository,
+    /// Commit statuses that are still to be sent, by pipeline.
+    PendingStatuses,
     /// Builds with their attempts.
     Builds,
     /// Newest build of each commit, by pipeline.
     BuildsByCommit,
+    /// Newest build of each digest of inputs.
+    BuildsByInputs,
+    /// Caches of builds, by pipeline, scope and key.
+    Caches,
+    /// Caches, the least recently used first.
+    CachesByUse,
+    /// The record of sums over all caches.
+    CacheTotals,
     /// Builds that have not ended, oldest first.
     OpenBuilds,
     Artifacts,
+    Images,
+    /// Digests of images, by name.
+    ImagesByName,
     Releases,
     Environments,
     /// Members of environments, by chunk of targets.
@@ -132,13 +157,16 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 59] = [
+    pub const ALL: [Table; 72] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
         Table::TokensByName,
         Table::TokensByExpiry,
         Table::Authority,
+        Table::Secrets,
+        Table::SealedValues,
+        Table::ReleaseSecrets,
         Table::Repositories,
         Table::Refs,
         Table::Bundles,
@@ -147,10 +175,20 @@ impl Table {
         Table::ReleaseNumbers,
         Table::ConsideredRefs,
         Table::ConsideredRefsByCommit,
+        Table::Forges,
+        Table::Triggers,
+        Table::TriggersByRepository,
+        Table::PendingStatuses,
         Table::Builds,
         Table::BuildsByCommit,
+        Table::BuildsByInputs,
+        Table::Caches,
+        Table::CachesByUse,
+        Table::CacheTotals,
         Table::OpenBuilds,
         Table::Artifacts,
+        Table::Images,
+        Table::ImagesByName,
         Table::Releases,
         Table::Environments,
         Table::EnvironmentMembers,
@@ -203,6 +241,9 @@ impl Table {
             Table::TokensByName => "tokens_by_name",
             Table::TokensByExpiry => "tokens_by_expiry",
             Table::Authority => "authority",
+            Table::Secrets => "secrets",
+            Table::SealedValues => "sealed_values",
+            Table::ReleaseSecrets => "release_secrets",
             Table::Repositories => "repositories",
             Table::Refs => "refs",
             Table::Bundles => "bundles",
@@ -211,10 +252,20 @@ impl Table {
             Table::ReleaseNumbers => "release_numbers",
             Table::ConsideredRefs => "considered_refs",
             Table::ConsideredRefsByCommit => "considered_refs_by_commit",
+            Table::Forges => "forges",
+            Table::Triggers => "triggers",
+            Table::TriggersByRepository => "triggers_by_repository",
+            Table::PendingStatuses => "pending_statuses",
             Table::Builds => "builds",
             Table::BuildsByCommit => "builds_by_commit",
+            Table::BuildsByInputs => "builds_by_inputs",
+            Table::Caches => "caches",
+            Table::CachesByUse => "caches_by_use",
+            Table::CacheTotals => "cache_totals",
             Table::OpenBuilds => "open_builds",
             Table::Artifacts => "artifacts",
+            Table::Images => "images",
+            Table::ImagesByName => "images_by_name",
             Table::Releases => "releases",
             Table::Environments => "environments",
             Table::EnvironmentMembers => "environment_members",

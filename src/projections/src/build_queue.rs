@@ -1,17 +1,17 @@
 //! The build queue, and what runners and pipelines have at work: what the scheduler decides on, without reading ended builds.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use swell_model::{
     build::{
-        Build, BuildState, OpenBuild, Resources, Runner,
-        queue::SchedulerInput,
-        schedule::{PendingBuild, PipelineUsage, RunnerCapacity},
+        Build, OpenBuild, QueuedBuild, Resources, Runner,
+        schedule::{PipelineUsage, RunnerCapacity, SchedulerInput},
     },
     change::{AppliedBatch, Change},
     ids::{BuildId, PipelineName, RunnerName},
     pipeline::Pipeline,
     tables::{KeyPart, ReadTables, Scan, Table, TablesError, key},
+    units::Timestamp,
 };
 
 /// An attempt at work.
@@ -34,13 +34,13 @@ pub struct RunnerLoad {
     pub memory: u64,
 }
 
-/// Open builds, runners and the pipelines' concurrency.
+/// Open builds, runners and pipelines.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct BuildQueue {
-    queue: BTreeMap<BuildId, PendingBuild>,
+    queue: BTreeMap<BuildId, QueuedBuild>,
     running: BTreeMap<BuildId, Running>,
-    concurrency: BTreeMap<PipelineName, u32>,
-    runners: BTreeMap<RunnerName, Resources>,
+    pipelines: BTreeMap<PipelineName, Arc<Pipeline>>,
+    runners: BTreeMap<RunnerName, Arc<Runner>>,
     load: BTreeMap<RunnerName, RunnerLoad>,
     running_by_pipeline: BTreeMap<PipelineName, u32>,
 }
@@ -53,10 +53,10 @@ impl BuildQueue {
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
         tables.for_each(Scan::all(), |pipeline: Pipeline| {
-            all.concurrency.insert(pipeline.name, pipeline.concurrency);
+            all.pipelines.insert(pipeline.name.clone(), Arc::new(pipeline));
         })?;
         tables.for_each(Scan::all(), |runner: Runner| {
-            all.runners.insert(runner.name, runner.resources);
+            all.runners.insert(runner.name.clone(), Arc::new(runner));
         })?;
         let mut open = Vec::new();
         tables.for_each(Scan::all(), |build: OpenBuild| open.push(build.build))?;
@@ -75,11 +75,12 @@ impl BuildQueue {
             match change {
                 Change::Build(build) => is_other |= self.put(build),
                 Change::Pipeline(pipeline) => {
-                    is_other |=
-                        self.concurrency.insert(pipeline.name.clone(), pipeline.concurrency) != Some(pipeline.concurrency);
+                    self.pipelines.insert(pipeline.name.clone(), Arc::clone(pipeline));
+                    is_other = true;
                 }
                 Change::Runner(runner) => {
-                    is_other |= self.runners.insert(runner.name.clone(), runner.resources) != Some(runner.resources);
+                    self.runners.insert(runner.name.clone(), Arc::clone(runner));
+                    is_other = true;
                 }
                 Change::Removed(table, key) => self.remove(*table, key.0.as_slice()),
                 _ => {}
@@ -94,21 +95,34 @@ impl BuildQueue {
     }
 
     /// What the scheduler decides on; `is_connected` says which of the registered runners count.
-    pub fn scheduler_input(&self, is_connected: impl Fn(&RunnerName) -> bool) -> SchedulerInput {
-        let usage = |pipeline: &PipelineName| PipelineUsage {
-            running: self.running_by_pipeline.get(pipeline).copied().unwrap_or(0),
-            concurrency: self.concurrency.get(pipeline).copied().unwrap_or(1),
+    pub fn scheduler_input(&self, at: Timestamp, is_connected: impl Fn(&RunnerName) -> bool) -> SchedulerInput {
+        let usage = |queued: &QueuedBuild| {
+            let running = self.running_by_pipeline.get(&queued.pipeline).copied().unwrap_or(0);
+            Some((
+                queued.pipeline.clone(),
+                PipelineUsage { pipeline: Arc::clone(self.pipelines.get(&queued.pipeline)?), running },
+            ))
         };
-        let capacity = |(runner, total): (&RunnerName, &Resources)| RunnerCapacity {
-            runner: runner.clone(),
-            total: *total,
-            left: self.load(runner).left_of(*total),
+        let capacity = |runner: &Arc<Runner>| RunnerCapacity {
+            runner: Arc::clone(runner),
+            left: self.load(&runner.name).left_of(runner.resources),
         };
         SchedulerInput {
             queue: self.queue.values().cloned().collect(),
-            usage: self.queue.values().map(|queued| (queued.pipeline.clone(), usage(&queued.pipeline))).collect(),
-            runners: self.runners.iter().filter(|(runner, _)| is_connected(runner)).map(capacity).collect(),
+            usage: self.queue.values().filter_map(usage).collect(),
+            runners: self
+                .runners
+                .values()
+                .filter(|runner| !runner.is_drained && is_connected(&runner.name))
+                .map(capacity)
+                .collect(),
+            at,
         }
+    }
+
+    /// The registered runners that belong to pools.
+    pub fn pooled_runners(&self) -> impl Iterator<Item = &RunnerName> {
+        self.runners.values().filter(|runner| runner.is_pooled).map(|runner| &runner.name)
     }
 
     /// What a runner has at work.
@@ -134,11 +148,7 @@ impl BuildQueue {
             self.running.insert(build.id, running);
             return !is_same;
         }
-        if build.state != BuildState::Queued {
-            return was_queued.is_some() || was_running.is_some();
-        }
-        let (pipeline, queued_at, is_of_default_branch) = (build.pipeline.clone(), build.queued_at, build.is_of_default_branch);
-        let queued = PendingBuild { build: build.id, pipeline, resources: build.resources, queued_at, is_of_default_branch };
+        let Some(queued) = QueuedBuild::of(build) else { return was_queued.is_some() || was_running.is_some() };
         let is_same = was_queued.as_ref() == Some(&queued);
         self.queue.insert(build.id, queued);
         !is_same
@@ -153,7 +163,7 @@ impl BuildQueue {
                 }
             }
             (Table::Pipelines, [KeyPart::Text(name)]) => {
-                name.parse().ok().and_then(|name: PipelineName| self.concurrency.remove(&name));
+                name.parse().ok().and_then(|name: PipelineName| self.pipelines.remove(&name));
             }
             (Table::Runners, [KeyPart::Text(name)]) => {
                 name.parse().ok().and_then(|name: RunnerName| self.runners.remove(&name));

@@ -330,7 +330,8 @@ fn projections_start_over_with_more_open_builds_and_rollouts_than_a_scan_returns
     }
     let started = Projections::from(&world);
     assert_eq!(started.rollouts.ids().collect::<Vec<_>>(), [rollout]);
-    let waiting: Vec<BuildId> = started.queue.scheduler_input(|_| true).queue.iter().map(|queued| queued.build).collect();
+    let waiting: Vec<BuildId> =
+        started.queue.scheduler_input(Default::default(), |_| true).queue.iter().map(|queued| queued.build).collect();
     assert_eq!(waiting, [build]);
 }
 

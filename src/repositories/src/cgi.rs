@@ -5,7 +5,7 @@ use std::{
     fmt::Display,
     io,
     pin::pin,
-    process::Stdio,
+    process::Command,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -23,15 +23,16 @@ use hyper::{
 };
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    process::{ChildStdin, ChildStdout, Command},
+    net::unix::pipe,
     sync::mpsc,
     time::error::Elapsed,
 };
 
 use crate::{least_rate::Credit, places::Place};
 use swell_git::{
-    command::{ProcessGroup, read_tail},
+    command::read_tail,
     error::{GitError, gist, known_cause, misses_objects},
+    process::{Child, Prepared, ProcessGroup},
 };
 
 /// The body of an answer. Dropping it ends the program.
@@ -88,7 +89,7 @@ pub(super) fn plain(status: StatusCode, text: impl Into<String>) -> Response<Git
 /// Runs the program over the request's body. `place` is given back with the answer's body, so that a client who stops reading gets no
 /// further one for it; `suspect` is set when the program says that objects are missing.
 pub(super) async fn call<B>(
-    mut command: Command,
+    command: Prepared,
     body: B,
     place: Place,
     suspect: Arc<AtomicBool>,
@@ -98,13 +99,7 @@ where
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Display + Send,
 {
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = swell_git::command::spawn(command).await?;
-    let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-    let group = ProcessGroup::of(child);
-    let (Some(stdin), Some(stdout)) = (stdin, stdout) else {
-        return Err(GitError::Start(io::Error::other("no pipes")));
-    };
+    let Child { group, stdin, stdout, stderr } = command.spawn().await?;
     let stderr = tokio::spawn(read_tail(stderr));
     let life = Life { idle, fed: Arc::default() };
     let feeding = AbortOnDrop(tokio::spawn(feed(body, stdin, life.clone(), Credit::new(client))));
@@ -153,7 +148,7 @@ impl Life {
 }
 
 /// Copies the request's body to the program, a chunk at a time. When the client is cut off the program sees an early end.
-async fn feed<B>(body: B, mut stdin: ChildStdin, life: Life, mut credit: Credit)
+async fn feed<B>(body: B, mut stdin: pipe::Sender, life: Life, mut credit: Credit)
 where
     B: Body<Data = Bytes> + Send,
     B::Error: Display,
@@ -189,7 +184,7 @@ struct Head {
 }
 
 /// Reads `Name: value` lines up to the empty one; `Status: 404 Not Found` sets the status.
-async fn read_head(stdout: &mut BufReader<ChildStdout>) -> Result<Head, String> {
+async fn read_head(stdout: &mut BufReader<pipe::Receiver>) -> Result<Head, String> {
     let mut head = Head { status: StatusCode::OK, headers: Vec::new() };
     let mut left = stdout.take(HEADER_BYTES_MAX);
     loop {
@@ -224,7 +219,7 @@ impl Drop for AbortOnDrop {
 
 /// The program while its output is read. Dropped half-way, everything that it started is ended.
 struct Running {
-    stdout: BufReader<ChildStdout>,
+    stdout: BufReader<pipe::Receiver>,
     /// The last [`TAIL_BYTES`] of its output.
     tail: Vec<u8>,
     group: ProcessGroup,
@@ -312,10 +307,10 @@ mod tests {
         upload: impl Body<Data = Bytes, Error = io::Error> + Send + 'static,
         suspect: Arc<AtomicBool>,
     ) -> GitBody {
-        let mut command = Command::new("sh");
-        command.args(["-c", script]).process_group(0).kill_on_drop(true);
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", script]);
         let place = Places::default().take(&Principal::system("test"), false).unwrap();
-        call(command, upload, place, suspect, Timeouts { idle: IDLE, client: IDLE }).await.unwrap().into_body()
+        call(command.into(), upload, place, suspect, Timeouts { idle: IDLE, client: IDLE }).await.unwrap().into_body()
     }
 
     async fn run(script: &str, upload: impl Body<Data = Bytes, Error = io::Error> + Send + 'static) -> Result<Bytes, io::Error> {

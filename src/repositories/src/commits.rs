@@ -5,7 +5,7 @@ use swell_git::{GitError, Mirrors};
 use swell_model::{
     ids::RepositoryName,
     interfaces::ProposeError,
-    pipeline::Source,
+    pipeline::{Pipeline, Source},
     repository::{CommitId, Ref, Repository},
     tables::{ReadTables as _, TablesError, key},
 };
@@ -86,15 +86,15 @@ impl Commits {
         }
     }
 
-    /// The commit that `wanted` (a ref's full or short name; none: the default branch) names in `source` now.
+    /// The commit that `wanted` (a ref's full or short name; none: the default branch) names in the source of `pipeline` now.
     ///
     /// # Errors
     /// [`ResolveError`], when there is no such ref or the repository cannot be read.
-    pub async fn resolve(&self, source: &Source, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {
-        self.check_source(source)?;
-        match source {
+    pub async fn resolve(&self, pipeline: &Pipeline, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {
+        self.check_source(&pipeline.source)?;
+        match &pipeline.source {
             Source::Hosted(repository) => self.resolve_hosted(repository.clone(), wanted).await,
-            Source::Remote(url) => self.resolve_remote(url, wanted).await,
+            Source::Remote(url) => self.resolve_remote(pipeline, url, wanted).await,
         }
     }
 
@@ -116,9 +116,9 @@ impl Commits {
         read.await.map_err(|error| ResolveError::Internal(error.to_string()))?
     }
 
-    async fn resolve_remote(&self, url: &str, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {
+    async fn resolve_remote(&self, pipeline: &Pipeline, url: &str, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {
         let mirrors = self.mirrors.as_ref().ok_or(ResolveError::NoMirrors)?;
-        let listed = mirrors.ls_remote(url).await?;
+        let listed = mirrors.for_pipeline(pipeline).await?.ls_remote(url).await?;
         let no_ref = |wanted: &str| ResolveError::NoRef { wanted: wanted.to_owned(), place: "the repository".to_owned() };
         let wanted = wanted.or(listed.head).ok_or_else(|| no_ref("HEAD"))?;
         for candidate in candidates(&wanted) {

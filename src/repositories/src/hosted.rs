@@ -198,9 +198,10 @@ impl HostedRepositories {
         };
         let command = self.git.command("answering");
         let command = if is_push { command.writing(&git_dir).reading(&self.hook()) } else { command.reading(&git_dir) };
-        let mut command = command.into_command()?;
+        let mut git = command.prepare()?;
+        let command = &mut git.command;
         command.arg("http-backend").env("GIT_PROJECT_ROOT", &self.root).env("GIT_HTTP_EXPORT_ALL", "1");
-        cgi::describe(&mut command, &request, &format!("/{name}.git/{sub_path}"));
+        cgi::describe(command, &request, &format!("/{name}.git/{sub_path}"));
         if is_push {
             // Git lets known users push, and this is enough for it to know; the name itself goes another way.
             command.env("REMOTE_USER", "pusher");
@@ -222,9 +223,9 @@ impl HostedRepositories {
                 sink: Arc::clone(&self.sink),
                 cache: self.cache(name),
             };
-            session.attach(&mut command).await?;
+            session.attach(&mut git).await?;
         }
-        cgi::call(command, request.into_body(), place, self.cache(name).suspect, cgi::TIMEOUTS).await
+        cgi::call(git, request.into_body(), place, self.cache(name).suspect, cgi::TIMEOUTS).await
     }
 
     /// How many bytes a push may send now. Errors: the disk is full, which git shows before it sends anything.

@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeSet,
-    os::{fd::AsRawFd as _, unix::net::UnixStream as StdUnixStream},
+    os::unix::net::UnixStream as StdUnixStream,
     path::PathBuf,
     sync::{
         Arc,
@@ -21,7 +21,6 @@ use tokio::{
         UnixStream,
         unix::{OwnedReadHalf, OwnedWriteHalf},
     },
-    process::Command,
     sync::OwnedSemaphorePermit,
 };
 
@@ -33,6 +32,7 @@ use swell_git::{
     error::{MISSING_PARENTS, misses_objects},
     leftovers,
     names::{exclude_each_other, is_ref_name, parse_or_none},
+    process::Prepared,
 };
 use swell_model::{
     ids::RepositoryName,
@@ -46,7 +46,7 @@ const HOOK_BYTES_MAX: u64 = 1 << 20;
 const SINK_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long git's processes may take to end once they have our answer.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
-const SOCKET_IN_HOOK: i32 = 3;
+const SOCKET_IN_HOOK: usize = 3;
 
 /// What git runs before it accepts a push. Plain sh, so that it starts in a millisecond and needs no version of ours.
 pub(super) const PRE_RECEIVE: &str = "\
@@ -89,30 +89,16 @@ struct HookRequest {
 }
 
 impl PushSession {
-    /// Lets `command` inherit the hook's socket, and answers on it in a task of its own: a pusher who leaves must not leave a
+    /// Lets `git` inherit the hook's socket, and answers on it in a task of its own: a pusher who leaves must not leave a
     /// half-made decision. The command must be spawned and dropped soon, as it holds the other end.
-    pub async fn attach(self, command: &mut Command) -> Result<(), GitError> {
+    pub async fn attach(self, git: &mut Prepared) -> Result<(), GitError> {
         let ours_and_theirs = StdUnixStream::pair().and_then(|(ours, theirs)| {
             ours.set_nonblocking(true)?;
             Ok((UnixStream::from_std(ours)?, theirs))
         });
         let (ours, theirs) = ours_and_theirs.map_err(GitError::Start)?;
-        command.env("GROUNDSWELL_PUSH", SOCKET_IN_HOOK.to_string());
-        // Moves `theirs` to descriptor 3 in the child, without the flag that would close it there.
-        let inherit = move || {
-            let fd = theirs.as_raw_fd();
-            // SAFETY: only descriptor numbers go in, and both calls are async-signal-safe (signal-safety(7)).
-            let result = unsafe {
-                if fd == SOCKET_IN_HOOK {
-                    nix::libc::fcntl(fd, nix::libc::F_SETFD, 0)
-                } else {
-                    nix::libc::dup2(fd, SOCKET_IN_HOOK)
-                }
-            };
-            if result < 0 { Err(std::io::Error::last_os_error()) } else { Ok(()) }
-        };
-        // SAFETY: the closure allocates nothing and takes no lock; it runs between fork and exec.
-        unsafe { command.pre_exec(inherit) };
+        git.command.env("GROUNDSWELL_PUSH", SOCKET_IN_HOOK.to_string());
+        git.files[SOCKET_IN_HOOK] = Some(theirs.into());
         let receiving = Arc::clone(&self.cache.receiving).read_owned().await;
         tokio::spawn(async move {
             let (reader, writer) = ours.into_split();

@@ -1,38 +1,53 @@
 //! The first phase: a clean checkout of exactly the commit, and reading its pipeline file. Must not know what is run in it.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep, timeout};
 
 use super::{
     GitSource,
     folder::{CheckedOut, now},
     run::{Run, Stop, lost},
-    transfer::fetch_hosted,
-    verdict::capped,
+    sources::{Tree, stop_for},
+    verdict::{capped, checkout_timed_out},
 };
-use swell_git::GitError;
+use swell_git::Mirrors;
 use swell_model::{
     build::{AttemptEnd, BuildFailure, LossReason, Phase, PhaseRecord, Resources, caps::BuildLimits},
     pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
     units::Millis,
 };
 
+/// How often the disk is looked at during a checkout.
+const MEASURE_EVERY: Duration = Duration::from_millis(200);
+
 impl Run {
     /// Checks out, unless that was done before.
     pub(super) async fn check_out(&mut self) -> Result<CheckedOut, Stop> {
         if let Some(done) = &self.record.checkout {
             self.open_disk().await?;
+            self.mount_caches().await?.map_err(lost)?;
             return Ok(done.clone());
         }
+        let is_repeated = self.record.phase(Phase::Checkout).is_some();
         let begun = self.begin(Phase::Checkout).await?;
         let started = Instant::now();
         let build = &self.job.build;
         let line = format!("checking out {} of {}", build.commit.short(), build.git_ref);
-        self.line(Phase::Checkout, &line)?;
+        self.line(Phase::Checkout, if is_repeated { "the runner restarted, so the checkout begins anew" } else { &line })?;
         swell_system::crash::point("attempt::before_checkout");
         let source = self.job.source.clone();
-        let done = self.unless_stopped(self.fetch(source)).await??;
+        let mirrors = self.unless_stopped(self.mirrors()).await??;
+        let (root, file, text) = self.unless_stopped(self.fetch(&mirrors, source)).await??;
+        self.prepare_image(&file).await?;
+        Box::pin(self.find_earlier_work(&root.mirror, &file, &text)).await?;
+        let granted = self.inner.options.caps.grant(&file);
+        self.make_disk(granted.disk).await?;
+        let checkout = self.unless_stopped(self.within(granted, Box::pin(self.lay_out(&mirrors, root)))).await??;
+        self.restore_caches(&file).await?;
+        let done = CheckedOut { committed_at_s: checkout.committed_at_s, file, text };
         swell_system::crash::point("attempt::checked_out");
-        for line in capped(BuildLimits::asked_by(&done.file), self.inner.options.caps.grant(&done.file)) {
+        for line in capped(BuildLimits::asked_by(&done.file), granted) {
             self.line(Phase::Checkout, &line)?;
         }
         self.record.checkout = Some(done.clone());
@@ -42,30 +57,49 @@ impl Run {
         Ok(done)
     }
 
-    async fn fetch(&self, source: GitSource) -> Result<CheckedOut, Stop> {
+    /// Fetches the commit, and returns it with its pipeline file and the text of that.
+    async fn fetch(&self, mirrors: &Mirrors, source: GitSource) -> Result<(Tree, PipelineFile, String), Stop> {
         let commit = self.job.build.commit.clone();
-        let is_hosted = source.token.is_some();
-        let mirror = self.inner.mirrors.of(&source.url, source.token).await.map_err(stop_for)?;
-        let fetched = if is_hosted { fetch_hosted(&mirror, &commit).await } else { mirror.fetch_commit(&commit).await };
-        fetched.map_err(stop_for)?;
+        let root = Tree::fetch(mirrors, source, commit.clone(), self.folder.workspace()).await?;
         let path = self.job.file.as_str();
         // Before the rest is laid out, so that a mistake in it is told at once.
-        let bytes = mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;
+        let bytes = root.mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;
         let file = read_file(path, &bytes).map_err(|failure| Stop::End(AttemptEnd::Failed(failure)))?;
         let granted = self.inner.options.caps.grant(&file);
         // Whoever asks for a build by hand has not read its file.
         if !self.job.build.resources.holds(granted.resources) {
             return Err(Stop::End(AttemptEnd::Lost(LossReason::NeedsMore(Resources::asked_by(&file.build)))));
         }
-        self.make_disk(granted.disk).await?;
-        let checkout = mirror.checkout(&commit, &self.folder.workspace()).await;
+        Ok((root, file, String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    /// Waits for `checkout`, and ends it when its time or its disk is used up: git itself goes on to try every other file.
+    async fn within<T>(&self, granted: BuildLimits, checkout: impl Future<Output = Result<T, Stop>>) -> Result<T, Stop> {
+        let disk_is_full = async {
+            loop {
+                sleep(MEASURE_EVERY).await;
+                if let Err(stop) = self.check_space(granted, String::new()).await {
+                    return stop;
+                }
+            }
+        };
+        let done = tokio::select! {
+            done = timeout(Duration::from_millis(granted.timeout.0), checkout) => done,
+            stop = disk_is_full => return Err(stop),
+        };
+        let done = done.map_err(|_| Stop::End(checkout_timed_out(granted.timeout)))?;
+        let said = match &done {
+            Err(Stop::End(AttemptEnd::Lost(LossReason::Reported(why)))) => why.clone(),
+            _ => String::new(),
+        };
         // Also where git succeeded: it passes over some files that it cannot write.
-        let said = checkout.as_ref().err().map(ToString::to_string).unwrap_or_default();
-        if let Some(shortage) = self.shortage(granted.disk, said).await? {
-            return Err(Stop::End(shortage.end(Phase::Checkout, "the checkout", String::new())));
-        }
-        let checkout = checkout.map_err(stop_for)?;
-        Ok(CheckedOut { committed_at_s: checkout.committed_at_s, file, text: String::from_utf8_lossy(&bytes).into_owned() })
+        self.check_space(granted, said).await?;
+        done
+    }
+
+    pub(super) async fn check_space(&self, granted: BuildLimits, said: String) -> Result<(), Stop> {
+        let shortage = self.shortage(granted.disk, said).await?;
+        shortage.map_or(Ok(()), |shortage| Err(Stop::End(shortage.end(Phase::Checkout, "the checkout", String::new()))))
     }
 }
 
@@ -92,28 +126,6 @@ fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
     Ok(file)
 }
 
-fn failed(reason: String, hint: &str) -> Stop {
-    Stop::End(AttemptEnd::Failed(BuildFailure { phase: Phase::Checkout, reason, hint: hint.to_owned(), output: String::new() }))
-}
-
-/// Whose fault it is: what nobody can build however often it is tried has failed, the rest may work on another runner or later.
-fn stop_for(error: GitError) -> Stop {
-    let hint = match &error {
-        GitError::RefNotFound { .. } => "push the commit again, or build another one: `swell build PIPELINE --ref BRANCH`",
-        GitError::PathNotFound { .. } => {
-            "add the file and push again, or register the pipeline with the right path: `swell pipeline create`"
-        }
-        GitError::NoRepository { .. } | GitError::Invalid { .. } | GitError::Address(_) => {
-            "register the pipeline with the right address: `swell pipeline create`"
-        }
-        GitError::Denied { .. } => "the runner needs the same `[[git.credential]]` as the server; ask its operator",
-        GitError::NotAllowed { .. } => "the runner needs the same `[git]` as the server; ask its operator",
-        GitError::TooLarge { .. } => "make it smaller and push again",
-        _ => return lost(super::chain(&error)),
-    };
-    failed(error.to_string(), hint)
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -128,21 +140,15 @@ mod tests {
             "{}",
             failure.output
         );
-        let unsupported = read_file("swell.toml", b"[build]\nimage = \"debian\"\n[package]\nrun = \"true\"\n").unwrap_err();
+        let unsupported = read_file(
+            "swell.toml",
+            b"[service.app]\ncommand = [\"app\"]\n[deploy.production]\napproval = true\n[package]\nrun = \"true\"\n",
+        )
+        .unwrap_err();
         assert!(unsupported.output.contains("not in this version yet"), "{}", unsupported.output);
         let nothing = read_file("swell.toml", b"[build]\nrun = \"make\"\n").unwrap_err();
         assert!(nothing.reason.contains("nothing to deploy") && nothing.hint.contains("[package]"), "{nothing:?}");
         assert!(read_file("swell.toml", b"\xff").unwrap_err().reason.contains("UTF-8"));
         assert!(read_file("swell.toml", b"[package]\nrun = \"true\"\n").is_ok());
-    }
-
-    #[test]
-    fn git_error_is_lost_only_when_it_may_work_later() {
-        let url = || "https://h/x.git".to_owned();
-        let is_lost = |error| matches!(stop_for(error), Stop::End(AttemptEnd::Lost(_)));
-        assert!(is_lost(GitError::Unreachable { url: url(), detail: String::new() }));
-        assert!(is_lost(GitError::Failed { what: "fetching".into(), detail: "the sky fell".into() }));
-        assert!(!is_lost(GitError::NoRepository { url: url(), detail: String::new() }));
-        assert!(!is_lost(GitError::RefNotFound { reference: "1234".into(), url: url() }));
     }
 }

@@ -3,9 +3,10 @@
 
 use std::{io, time::Duration};
 
-use futures::future::BoxFuture;
+use futures::{StreamExt as _, future::BoxFuture};
 use reqwest::{Body, StatusCode};
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
+use tokio::time::timeout;
 
 use super::{
     GitSource,
@@ -16,16 +17,22 @@ use swell_artifacts::store::ByteStream;
 use swell_model::{
     build::{
         assignment::AttemptKey,
+        cache::CacheCall,
         report::{AttemptReport, UploadKind},
     },
     digest::Digest,
-    pipeline::Source,
+    image::Image,
+    pipeline::{OpenLogins, Source},
+    secret::AttemptSecrets,
 };
 use swell_session::Servers;
 use swell_system::error_chain::chain;
 
 /// Time for a server to ask the others how much they have of an upload.
 const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time for a server to open secrets, for which it may ask Vault.
+const SECRETS_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The largest answer that is read, in bytes.
 const PROBLEM_BYTES_MAX: u64 = 2 << 20;
@@ -59,7 +66,27 @@ impl ApiClient {
         }
     }
 
-    async fn post(&self, (build, attempt): AttemptKey, path: String, body: Body) -> Result<(), ClusterError> {
+    async fn post(&self, attempt: AttemptKey, path: String, body: Body) -> Result<(), ClusterError> {
+        self.ask(attempt, path, body).await.map(drop)
+    }
+
+    async fn ask_for_secrets<T: DeserializeOwned>(
+        &self,
+        attempt: AttemptKey,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<T, ClusterError> {
+        let asked = async {
+            let answer = self.ask(attempt, path.to_owned(), body.into()).await?;
+            answer.bytes().await.map_err(|error| ClusterError::Unavailable(chain(&error)))
+        };
+        let bytes = timeout(SECRETS_TIMEOUT, asked).await.map_err(|error| ClusterError::Unavailable(error.to_string()))??;
+        // Without the parser's message, which may quote a value.
+        rmp_serde::from_slice(&bytes).map_err(|_| ClusterError::Unavailable("the server's answer holds no secrets".to_owned()))
+    }
+
+    /// Posts, and returns the answer if it is a success.
+    async fn ask(&self, (build, attempt): AttemptKey, path: String, body: Body) -> Result<reqwest::Response, ClusterError> {
         let request = self.servers.http().post(format!("{}/v1/attempts/{build}/{attempt}/{path}", self.servers.present()));
         let sent = tokio::select! {
             sent = request.body(body).send() => sent,
@@ -68,7 +95,7 @@ impl ApiClient {
         let response = sent.map_err(|error| ClusterError::Unavailable(chain(&error)))?;
         let status = response.status();
         if status.is_success() {
-            return Ok(());
+            return Ok(response);
         }
         let is_small = response.content_length().is_some_and(|length| length <= PROBLEM_BYTES_MAX);
         let problem = if is_small { response.json::<Problem>().await.ok() } else { None };
@@ -84,10 +111,55 @@ impl ApiClient {
 }
 
 impl Cluster for ApiClient {
+    fn addresses(&self) -> Vec<String> {
+        self.servers.urls().iter().filter_map(|url| Some(url.split_once("://")?.1.to_owned())).collect()
+    }
+
     fn report(&self, attempt: AttemptKey, report: AttemptReport) -> BoxFuture<'_, Result<(), ClusterError>> {
         Box::pin(async move {
             let body = rmp_serde::to_vec_named(&report).map_err(|error| ClusterError::Refused(error.to_string()))?;
             self.post(attempt, "reports".to_owned(), body.into()).await
+        })
+    }
+
+    fn secrets(&self, attempt: AttemptKey, names: Vec<String>) -> BoxFuture<'_, Result<AttemptSecrets, ClusterError>> {
+        Box::pin(async move {
+            let body = rmp_serde::to_vec(&names).map_err(|error| ClusterError::Refused(error.to_string()))?;
+            self.ask_for_secrets(attempt, "secrets", body).await
+        })
+    }
+
+    fn logins(&self, attempt: AttemptKey) -> BoxFuture<'_, Result<OpenLogins, ClusterError>> {
+        Box::pin(self.ask_for_secrets(attempt, "logins", Vec::new()))
+    }
+
+    fn image(&self, attempt: AttemptKey, name: String) -> BoxFuture<'_, Result<Option<Image>, ClusterError>> {
+        Box::pin(async move {
+            let answer = self.ask(attempt, format!("images/{}", name.replace('/', "%2F")), Body::default()).await?;
+            answer.json().await.map_err(|error| ClusterError::Unavailable(chain(&error)))
+        })
+    }
+
+    fn layer(
+        &self,
+        attempt: AttemptKey,
+        image: Digest,
+        layer: Digest,
+        offset: u64,
+    ) -> BoxFuture<'_, Result<ByteStream, ClusterError>> {
+        Box::pin(async move {
+            let answer = self.ask(attempt, format!("layers/{image}/{layer}/{offset}"), Body::default()).await?;
+            Ok(answer.bytes_stream().map(|chunk| chunk.map_err(io::Error::other)).boxed())
+        })
+    }
+
+    fn caches(&self, attempt: AttemptKey, call: CacheCall, body: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, ClusterError>> {
+        Box::pin(async move {
+            let answer = self.ask(attempt, format!("caches/{}", call.name()), body.into()).await?;
+            tokio::select! {
+                bytes = answer.bytes() => bytes.map(Vec::from).map_err(|error| ClusterError::Unavailable(chain(&error))),
+                () = self.servers.moved() => Err(ClusterError::Unavailable("the runner left that server".to_owned())),
+            }
         })
     }
 

@@ -109,12 +109,12 @@ impl Converger {
         }
     }
 
-    fn start(&mut self, Assignment { build, attempt, source, file }: Assignment) {
+    fn start(&mut self, Assignment { build, attempt, source, access, file }: Assignment) {
         let key = (build.id, attempt);
         let (stop, stopped) = watch::channel(build.cancel_requested);
         self.local.insert(key, Local::Running(stop));
         let (attempts, job) =
-            (self.attempts.clone(), AttemptJob { build, attempt, file, source: self.client.git_source(&source) });
+            (self.attempts.clone(), AttemptJob { build, attempt, access, file, source: self.client.git_source(&source) });
         let run = self.runs.track_future(async move { attempts.run(job, stopped).await });
         self.tasks.spawn(async move {
             let is_settled = contained(key, run).await.unwrap_or(false);
@@ -163,8 +163,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (data_dir, shim) = (dir.path().to_owned(), Default::default());
         let each = BuildLimits { resources: Default::default(), disk: ByteSize(0), timeout: Millis(0) };
-        let caps = BuildCaps { total: each.resources, each, inodes: 0, pids: 0 };
-        let options = AttemptsOptions { data_dir, shim, isolation: Level::Full, allow_unisolated: true, caps };
+        let caps = BuildCaps { total: each.resources, each, inodes: 0, pids: 0, image_disk: each.disk, caches: ByteSize(0) };
+        let options =
+            AttemptsOptions { data_dir, shim, isolation: Level::Full, allow_unisolated: true, network: Default::default(), caps };
         let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap();
         let servers = swell_session::Servers::local(vec!["127.0.0.1:1".to_owned()], "").unwrap();
         let client = Arc::new(ApiClient::new(servers).unwrap());

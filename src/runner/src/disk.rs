@@ -25,6 +25,7 @@ impl Run {
     pub(super) async fn make_disk(&self, size: ByteSize) -> Result<(), Stop> {
         let (folder, has_volumes, inodes) = (self.folder.clone(), self.inner.has_volumes, self.inner.options.caps.inodes);
         let make = move || {
+            swell_system::crash::delay("attempt::disk_delay_ms");
             folder.clear_disk()?;
             if has_volumes {
                 let space = disk_space::of(folder.path()).map_err(failed("measure", folder.path()));

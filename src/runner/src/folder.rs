@@ -7,6 +7,9 @@
 //! | `end` | [`Ending`]: how it ended, before state is told; from then on nothing but telling is left, and the log is complete |
 //! | `disk.img`, `disk/` | the volume of the attempt, and where it is mounted; a plain folder without isolation |
 //! | `disk/workspace/`, `disk/out/`, `disk/home/` | the checkout, `$OUT`, and `$HOME` of phases that are not isolated |
+//! | `disk/image/` | the changes of the last phase to its image |
+//! | `ca.pem` | the authorities that phases with a network trust, where the site has its own |
+//! | `cache-*` | links that keep the layers of its caches: see `cache::layers` |
 //! | `log/` | see `log` |
 //! | `*.part` | the archive and the log on their way into the content store |
 
@@ -20,10 +23,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(super) use swell_model::build::assignment::AttemptKey;
 use swell_model::{
-    build::{AttemptEnd, Build, Phase, PhaseRecord},
+    build::{AttemptEnd, Build, Phase, PhaseRecord, cache::CacheKey, facts::AttemptFacts},
     command::StoredArtifact,
     digest::Digest,
     ids::{BuildId, PipelineName},
+    image::Image,
     pipeline_file::PipelineFile,
     repository::CommitId,
     units::{Millis, Timestamp},
@@ -68,6 +72,17 @@ pub(super) struct Running {
     pub segment: String,
 }
 
+/// The caches of an attempt, from its checkout on.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct CacheProgress {
+    /// Stands for the pipeline in the objects that it saves.
+    pub owner: Digest,
+    /// The folders under its workspace.
+    pub layers: Vec<PathBuf>,
+    /// Those that are still to be saved, by their place in the pipeline file.
+    pub unsaved: Vec<(usize, CacheKey)>,
+}
+
 /// What has been done so far.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -82,7 +97,12 @@ pub(super) struct Record {
     /// The time that the phases which ended took.
     pub spent: Millis,
     pub checkout: Option<CheckedOut>,
+    /// The image that the name in the pipeline file meant when the attempt asked.
+    pub image: Option<Image>,
     pub running: Option<Running>,
+    pub caches: CacheProgress,
+    /// Findings so far; state gets them just before the end.
+    pub facts: AttemptFacts,
     /// The artifact, once it and its manifest are in the content store.
     pub artifact: Option<StoredArtifact>,
 }
@@ -98,7 +118,10 @@ impl Record {
             phases: Vec::new(),
             spent: Millis(0),
             checkout: None,
+            image: None,
             running: None,
+            caches: CacheProgress::default(),
+            facts: AttemptFacts::default(),
             artifact: None,
         }
     }
@@ -179,6 +202,10 @@ impl Folder {
 
     pub fn out(&self) -> PathBuf {
         self.disk().join("out")
+    }
+
+    pub fn image_writes(&self) -> PathBuf {
+        self.disk().join("image")
     }
 
     pub fn home(&self) -> PathBuf {
@@ -327,6 +354,7 @@ mod tests {
             unpacked_size: ByteSize((7 << 20) + 3),
             manifest: Digest::of(b"m"),
             lost_manifest: None,
+            provenance: None,
         };
         let file = PipelineFile::parse("[build]\nmemory = \"1048577KiB\"\n[package]\nrun = \"true\"\n").unwrap();
         let phase = PhaseRecord {
@@ -339,6 +367,8 @@ mod tests {
             cpu_time: Some(Millis(61_001)),
         };
         let record = Record {
+            caches: Default::default(),
+            facts: Default::default(),
             build: BuildId(1),
             attempt: 1,
             pipeline: "shop".parse().unwrap(),
@@ -347,6 +377,7 @@ mod tests {
             phases: vec![phase],
             spent: Millis(17),
             checkout: Some(CheckedOut { committed_at_s: 99, file: file.clone(), text: String::new() }),
+            image: None,
             running: Some(Running { phase: Phase::Build, segment: "002-build".into() }),
             artifact: Some(artifact.clone()),
         };

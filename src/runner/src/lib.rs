@@ -6,7 +6,12 @@
 //! - `folder`: what an attempt leaves on disk
 //! - `run`: the attempt from its beginning, or from where it stood, to its end
 //! - `checkout`, `phase`, `upload`: what it does on the way; `verdict`: what a phase's end means
+//! - `sources`: the commit with its submodules and LFS files
+//! - `secrets`: those of its phases; `test_reports`, `junit`: the results of its tests
+//! - `image`: the image that its phases run in; `layers`: those of all images, unpacked
+//! - `cache`: files of earlier builds, or their whole artifact
 //! - `disk`: the bounded file system that it writes to
+//! - `network`: the hosts that its phases reach
 //! - `log`: its log, as it is written and read; `follow`: reading it while it is written
 //! - `report`: telling state, in order, again while no server leads
 //! - `host`: a fingerprint of this machine
@@ -23,6 +28,7 @@
 //! `attempt::phase_done`; then `attempt::packed`, `attempt::artifact_stored`, `attempt::manifest_stored`, `attempt::upload_done`,
 //! `attempt::log_stored`, `attempt::end_recorded`, `attempt::end_told`; and `attempt::discarding` (the folder has lost its name).
 
+mod cache;
 mod checkout;
 mod client;
 pub mod cluster;
@@ -32,13 +38,21 @@ mod folder;
 mod follow;
 mod git_relay;
 mod host;
+mod image;
+mod junit;
+mod layers;
 mod log;
 mod log_readers;
+mod network;
 mod phase;
 mod report;
 mod run;
+pub mod scale_hook;
+mod secrets;
 pub mod service;
 mod session;
+mod sources;
+mod test_reports;
 mod transfer;
 mod upload;
 mod verdict;
@@ -57,17 +71,20 @@ use tokio::{
 };
 
 pub use self::folder::FolderError;
+pub use self::network::read_site_ca;
 use self::{
     cluster::Cluster,
     folder::{AttemptKey, Folder},
     follow::FollowedLogs,
+    layers::Layers,
     run::Run,
 };
 use swell_git::Mirrors;
 use swell_model::{
-    build::{Build, caps::BuildCaps},
+    build::{Build, caps::BuildCaps, network::NetworkSettings},
     ids::BuildId,
     interfaces::{LogChunk, LogSource},
+    pipeline::SourceAccess,
 };
 pub use swell_sandbox::isolation::Level;
 use swell_sandbox::runtime::{self, ShimRuntime};
@@ -99,6 +116,7 @@ pub struct AttemptJob {
     /// The path of the pipeline file in the repository.
     pub file: String,
     pub source: GitSource,
+    pub access: SourceAccess,
 }
 
 /// How attempts are run on this machine.
@@ -114,6 +132,8 @@ pub struct AttemptsOptions {
     pub allow_unisolated: bool,
     /// The most that builds get, whatever they ask.
     pub caps: BuildCaps,
+    /// The most that builds may reach, and the site's CA and proxy.
+    pub network: NetworkSettings,
 }
 
 /// Why attempts cannot be run here.
@@ -152,6 +172,8 @@ struct Inner {
     /// Tells this runner's control groups from those of another on the same machine.
     tag: String,
     mirrors: Mirrors,
+    caches: cache::layers::CacheLayers,
+    layers: Layers,
     cluster: Arc<dyn Cluster>,
     /// One at a time works on an attempt. As many entries as there are attempts on disk.
     holds: Mutex<HashMap<AttemptKey, Arc<tokio::sync::Mutex<()>>>>,
@@ -193,8 +215,12 @@ impl Attempts {
         // Nobody waits for it: it takes as long as builds left files.
         drop(spawn_blocking(move || folder::remove_leftovers(&leftovers)));
         let tag = swell_model::digest::Digest::of(root.as_os_str().as_encoded_bytes()).hex()[..8].to_owned();
+        let layers = Layers::beside(&root, options.caps.image_disk);
+        let caches = cache::layers::CacheLayers::at(root.with_file_name("caches"), options.caps.caches);
         let (holds, logs) = (Mutex::default(), FollowedLogs::default());
-        Ok(Self { inner: Arc::new(Inner { options, unisolated, has_volumes, root, tag, mirrors, cluster, holds, logs }) })
+        Ok(Self {
+            inner: Arc::new(Inner { options, caches, unisolated, has_volumes, root, tag, mirrors, layers, cluster, holds, logs }),
+        })
     }
 
     /// The attempts of which something is on disk, such as after a restart, in order. Reads one folder.
@@ -213,7 +239,8 @@ impl Attempts {
         let key = (job.build.id, job.attempt);
         let hold = self.hold(key).await;
         let (build, attempt) = key;
-        if let Err(why) = Run::new(self.inner.clone(), job, stopped, hold).until_its_end().await {
+        // Boxed: each future around this large one would copy it on the stack.
+        if let Err(why) = Box::pin(Run::new(self.inner.clone(), job, stopped, hold).until_its_end()).await {
             tracing::warn!(%build, attempt, reason = why, "failed to report an attempt, taking it up again");
             return false;
         }

@@ -349,7 +349,8 @@ pub(super) mod tests {
 
     pub fn end(folder: &Folder) {
         let (digest, size) = (Digest::of(b""), ByteSize(0));
-        let artifact = StoredArtifact { digest, size, unpacked_size: size, manifest: digest, lost_manifest: None };
+        let artifact =
+            StoredArtifact { digest, size, unpacked_size: size, manifest: digest, lost_manifest: None, provenance: None };
         let ending = super::super::folder::Ending::Succeeded { artifact, file: String::new(), log: None };
         folder.write_end(&ending).unwrap();
     }

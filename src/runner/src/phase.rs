@@ -15,6 +15,7 @@ use super::{
     folder::Running,
     log::last_output,
     run::{Run, Stop, lost},
+    secrets::named_by,
     verdict::{EndedBy, Given, OUTPUT_BYTES_MAX, ended_well, exit_code, in_a_sentence, no_time_left, verdict},
 };
 use swell_model::{
@@ -25,7 +26,7 @@ use swell_model::{
 use swell_sandbox::{
     cgroup::Limits,
     runtime::{self, ShimHandle, ShimStatus, is_disk_full},
-    shim::{Bind, ContainerSpec, DEFAULT_PATH, ExitRecord, Isolation, ShimSpec, StopPolicy},
+    shim::{Bind, ContainerSpec, DEFAULT_PATH, ExitRecord, Isolation, SECRETS_FOLDER, ShimSecrets, ShimSpec, StopPolicy},
 };
 
 /// How long a phase may take to end when it is asked to, before it is killed.
@@ -77,7 +78,9 @@ impl Run {
         let variables = self.variables(env, file, committed_at_s);
         let id_base = self.open_disk().await?;
         let spec = self.spec(phase, script, granted, id_base, variables);
-        let (exit, ended_by) = match self.start_or_adopt(&dir, &spec).await? {
+        let secrets = self.shim_secrets(named_by(file, phase));
+        let spec = self.with_network(spec, phase, file).await?;
+        let (exit, ended_by) = match self.start_or_adopt(&dir, &spec, &secrets).await? {
             Begun::Runs(shim) => {
                 swell_system::crash::point("attempt::phase_started");
                 self.watch(&shim).await?
@@ -91,6 +94,7 @@ impl Run {
             ended_by => ended_by,
         };
         swell_system::crash::point("attempt::phase_ended");
+        self.count_egress().await?;
         let ended = PhaseRecord {
             ended_at: Some(exit.ended_at),
             exit_code: exit_code(&exit.outcome),
@@ -104,13 +108,16 @@ impl Run {
             let output = self.aside(move || last_output(&dir, OUTPUT_BYTES_MAX)).await?;
             (self.shortage(granted.disk, output.clone()).await?, output)
         };
+        if let Some(test) = file.test.as_ref().filter(|_| phase == Phase::Test && ended_by == EndedBy::Itself) {
+            self.read_test_reports(&test.reports).await?;
+        }
         match verdict(given, &exit, ended_by, shortage, output) {
             None => self.end_well(ended, exit.took).await?,
             Some(end) => {
                 // Not kept: after a crash here, the shim's exit record leads to the same end.
                 self.record.set_phase(ended.clone());
                 self.say_phase(ended).await;
-                return Err(Stop::End(end));
+                return Err(Stop::End(self.with_refusals(end)));
             }
         }
         swell_system::crash::point("attempt::phase_done");
@@ -124,11 +131,11 @@ impl Run {
         dir.is_dir().then_some(dir)
     }
 
-    async fn start_or_adopt(&self, dir: &Path, spec: &ShimSpec) -> Result<Begun, Stop> {
+    async fn start_or_adopt(&self, dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<Begun, Stop> {
         if let Some(begun) = present(dir).await? {
             return Ok(begun);
         }
-        let error = match self.inner.options.shim.start(dir, spec).await {
+        let error = match self.inner.options.shim.start_with_secrets(dir, spec, secrets).await {
             Ok(shim) => return Ok(Begun::Runs(shim)),
             Err(error) => error,
         };
@@ -195,6 +202,7 @@ impl Run {
         let build = &self.job.build;
         let fixed = [
             ("OUT", out),
+            ("SWELL_SECRETS", SECRETS_FOLDER.to_owned()),
             ("SWELL_PIPELINE", build.pipeline.to_string()),
             ("SWELL_COMMIT", build.commit.to_string()),
             ("SWELL_REF", build.git_ref.clone()),
@@ -203,6 +211,7 @@ impl Run {
         ];
         let named = |(name, value): (&str, String)| (name.to_owned(), value);
         let mut variables: BTreeMap<_, _> = defaults.into_iter().map(named).collect();
+        variables.extend(self.record.image.iter().flat_map(|image| image.env.clone()));
         variables.extend(file.build.env.clone());
         variables.extend(env.cloned().unwrap_or_default());
         variables.extend(fixed.into_iter().map(named));
@@ -216,7 +225,8 @@ impl Run {
             Some(_) => (workspace, Isolation::Bare),
             None => {
                 let shared_limits = Some(group_limits(caps.total, caps.total_pids()));
-                let mut container = ContainerSpec { id_base, shared_limits, ..ContainerSpec::host(workspace) };
+                let mut container =
+                    ContainerSpec { image: self.image_spec(), id_base, shared_limits, ..ContainerSpec::host(workspace) };
                 container.binds.push(Bind { source: out, destination: OUT.into(), read_only: false, owned_by_container: true });
                 (WORKSPACE.into(), Isolation::Container(container))
             }

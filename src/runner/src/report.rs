@@ -18,7 +18,7 @@ const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(20), Duration::
 /// Time-out of one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The most waiting reports, which is more than an attempt ever has: two for each phase, and two more.
+/// The most waiting reports, which is more than an attempt ever has: two for each phase, and three more.
 const WAITING_MAX: usize = 16;
 
 /// Progress of the reports.

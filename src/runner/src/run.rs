@@ -22,10 +22,13 @@ use swell_artifacts::log::LogEncoder;
 use swell_model::{
     build::{
         AttemptEnd, LossReason, Phase, PhaseRecord,
+        facts::AttemptFacts,
         report::{AttemptReport, UploadKind},
     },
     command::StoredArtifact,
     digest::Digest,
+    scrub::Scrubber,
+    secret::AttemptSecrets,
     units::Millis,
 };
 use swell_sandbox::shim::boot_id;
@@ -66,6 +69,9 @@ pub(super) struct Run {
     pub folder: Folder,
     pub record: Record,
     pub log: LogWriter,
+    pub secrets: AttemptSecrets,
+    /// Masks them in the runner's own words, which may quote the build: the name of a file, say.
+    pub scrubber: Scrubber,
     stopped: watch::Receiver<bool>,
     reporter: Reporter,
     hold: Hold,
@@ -77,7 +83,18 @@ impl Run {
         let reporter = Reporter::start(inner.cluster.clone(), (job.build.id, job.attempt));
         let record = Record::new(&job.build, job.attempt);
         let log = LogWriter::open(folder.log());
-        Self { inner, job, folder, record, log, stopped, reporter, hold }
+        Self {
+            inner,
+            job,
+            folder,
+            record,
+            log,
+            secrets: AttemptSecrets::new(),
+            scrubber: Scrubber::default(),
+            stopped,
+            reporter,
+            hold,
+        }
     }
 
     pub fn key(&self) -> AttemptKey {
@@ -179,6 +196,8 @@ impl Run {
     async fn work(&mut self) -> Result<(StoredArtifact, String), Stop> {
         let checkout = self.check_out().await?;
         let file = checkout.file;
+        self.fetch_secrets(&file).await?;
+        self.unpack_image().await?;
         let scripts = [
             (Phase::Build, file.build.run.as_deref(), None),
             (Phase::Test, file.test.as_ref().map(|test| test.run.as_str()), file.test.as_ref().map(|test| &test.env)),
@@ -194,13 +213,15 @@ impl Run {
                 None => self.skip_phase(phase).await?,
             }
         }
+        self.save_caches(&file).await?;
         let artifact = self.upload(checkout.committed_at_s).await?;
         Ok((artifact, checkout.text))
     }
 
     /// Ends what was begun, and keeps how the attempt ended.
     async fn conclude(&mut self, stop: Stop) -> Result<Ending, Stop> {
-        let Stop::End(end) = stop else { return Err(stop) };
+        let Stop::End(mut end) = stop else { return Err(stop) };
+        self.mask(&mut end);
         let open = self.record.phases.iter().filter(|phase| phase.ended_at.is_none()).cloned().collect::<Vec<_>>();
         for phase in open {
             let ended = PhaseRecord { ended_at: Some(now()), ..phase };
@@ -237,6 +258,9 @@ impl Run {
             Ending::Succeeded { artifact, file, log } => AttemptReport::Succeeded { artifact, file, log },
             Ending::Ended { end, log } => AttemptReport::Ended { end, log },
         };
+        if self.record.facts != AttemptFacts::default() {
+            self.reporter.report(AttemptReport::Facts(Box::new(self.record.facts.clone()))).await;
+        }
         self.reporter.report(report).await;
         let mut answer = self.reporter.answer(ANSWER_PATIENCE).await;
         if answer == Answer::Refused {
@@ -303,7 +327,7 @@ impl Run {
     }
 
     pub fn line(&mut self, phase: Phase, text: &str) -> Result<(), Stop> {
-        Ok(self.log.line(phase, text)?)
+        Ok(self.log.line(phase, &self.scrubber.scrub_text(text))?)
     }
 
     /// Blocking work, on a thread that may block. Nobody else works on this attempt before it has ended.

@@ -8,9 +8,15 @@ use tokio_util::{
     task::{AbortOnDropHandle, TaskTracker},
 };
 
-use super::{AttemptError, Attempts, AttemptsOptions, client::ApiClient, converge::converge, session::Connection};
+use super::{
+    AttemptError, Attempts, AttemptsOptions,
+    client::ApiClient,
+    converge::converge,
+    scale_hook::{self, ScaleHook},
+    session::Connection,
+};
 use swell_git::Mirrors;
-use swell_model::build::Resources;
+use swell_model::build::{Resources, messages::RunnerInfo};
 use swell_session::{Servers, SessionError};
 
 /// The pause after a panic, before the attempts are adopted again.
@@ -21,6 +27,7 @@ pub struct Membership {
     pub servers: Servers,
     /// Capacity offered to the scheduler; a build that asks for more is never assigned here.
     pub resources: Resources,
+    pub scale_hook: Option<ScaleHook>,
 }
 
 /// Why a runner did not start, or ended.
@@ -45,15 +52,18 @@ pub async fn run(
     mirrors: Mirrors,
     stop: CancellationToken,
 ) -> Result<(), RunnerError> {
-    let Membership { servers, resources } = membership;
+    let Membership { servers, resources, scale_hook } = membership;
+    let info = RunnerInfo { resources, arch: std::env::consts::ARCH.to_owned(), is_pooled: scale_hook.is_some() };
     let client = Arc::new(ApiClient::new(servers)?);
     let attempts = Attempts::open(options, mirrors, client.clone()).await?;
     let (assignments, status) = (watch::Sender::new(None), watch::Sender::new(None));
-    let connection = Connection { client, resources, logs: Arc::new(attempts.clone()), assignments, status };
+    let (advice, is_leaving) = Default::default();
+    let connection = Connection { client, info, advice, is_leaving, logs: Arc::new(attempts.clone()), assignments, status };
     let tasks = TaskTracker::new();
     let ended = tokio::select! {
         () = stop.cancelled() => Ok(()),
         ended = connection.keep() => ended.map_err(RunnerError::Token),
+        () = scale_hook::follow_advice(scale_hook, &connection) => Ok(()),
         () = keep_converging(&attempts, &connection, &tasks) => Ok(()),
     };
     // They are aborted by now. One that outlived this would take the errors of a runtime that shuts down for the loss of its attempt.

@@ -11,9 +11,8 @@ use tokio::{
 use super::{client::ApiClient, log_readers::LogReaders};
 use swell_model::{
     build::{
-        Resources,
         assignment::Assignment,
-        messages::{RUNNER_HEARTBEAT_EVERY, RunnerRefusal, RunnerStatus, RunnerToServer, ServerToRunner},
+        messages::{PoolAdvice, RUNNER_HEARTBEAT_EVERY, RunnerInfo, RunnerRefusal, RunnerStatus, RunnerToServer, ServerToRunner},
     },
     interfaces::LogSource,
     wire::{PROTOCOL_VERSION, Refusal},
@@ -39,12 +38,16 @@ enum SessionEnd {
 /// Everything of a runner that its sessions work with.
 pub(super) struct Connection {
     pub client: Arc<ApiClient>,
-    pub resources: Resources,
+    pub info: RunnerInfo,
     pub logs: Arc<dyn LogSource>,
     /// None until a server has said what should run.
     pub assignments: watch::Sender<Option<Vec<Assignment>>>,
     /// None while it may not yet take the assignments of this session into account.
     pub status: watch::Sender<Option<RunnerStatus>>,
+    /// The answer to the last heartbeat of a pool's runner.
+    pub advice: watch::Sender<PoolAdvice>,
+    /// Whether it accepts no work because it leaves its pool.
+    pub is_leaving: watch::Sender<bool>,
 }
 
 impl Connection {
@@ -67,6 +70,7 @@ impl Connection {
     async fn converse(&self) -> Result<Infallible, SessionEnd> {
         let mut session = self.open().await?;
         let (mut status, mut readers) = (self.status.subscribe(), LogReaders::default());
+        let mut is_leaving = self.is_leaving.subscribe();
         let mut heartbeat_at = Instant::now();
         loop {
             tokio::select! {
@@ -75,9 +79,11 @@ impl Connection {
                     session.send(&RunnerToServer::Log { reader, chunks }).await?;
                 }
                 Ok(()) = status.changed() => heartbeat_at = Instant::now(),
+                Ok(()) = is_leaving.changed() => heartbeat_at = Instant::now(),
                 () = sleep_until(heartbeat_at) => {
                     heartbeat_at = Instant::now() + RUNNER_HEARTBEAT_EVERY.as_duration();
-                    let Some(status) = status.borrow_and_update().clone() else { continue };
+                    let Some(mut status) = status.borrow_and_update().clone() else { continue };
+                    status.accepts_work &= !*is_leaving.borrow();
                     session.send(&RunnerToServer::Heartbeat(status)).await?;
                 }
             }
@@ -87,7 +93,7 @@ impl Connection {
     /// Opens a session and passes its first assignments on.
     async fn open(&self) -> Result<RunnerSession, SessionEnd> {
         let mut session: RunnerSession = self.client.servers.connect(&Client::RUNNER).await?;
-        session.send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, resources: self.resources }).await?;
+        session.send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, info: self.info.clone() }).await?;
         let frame = session.receive().await?;
         let server = session.server();
         let assigned = match session.decode(&frame)? {
@@ -109,6 +115,7 @@ impl Connection {
         match message {
             ServerToRunner::Assignments(assigned) => drop(self.assignments.send_replace(Some(assigned))),
             ServerToRunner::Heartbeat => {}
+            ServerToRunner::Pool(advice) => self.advice.send_modify(|last| *last = advice),
             ServerToRunner::ReadLog { reader, attempt, start } => {
                 if !readers.request(&*self.logs, reader, attempt, start) {
                     return Err(unexpected(server, "it reads too many logs at once"));

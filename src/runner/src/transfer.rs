@@ -19,6 +19,7 @@ use swell_git::{GitError, Mirror};
 use swell_model::{
     build::{assignment::AttemptKey, report::UploadKind},
     digest::Digest,
+    pipeline::OpenLogins,
     repository::CommitId,
 };
 
@@ -68,6 +69,17 @@ pub(super) async fn fetch_hosted(mirror: &Mirror, commit: &CommitId) -> Result<(
             done => return done,
         }
         back_off(&mut pause).await;
+    }
+}
+
+/// Asks for the logins of an attempt, again while the server is away or busy.
+pub(super) async fn fetch_logins(cluster: &dyn Cluster, attempt: AttemptKey) -> Result<OpenLogins, ClusterError> {
+    let (deadline, mut pause) = (Instant::now() + FETCH_PATIENCE, RETRY_AFTER.0);
+    loop {
+        match cluster.logins(attempt).await {
+            Err(ClusterError::Unavailable(_)) if Instant::now() < deadline => back_off(&mut pause).await,
+            done => return done,
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use super::{
     folder::now,
     host,
     run::{Run, Stop, lost, new_phase},
-    transfer::{stream_of_file, upload},
+    transfer::{digest_of_file, stream_of_file, upload},
 };
 use swell_artifacts::{
     manifest::{Manifest, Origin},
@@ -37,6 +37,9 @@ use swell_model::{
 
 /// Packing and storing may take so long even where the phases before left less of the attempt's time.
 const UPLOAD_WITHIN_MIN: Duration = Duration::from_secs(5 * 60);
+
+/// Names of a bill of materials under `$OUT`; the first that exists counts.
+const SBOM_NAMES: [&str; 2] = ["sbom.cdx.json", "sbom.spdx.json"];
 
 impl Run {
     /// Packs and stores, unless that was done before. The server checks that it is still there when the attempt ends.
@@ -69,13 +72,16 @@ impl Run {
         let mut begun = self.record.phase(Phase::Upload).cloned().unwrap_or_else(|| new_phase(Phase::Upload));
         // Before state is told that the phase began: an artifact that cannot be is the fault of [package].
         let packed = self.pack(committed_at_s, self.inner.options.caps.grant(file).disk).await?;
+        let out = self.folder.out();
+        self.record.facts.sbom =
+            self.aside(move || sbom(&out)).await?.map_err(|error| lost(format!("the runner's disk: {error}")))?;
         self.check_disk().await?;
         swell_system::crash::point("attempt::packed");
         if self.record.phase(Phase::Upload).is_none() {
             begun = self.begin(Phase::Upload).await?;
+            let files = if packed.files == 1 { "1 file".to_owned() } else { format!("{} files", packed.files) };
+            self.line(Phase::Upload, &format!("packed {files}, {}, {}", ByteSize(packed.size), packed.digest))?;
         }
-        let files = if packed.files == 1 { "1 file".to_owned() } else { format!("{} files", packed.files) };
-        self.line(Phase::Upload, &format!("packed {files}, {}, {}", ByteSize(packed.size), packed.digest))?;
         let archive = self.folder.part("artifact");
         self.store(UploadKind::Artifact, packed.digest, |offset| stream_of_file(&archive, offset)).await?;
         swell_system::crash::point("attempt::artifact_stored");
@@ -83,7 +89,7 @@ impl Run {
         let manifest = self.store_manifest(packed, file, begun.started_at).await?;
         swell_system::crash::point("attempt::manifest_stored");
         self.line(Phase::Upload, "stored; the build is done")?;
-        let stored = StoredArtifact { digest, size, unpacked_size, manifest, lost_manifest: None };
+        let stored = StoredArtifact { digest, size, unpacked_size, manifest, lost_manifest: None, provenance: None };
         self.record.artifact = Some(stored.clone());
         let ended_at = now();
         let took = ended_at.since(begun.started_at);
@@ -114,7 +120,6 @@ impl Run {
             git_ref: Some(build.git_ref.clone()),
             created_at,
             host_fingerprint,
-            provenance: None,
         };
         let bytes = Manifest::new(packed, origin).to_bytes();
         let digest = Digest::of(&bytes);
@@ -131,6 +136,12 @@ fn pack(out: &Path, archive: &Path, committed_at_s: u64, disk: ByteSize, cancele
     let writer = CancelableWrite { out: BufWriter::with_capacity(1 << 20, file), canceled };
     // Holes take no space here, but time to pack, and space on every target.
     pack::pack_at_most(out, writer, PackOptions { mtime_secs: committed_at_s }, disk.0)
+}
+
+/// Hashes the bill of materials under `$OUT`. A link is none: it could lead to a file of this machine.
+fn sbom(out: &Path) -> io::Result<Option<Digest>> {
+    let mut paths = SBOM_NAMES.iter().map(|name| out.join(name));
+    paths.find(|path| path.symlink_metadata().is_ok_and(|found| found.is_file())).map(|path| digest_of_file(&path)).transpose()
 }
 
 struct CancelOnDrop(Arc<AtomicBool>);

@@ -99,8 +99,14 @@ pub(super) fn verdict(
     if let Some(shortage) = shortage.filter(|_| !exit.oom_killed) {
         return Some(shortage.end(given.phase, &script, output));
     }
-    let failure =
-        |reason: String, hint: &str| BuildFailure { phase: given.phase, reason, hint: hint.to_owned(), output: cut(output) };
+    let besides =
+        if exit.ran_out_of_pids { "; it had run out of processes and threads (the runner's `build_pids_max`)" } else { "" };
+    let failure = |reason: String, hint: &str| BuildFailure {
+        phase: given.phase,
+        reason: reason + besides,
+        hint: hint.to_owned(),
+        output: cut(output),
+    };
     if ended_by == EndedBy::Stranger {
         return Some(lost(format!("{script} was asked to end from outside, and {}", how_it_ended(&exit.outcome))));
     }
@@ -125,7 +131,7 @@ pub(super) fn verdict(
         (Outcome::Signaled(_), _) => "the phase's last output says more",
         (_, Phase::Test) => "a test failed: the phase's last output says which",
         _ => {
-            "the phase's last output says why; builds have no network, so run the same script offline in a clean checkout to repeat it"
+            "the phase's last output says why; run the same script in a clean checkout to repeat it, offline but for the hosts of [build].network"
         }
     };
     Some(AttemptEnd::Failed(failure(format!("{script} {}", how_it_ended(&exit.outcome)), hint)))
@@ -143,6 +149,12 @@ const TIMEOUT_HINT: &str =
 pub(super) fn no_time_left(given: Given<'_>) -> AttemptEnd {
     let (reason, hint) = (timed_out(given), TIMEOUT_HINT.to_owned());
     AttemptEnd::TimedOut(BuildFailure { phase: given.phase, reason, hint, output: String::new() })
+}
+
+/// The end of an attempt whose sources took all of its time.
+pub(super) fn checkout_timed_out(timeout: Millis) -> AttemptEnd {
+    let (reason, hint) = (format!("the checkout was not done after the {timeout} of [build].timeout"), TIMEOUT_HINT.to_owned());
+    AttemptEnd::TimedOut(BuildFailure { phase: Phase::Checkout, reason, hint, output: String::new() })
 }
 
 fn timed_out(given: Given<'_>) -> String {
@@ -205,6 +217,7 @@ mod tests {
             ended_at: Timestamp(2),
             took: Millis(1),
             oom_killed: false,
+            ran_out_of_pids: false,
             timed_out: false,
             stopped: false,
             memory_peak_bytes: Some(4 << 30),

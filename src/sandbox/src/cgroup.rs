@@ -89,6 +89,8 @@ pub struct Usage {
     pub cpu_ms: Option<u64>,
     /// Processes that the kernel killed because the group's memory limit was reached.
     pub oom_kills: u64,
+    /// Processes and threads that could not start because a limit on their number was reached.
+    pub refused_forks: u64,
 }
 
 /// Version 1 controllers that a group of ours joins. The list is that of libcontainer, so that both name the same folders.
@@ -121,6 +123,8 @@ impl Hierarchies {
             let Some(point) = mount.split(' ').nth(4) else { continue };
             let mut fields = filesystem.split(' ');
             match fields.next() {
+                // As libcontainer decides. Some programs mount a controller of version 1 elsewhere, such as `net_cls`.
+                Some("cgroup2") if point == "/sys/fs/cgroup" => return Ok(Self::V2(point.into())),
                 Some("cgroup2") => v2 = v2.or_else(|| Some(PathBuf::from(point))),
                 Some("cgroup") => {
                     let options = fields.nth(1).unwrap_or_default();
@@ -326,6 +330,7 @@ impl Cgroup {
             let text = fs::read_to_string(path).ok()?;
             text.lines().find_map(|line| line.strip_prefix(key)?.trim().parse::<u64>().ok())
         };
+        let refused_forks = self.dir_of("pids").ok().and_then(|dir| field(dir.join("pids.events"), "max ")).unwrap_or(0);
         match &self.hierarchies {
             Hierarchies::V2(point) => {
                 let dir = point.join(&self.path);
@@ -333,6 +338,7 @@ impl Cgroup {
                     memory_peak_bytes: number(dir.join("memory.peak")),
                     cpu_ms: field(dir.join("cpu.stat"), "usage_usec ").map(|us| us / 1000),
                     oom_kills: field(dir.join("memory.events"), "oom_kill ").unwrap_or(0),
+                    refused_forks,
                 }
             }
             Hierarchies::V1(_) => {
@@ -340,7 +346,12 @@ impl Cgroup {
                 let peak = memory.as_ref().and_then(|dir| number(dir.join("memory.max_usage_in_bytes")));
                 let oom = memory.and_then(|dir| field(dir.join("memory.oom_control"), "oom_kill "));
                 let cpu = self.dir_of("cpuacct").ok().and_then(|dir| number(dir.join("cpuacct.usage")));
-                Usage { memory_peak_bytes: peak, cpu_ms: cpu.map(|ns| ns / 1_000_000), oom_kills: oom.unwrap_or(0) }
+                Usage {
+                    memory_peak_bytes: peak,
+                    cpu_ms: cpu.map(|ns| ns / 1_000_000),
+                    oom_kills: oom.unwrap_or(0),
+                    refused_forks,
+                }
             }
         }
     }
@@ -427,66 +438,11 @@ fn write(path: &Path, value: impl ToString) -> Result<(), CgroupError> {
     Ok(fs::write(path, value.to_string()).map_err(failed("write", path))?)
 }
 
-/// For files that exist only where swap accounting is on.
+/// For files that exist only where swap accounting is on. Writing a missing one fails with EACCES, as an attempt to create it.
 fn write_if_there(path: &Path, value: u64) -> Result<(), CgroupError> {
-    match write(path, value) {
-        Err(CgroupError::File(FileError { source, .. })) if source.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
+    if path.exists() { write(path, value) } else { Ok(()) }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    const HYBRID: &str = "\
-25 1 0:22 / /sys/fs/cgroup rw - tmpfs tmpfs rw,mode=755
-26 25 0:23 / /sys/fs/cgroup/cpu,cpuacct rw - cgroup cgroup rw,cpu,cpuacct
-27 25 0:24 / /sys/fs/cgroup/memory rw,relatime shared:5 - cgroup cgroup rw,memory
-28 25 0:25 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,name=systemd
-29 25 0:26 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw
-";
-
-    #[test]
-    fn controllers_that_share_a_mount_share_a_folder() {
-        let group = Cgroup::with_hierarchies("/groundswell/a", Hierarchies::parse(HYBRID).unwrap()).unwrap();
-        let dirs = group.dirs(&V1_CONTROLLERS);
-        let expected = ["/sys/fs/cgroup/cpu,cpuacct/groundswell/a", "/sys/fs/cgroup/memory/groundswell/a"];
-        assert_eq!(dirs, expected.map(PathBuf::from));
-        assert!(matches!(group.dir_of("pids"), Err(CgroupError::NoController("pids"))));
-    }
-
-    #[test]
-    fn only_version_2_mounted_is_version_2() {
-        let text = "30 1 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
-        assert_eq!(Hierarchies::parse(text).unwrap(), Hierarchies::V2("/sys/fs/cgroup".into()));
-        assert!(matches!(Hierarchies::parse(""), Err(CgroupError::NotMounted)));
-    }
-
-    #[test]
-    fn path_that_could_hit_others_is_refused() {
-        let hierarchies = Hierarchies::parse(HYBRID).unwrap();
-        for path in ["", "/", "/a", "a/b", "/a/../b", "//", "/a/b\n"] {
-            assert!(Cgroup::with_hierarchies(path, hierarchies.clone()).is_err(), "{path}");
-        }
-    }
-
-    /// A version 2 tree made of plain files: what would be written is what the kernel documents.
-    #[test]
-    fn version_2_limits_are_written_as_documented() {
-        let root = tempfile::tempdir().unwrap();
-        let group = Cgroup::with_hierarchies("/groundswell/a", Hierarchies::V2(root.path().to_owned())).unwrap();
-        group.create().unwrap();
-        let dir = root.path().join("groundswell/a");
-        fs::write(dir.join("memory.swap.max"), "max").unwrap();
-        group.limit(&Limits { memory_bytes: Some(1 << 20), cpu_cores: Some(1.5), pids: Some(7), nofile: None }).unwrap();
-        let read = |name| fs::read_to_string(dir.join(name)).unwrap();
-        assert_eq!((read("memory.max"), read("memory.swap.max")), ("1048576".into(), "0".into()));
-        assert_eq!((read("cpu.max"), read("pids.max")), ("150000 100000".into(), "7".into()));
-        fs::write(dir.join("cpu.stat"), "usage_usec 4200\nuser_usec 1\n").unwrap();
-        fs::write(dir.join("memory.events"), "oom 3\noom_kill 2\n").unwrap();
-        fs::write(dir.join("memory.peak"), "99\n").unwrap();
-        assert_eq!(group.usage(), Usage { memory_peak_bytes: Some(99), cpu_ms: Some(4), oom_kills: 2 });
-    }
-}
+mod tests;

@@ -26,8 +26,8 @@ use tokio::{
 };
 
 use super::shim::{
-    CHILD_PID_FILE, ExitRecord, ProcessRef, READY_LINE, ReapError, RecordError, SHIM_PID_FILE, ShimSpec, SpecError, read_exit,
-    read_process, reap, write_spec,
+    CHILD_PID_FILE, ExitRecord, ProcessRef, READY_LINE, ReapError, RecordError, SHIM_PID_FILE, ShimSecrets, ShimSpec, SpecError,
+    read_exit, read_process, reap, write_spec,
 };
 use swell_model::units::ByteSize;
 use swell_system::disk_space::{self, DiskSpace};
@@ -169,6 +169,16 @@ impl ShimRuntime {
     /// Runs `spec` under a new shim in `dir`, which is created, and must not have been used before. Returns once the shim has
     /// recorded itself; from then on it outlives this process. A command that cannot be started is told by its exit record.
     pub async fn start(&self, dir: &Path, spec: &ShimSpec) -> Result<ShimHandle, RuntimeError> {
+        self.start_with_secrets(dir, spec, &ShimSecrets::default()).await
+    }
+
+    /// The same for a command with secrets, which are masked in its output and never written to `dir`.
+    pub async fn start_with_secrets(
+        &self,
+        dir: &Path,
+        spec: &ShimSpec,
+        secrets: &ShimSecrets,
+    ) -> Result<ShimHandle, RuntimeError> {
         spec.check()?;
         let (folder, written) = (dir.to_owned(), spec.clone());
         blocking(move || {
@@ -191,7 +201,7 @@ impl ShimRuntime {
             .arg(dir)
             .env_clear()
             .envs(swell_system::crash::inherited_env())
-            .stdin(Stdio::null())
+            .stdin(secrets.to_input().map_err(|source| RuntimeError::Spawn(self.executable.clone(), source))?)
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()

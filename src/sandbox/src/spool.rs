@@ -145,6 +145,11 @@ impl SpoolWriter {
         }
     }
 
+    /// Whether the limit was reached, so that nothing more is kept.
+    pub(crate) fn is_full(&self) -> bool {
+        self.full
+    }
+
     /// A remark of the shim itself; kept also where the limit was reached, so there must be few.
     pub fn note(&mut self, at: Timestamp, text: &str) {
         if let Err(error) = self.write_frame(at, Stream::Note, text.as_bytes()) {

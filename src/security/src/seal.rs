@@ -1,13 +1,24 @@
-//! The seal key, which every server has and state does not: it encrypts the secrets in state. Knows nothing of what they are.
+//! The seal key, which every server has and state does not: it encrypts the secrets in state. A target has a key of the same
+//! kind for the secrets on its disk. Knows nothing of what they are.
 
-use std::path::Path;
+use std::{
+    path::Path,
+    sync::{Mutex, PoisonError},
+};
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
+use aws_lc_rs::{
+    aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey},
+    hmac,
+};
+use swell_model::digest::Digest;
 use zeroize::Zeroizing;
 
 use crate::{error::IdentityError, identity_files, tokens::TokensError};
 
 const FILE: &str = "seal.key";
+const HOST_FILE: &str = "host.key";
+/// Length of a sealed key: the key, its tag and its nonce.
+const SEALED_KEY_BYTES: usize = 32 + 16 + NONCE_LEN;
 
 /// A key of AES-256-GCM.
 #[derive(Clone)]
@@ -37,6 +48,18 @@ impl SealKey {
         Self::from_hex(&identity_files::read(data, FILE)?.ok_or(IdentityError::SealKey)?)
     }
 
+    /// Reads the key of the target whose data folder is `data`. Makes one where it is missing or damaged. Blocking.
+    pub fn of_host(data: &Path) -> Result<Self, IdentityError> {
+        static MAKING: Mutex<()> = Mutex::new(());
+        let _one_at_a_time = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(key) = identity_files::read(data, HOST_FILE)?.and_then(|text| Self::from_hex(&text).ok()) {
+            return Ok(key);
+        }
+        let key = Self::generate()?;
+        identity_files::write(data, HOST_FILE, &Zeroizing::new(key.to_hex()))?;
+        Ok(key)
+    }
+
     pub(crate) fn save(&self, data: &Path) -> Result<(), IdentityError> {
         identity_files::write(data, FILE, &Zeroizing::new(self.to_hex()))
     }
@@ -60,7 +83,51 @@ impl SealKey {
         Ok(Zeroizing::new(opened.map_err(|_| IdentityError::SealKey)?.to_vec()))
     }
 
+    /// Encrypts `secret` with a new key, and puts that key before it, sealed with this one.
+    pub fn seal_envelope(&self, purpose: &str, secret: &[u8]) -> Result<Vec<u8>, IdentityError> {
+        let own = Self::generate()?;
+        Ok([self.seal(purpose, own.0.as_slice())?, own.seal(purpose, secret)?].concat())
+    }
+
+    /// Decrypts what [`seal_envelope`](Self::seal_envelope) made.
+    pub fn open_envelope(&self, purpose: &str, envelope: &[u8]) -> Result<Zeroizing<Vec<u8>>, IdentityError> {
+        let (own, sealed) = envelope.split_at_checked(SEALED_KEY_BYTES).ok_or(IdentityError::SealKey)?;
+        let own = <[u8; 32]>::try_from(self.open(purpose, own)?.as_slice()).map_err(|_| IdentityError::SealKey)?;
+        Self(Zeroizing::new(own)).open(purpose, sealed)
+    }
+
+    /// Turns the digest of a secret into one against which nobody without this key can test guesses.
+    pub fn blind(&self, digest: Digest) -> Digest {
+        Digest::of(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), &digest.0).as_ref())
+    }
+
+    /// Derives 32 bytes for `purpose` alone, from which this key cannot be learned.
+    pub(crate) fn derive(&self, purpose: &str) -> Zeroizing<Vec<u8>> {
+        Zeroizing::new(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), purpose.as_bytes()).as_ref().to_vec())
+    }
+
     fn cipher(&self) -> Result<RandomizedNonceKey, IdentityError> {
         RandomizedNonceKey::new(&AES_256_GCM, self.0.as_slice()).map_err(|_| IdentityError::SealKey)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn envelope_opens_only_whole_and_with_its_key_and_purpose() {
+        let data = tempfile::tempdir().unwrap();
+        let envelope = SealKey::of_host(data.path()).unwrap().seal_envelope("a", b"value").unwrap();
+        let (key, other) = (SealKey::of_host(data.path()).unwrap(), SealKey::generate().unwrap());
+        assert_eq!(key.open_envelope("a", &envelope).unwrap().as_slice(), b"value");
+        assert!(key.open_envelope("b", &envelope).is_err() && other.open_envelope("a", &envelope).is_err());
+        for place in 0..envelope.len() {
+            let mut flipped = envelope.clone();
+            flipped[place] ^= 1;
+            assert!(key.open_envelope("a", &flipped).is_err() && key.open_envelope("a", &envelope[..place]).is_err());
+        }
+        assert_ne!(key.blind(Digest::default()), other.blind(Digest::default()));
     }
 }

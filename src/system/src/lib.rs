@@ -4,6 +4,7 @@
 //! - `checksummed_file`: small files of one value that survive power cuts and tell when they are damaged
 //! - `clock`: the wall clock
 //! - `crash`: named points at which tests end this process or an actor
+//! - `cron`: the times of a cron expression, by this machine's database of time zones
 //! - `disk_space`: free space of a file system, asked before much is written
 //! - `error_chain`: an error and its causes in one line
 //! - `files`: small files that are replaced atomically, and errors that name the file
@@ -15,6 +16,7 @@
 pub mod checksummed_file;
 pub mod clock;
 pub mod crash;
+pub mod cron;
 pub mod disk_space;
 pub mod error_chain;
 pub mod files;

@@ -11,7 +11,7 @@ use super::bundle::{Bundle, loads_libseccomp, sign};
 use crate::steps;
 
 const ROLES: [&str; 4] = ["server", "runner", "agent", "gateway"];
-const DOCUMENTS: [&str; 6] = ["README.md", "CHANGELOG.md", "sbom.cdx.json", "config", "docs", "examples"];
+const DOCUMENTS: [&str; 7] = ["README.md", super::licenses::FILE, "CHANGELOG.md", "sbom.cdx.json", "config", "docs", "examples"];
 
 /// Writes the package and its signature into `out`, and returns its path.
 pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path) -> Result<PathBuf> {
@@ -38,7 +38,7 @@ pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path) -> Re
     let control = format!(
         "Package: swell\nVersion: {version}\nArchitecture: {architecture}\nSection: admin\nPriority: optional\n\
          Maintainer: The Groundswell developers\nDepends: libc6 (>= {libc}), libgcc-s1, libstdc++6{libseccomp}\n\
-         Recommends: git, e2fsprogs\nDescription: turns a git push into a healthy fleet\n \
+         Recommends: git, git-lfs, openssh-client, e2fsprogs\nDescription: turns a git push into a healthy fleet\n \
          The server, runner, agent, gateway and command line of Groundswell.\n"
     );
     fs::write(root.join("DEBIAN/control"), control)?;

@@ -1,10 +1,11 @@
 //! `cargo xtask dist`: the signed bundle for machines without a network, and a Debian package of the same files. Knows nothing of installing.
 //!
 //! - `bundle`, `deb`: the two forms
-//! - `sbom`: the list of what is linked in
+//! - `sbom`: the list of what is linked in; `licenses`: its terms
 
 mod bundle;
 mod deb;
+mod licenses;
 mod sbom;
 
 #[cfg(test)]
@@ -55,7 +56,11 @@ pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
     let key = options.key.clone().map_or_else(|| trial_key(&steps::target_dir()?), Ok)?;
     let binary = options.binary.clone().map_or_else(build, Ok)?;
     let tree = format!("tree {SELECTION} --edges normal,no-proc-macro --prefix none --color never --format {{p}}|{{l}}|");
-    let bundle = bundle::create(&binary, &steps::output(&mut steps::cargo(&tree)?)?, &key, &out)?;
+    let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
+    let metadata =
+        steps::output(&mut steps::cargo(&format!("metadata --locked --format-version 1 --filter-platform {platform}"))?)?;
+    let bundle =
+        bundle::create(&binary, &steps::output(&mut steps::cargo(&tree)?)?, &serde_json::from_str(&metadata)?, &key, &out)?;
     let package = deb::create(&bundle, &key, &out)?;
     println!("\n{}.tar.gz\n{}", bundle.folder.display(), package.display());
     Ok((bundle.folder, package))

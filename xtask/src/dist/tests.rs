@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{bundle, deb, trial_key};
 use crate::steps;
@@ -24,7 +24,12 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
     let (key, out) = (trial_key(&folder.0).unwrap(), folder.0.join("out"));
     let sh = |script: &str| steps::output(steps::command_in(&folder.0, "sh -ec").arg(script)).unwrap();
     sh(r"printf '#!/bin/sh\necho swell 1.2.0-rc.1\n' > program; chmod +x program");
-    deb::create(&bundle::create(&folder.0.join("program"), CRATES, &key, &out).unwrap(), &key, &out).unwrap();
+    sh(
+        "mkdir -p crate/zstd; cd crate; echo own terms | tee LICENSE > COPYING; echo terms of C > zstd/LICENSE; echo 'fn x' > license.rs",
+    );
+    let zstd = json!({ "name": "zstd-sys", "version": "2.0.1+zstd.1", "manifest_path": folder.0.join("crate/Cargo.toml") });
+    let metadata = json!({ "packages": [zstd] });
+    deb::create(&bundle::create(&folder.0.join("program"), CRATES, &metadata, &key, &out).unwrap(), &key, &out).unwrap();
 
     sh("tar -xf out/*.tar.gz; cd swell-1.2.0-rc.1-*; sha256sum --strict -c SHA256SUMS
         test $(find . -type f ! -name 'SHA256SUMS*' | wc -l) = $(wc -l < SHA256SUMS)
@@ -36,6 +41,9 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
         "swell 1.2.0-rc.1\n1.2.0~rc.1"
     );
     assert_eq!(sh("ls root/usr/lib/systemd/system | wc -l; wc -l < root/DEBIAN/conffiles"), "4\n5");
+    let licenses = sh("cat root/usr/share/doc/swell/THIRD-PARTY-LICENSES");
+    let texts = ["own terms", "terms of C", "Version 2.1, February 1999", "fn x", "xtask-dist"];
+    assert_eq!(texts.map(|text| licenses.matches(text).count()), [1, 1, 1, 0, 0], "{licenses}");
     let sbom: Value = serde_json::from_str(&sh("cat root/usr/share/doc/swell/sbom.cdx.json")).unwrap();
     let [zstd, libseccomp] = &sbom["components"].as_array().unwrap()[..] else { panic!("{sbom}") };
     assert_eq!(zstd["purl"], "pkg:cargo/zstd-sys@2.0.1%2Bzstd.1");

@@ -25,7 +25,7 @@ pub(in super::super) enum Fault {
 pub(in super::super) enum Step {
     /// Records that the policy refuses the desired release.
     Refuse,
-    /// Begins to bring the desired release to the disk.
+    /// Begins to bring the secrets of the desired release to the disk, or else the release.
     Fetch,
     /// Records and starts a new instance of the desired release.
     Start { service: ServiceName, ports: BTreeMap<PortName, u16> },

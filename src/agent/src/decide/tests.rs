@@ -113,6 +113,7 @@ impl World {
             observed: &self.observed,
             on_disk: &self.on_disk,
             is_refused: false,
+            lacks_secrets: false,
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,

@@ -89,6 +89,8 @@ pub(in super::super) struct View<'a> {
     pub desired: &'a Desired,
     /// Whether the policy refuses a service of the desired release.
     pub is_refused: bool,
+    /// Whether the secrets of the desired release are still to be fetched.
+    pub lacks_secrets: bool,
     pub journal: &'a Journal,
     /// By the ids of instances.
     pub observed: &'a BTreeMap<u64, Observed>,

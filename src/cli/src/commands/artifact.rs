@@ -10,7 +10,7 @@ use std::{
 use serde_json::{Value, json};
 use tokio_util::io::ReaderStream;
 
-use super::finish;
+use super::{finish, provenance};
 use crate::{
     client::Client,
     context::Context,
@@ -46,6 +46,17 @@ pub enum ArtifactCommand {
         /// Digest of the artifact, or a unique prefix
         digest: String,
     },
+    /// Downloads the artifact of a release, with its signed provenance beside it
+    Pull {
+        /// Id of the release, such as shop@12
+        release: String,
+        /// New file for the archive, such as shop.tar.zst
+        file: PathBuf,
+    },
+    /// Prints the public key that verifies provenance
+    Key,
+    /// Checks an artifact against its signed provenance, without a server
+    Verify(provenance::VerifyArgs),
 }
 
 /// `swell artifact push PIPELINE DIR`
@@ -77,12 +88,14 @@ pub struct ListArgs {
 
 /// Runs `swell artifact`.
 pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
-    let client = context.client()?;
     match command {
-        ArtifactCommand::Push(args) => push(context, &client, args).await,
+        ArtifactCommand::Push(args) => push(context, &context.client()?, args).await,
+        ArtifactCommand::Pull { release, file } => provenance::pull(context, &release, &file).await,
+        ArtifactCommand::Key => provenance::key(context).await,
+        ArtifactCommand::Verify(args) => provenance::verify(context, args).await,
         ArtifactCommand::Ls(args) => {
             // The server lists them by digest, so all are read to find the newest.
-            let items = client.list(&["v1", "artifacts"], &[("pipeline", args.pipeline)], ARTIFACTS_MAX).await?;
+            let items = context.client()?.list(&["v1", "artifacts"], &[("pipeline", args.pipeline)], ARTIFACTS_MAX).await?;
             let mut artifacts: Vec<Artifact> = views::read_all(&items)?;
             artifacts.sort_by_key(|artifact| std::cmp::Reverse(artifact.created_at));
             let now = context.now_ms();
@@ -106,6 +119,7 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
             Ok(Exit::Done)
         }
         ArtifactCommand::Show { digest } => {
+            let client = context.client()?;
             let value = client.get(&["v1", "artifacts", &whole_digest(&client, &digest).await?], &[]).await?;
             let artifact: Artifact = views::read(&value)?;
             let now = context.now_ms();
@@ -168,13 +182,14 @@ async fn push(context: &Context, client: &Client, args: PushArgs) -> Result<Exit
     context.output.progress(format!("sending {}", human::bytes(size)));
     let mut query = vec![("commit", commit), ("file_bytes", file_bytes.to_string())];
     query.extend(git_ref.map(|name| ("ref", name)));
-    let stream = || {
-        // Each try reads from the start, with its own file offset.
-        let again = File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&body)))?;
-        Ok(reqwest::Body::wrap_stream(ReaderStream::with_capacity(tokio::fs::File::from_std(again), 256 << 10)))
-    };
-    let build = client.upload(&["v1", "pipelines", &pipeline, "artifacts"], &query, stream).await?;
+    let build = client.upload(&["v1", "pipelines", &pipeline, "artifacts"], &query, || body_of(&body)).await?;
     finish::started(context, client, ResourceKind::Build, build, &follow).await
+}
+
+/// The body of one try of an upload. It reads from the start, with its own file offset.
+pub(super) fn body_of(file: &File) -> Result<reqwest::Body> {
+    let again = File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)))?;
+    Ok(reqwest::Body::wrap_stream(ReaderStream::with_capacity(tokio::fs::File::from_std(again), 256 << 10)))
 }
 
 /// Reads and validates the pipeline file before anything is uploaded.
@@ -210,7 +225,7 @@ fn source_date(epoch: Option<String>, commit: &str) -> u64 {
 }
 
 /// The upload, in an unnamed temporary file: the pipeline file, then the archive. Returns its size in bytes.
-fn packed(
+pub(super) fn packed(
     pack: fn(&Path, &mut dyn io::Write, u64) -> anyhow::Result<()>,
     dir: &Path,
     text: &str,

@@ -1,11 +1,8 @@
 //! `swell backup` and `swell cluster seal-key`: preparations for the loss of all servers.
 
 use std::{
-    fs::{self, File},
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
+    fs,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use serde::Deserialize;
@@ -18,6 +15,7 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result, file_error},
     human,
+    new_file::NewFile,
     output::info,
     recovery::BackupFile,
     views,
@@ -27,8 +25,6 @@ use swell_model::{
     event::EventKind,
 };
 
-/// How long a server may be silent within a backup.
-const STALL_MAX: Duration = Duration::from_secs(600);
 /// Events of the cluster after a backup's beginning, among which its end is looked for.
 const EVENTS_SEARCHED: usize = 5000;
 /// Age of the newest backup from which `swell doctor` warns: a weekly one is late.
@@ -130,17 +126,9 @@ async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> 
         let wrong = Failure::usage(format!("`{}` is no file of public keys", path.display()));
         recipients.extend(recipients_in(&text).ok_or(wrong.hint("name the .pub file that `swell backup keygen` wrote"))?);
     }
-    let (client, mut out, mut size) = (context.client()?, NewFile::create(file)?, 0);
-    let mut response = client.download(&["v1", "backup"], &json!({ "recipients": recipients })).await?;
-    loop {
-        let Ok(Ok(chunk)) = tokio::time::timeout(STALL_MAX, response.chunk()).await else {
-            let detail = format!("the backup broke off after {}", human::bytes(size));
-            return Err(Failure::new(Exit::Failed, "incomplete", detail).hint("the server's log says why; try again"));
-        };
-        let Some(chunk) = chunk else { break };
-        out.write(&chunk)?;
-        size += chunk.len() as u64;
-    }
+    let (client, mut out) = (context.client()?, NewFile::create(file)?);
+    let response = client.download(&["v1", "backup"], &json!({ "recipients": recipients })).await?;
+    let size = out.receive(response, "backup").await?;
     out.finish()?;
     let Status { missing_objects, .. } = views::read(&client.get(&["v1", "backup"], &[]).await?)?;
     let value = json!({ "file": file.to_string_lossy(), "size_bytes": size, "missing_objects": missing_objects });
@@ -215,39 +203,4 @@ pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
         Some(at) => Check::passed("seal key", format!("saved {}", human::ago(at, now))),
     };
     vec![backup, seal_key]
-}
-
-/// A private file that gets its name once it is whole and on disk.
-struct NewFile<'a> {
-    path: &'a Path,
-    unfinished: PathBuf,
-    file: File,
-}
-
-impl<'a> NewFile<'a> {
-    fn create(path: &'a Path) -> Result<Self> {
-        if path.symlink_metadata().is_ok() {
-            return Err(Failure::usage(format!("`{}` exists", path.display())).hint("name a new file"));
-        }
-        let unfinished = path.with_added_extension(format!("unfinished-{:08x}", fastrand::u32(..)));
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished);
-        Ok(Self { path, unfinished, file: file.map_err(|error| file_error("create", path, &error))? })
-    }
-
-    fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        self.file.write_all(bytes).map_err(|error| file_error("write", self.path, &error))
-    }
-
-    fn finish(self) -> Result<()> {
-        let renamed = self.file.sync_all().and_then(|()| fs::rename(&self.unfinished, self.path));
-        let synced = renamed.and_then(|()| File::open(self.path.with_file_name("."))?.sync_all());
-        synced.map_err(|error| file_error("write", self.path, &error))
-    }
-}
-
-impl Drop for NewFile<'_> {
-    fn drop(&mut self) {
-        // Gone already if it was finished.
-        fs::remove_file(&self.unfinished).ok();
-    }
 }

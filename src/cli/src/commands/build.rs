@@ -2,33 +2,48 @@
 
 use serde_json::json;
 
-use super::{body, finish};
+use super::{body, finish, status};
 use crate::{
     context::Context,
-    failure::{Exit, Result},
-    follow::{FollowArgs, ResourceKind},
+    failure::{Exit, Failure, Result},
+    follow::{FollowArgs, ResourceKind, follow},
 };
 
 /// `swell build NAME`
 #[derive(Debug, clap::Args)]
 pub struct BuildArgs {
-    /// Name of the pipeline
+    /// Name of the pipeline; or `show`, before the id of a build
     pub pipeline: String,
+    /// Build to show with its phases, caches and network traffic, such as b42
+    #[arg(conflicts_with_all = ["git_ref", "commit", "again"])]
+    pub id: Option<swell_model::ids::BuildId>,
     /// Branch or tag to build [default: the default branch]
     #[arg(long = "ref", value_name = "REF")]
     pub git_ref: Option<String>,
     /// Commit to build, in full
     #[arg(long, value_name = "SHA")]
     pub commit: Option<String>,
-    /// Build the commit again even if it has a build
+    /// Build the commit again even if it has a build, or its inputs are unchanged
     #[arg(long)]
     pub again: bool,
+    /// Build a second time without caches, on another runner if there is one, and fail unless the artifact is the same
+    #[arg(long, conflicts_with = "detach")]
+    pub verify: bool,
     #[command(flatten)]
     pub follow: FollowArgs,
 }
 
 /// Requests the build and follows it.
 pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
+    // Not a subcommand, so that a pipeline may have that name.
+    if let Some(id) = args.id {
+        if args.pipeline != "show" {
+            return Err(
+                Failure::usage(format!("unexpected argument `{id}`")).hint(format!("to see that build: `swell build show {id}`"))
+            );
+        }
+        return status::run(context, status::StatusArgs { id: Some(id.to_string()), watch: false, timeout: None }).await;
+    }
     let client = context.client()?;
     let request = body([
         ("pipeline", Some(json!(args.pipeline))),
@@ -36,6 +51,15 @@ pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
         ("commit", args.commit.map(Into::into)),
         ("again", args.again.then(|| true.into())),
     ]);
-    let build = client.post(&["v1", "builds"], &request).await?;
+    let mut build = client.post(&["v1", "builds"], &request).await?;
+    if args.verify {
+        let first = follow(context, &client, ResourceKind::Build, build, args.follow.timeout, false).await?;
+        if first.resource.exit() != Some(Exit::Done) {
+            context.output.result(&first.value, || first.resource.sentence() + "\n")?;
+            return Ok(first.exit);
+        }
+        context.output.progress(first.resource.sentence());
+        build = client.post(&["v1", "builds", first.resource.id(), "verify"], &json!({})).await?;
+    }
     finish::started(context, &client, ResourceKind::Build, build, &args.follow).await
 }

@@ -32,7 +32,7 @@ pub struct JoinTokenArgs {
     /// Zone that agents may name, or * for any; repeat it for each zone [default: default]
     #[arg(long = "zone", value_name = "NAME")]
     pub zones: Vec<String>,
-    /// Label that agents may give themselves, with * for any value; repeat it for each label and value
+    /// Label that runners get, or that agents may give themselves, with * for any value; repeat it for each label and value
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = key_value)]
     pub labels: Vec<(String, String)>,
     /// Address that agents may name; repeat it for each address [default: the one that each connects from]

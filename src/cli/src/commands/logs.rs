@@ -4,7 +4,11 @@ use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{log_stream, printed_lines::PrintedLines};
+use super::{
+    log_excerpt::{self, ExcerptArgs},
+    log_stream,
+    printed_lines::PrintedLines,
+};
 use crate::{
     client::Client,
     context::Context,
@@ -40,11 +44,18 @@ pub struct LogsArgs {
     /// Number of the build's attempt [default: the last]
     #[arg(long, value_name = "N")]
     pub attempt: Option<u32>,
+    #[command(flatten)]
+    pub excerpt: ExcerptArgs,
 }
 
 /// Runs `swell logs`.
 pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
     let client = context.client()?;
+    let is_excerpt = args.excerpt.errors || args.excerpt.search.is_some();
+    if is_excerpt && ResourceKind::of(&args.id) != Some(ResourceKind::Build) {
+        let failure = Failure::usage(format!("--errors and --search are for builds, and `{}` is none", args.id));
+        return Err(failure.hint("write an id such as b42"));
+    }
     let Some(kind) = ResourceKind::of(&args.id) else { return of_services(context, &client, args).await };
     if args.env.is_some() || args.target.is_some() || args.since.is_some() {
         let failure =
@@ -60,6 +71,9 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
             text => text,
         })?;
         return Ok(Exit::Done);
+    }
+    if is_excerpt {
+        return log_excerpt::print(context, &client, &args.id, args.attempt, args.excerpt).await;
     }
     if args.follow {
         return followed(context, &client, &args).await;

@@ -23,9 +23,12 @@ pub mod diff;
 pub mod events;
 pub mod git_credential;
 pub mod history;
+mod log_excerpt;
 pub mod logs;
 mod members;
+mod source_access;
 pub mod status;
+pub mod test_results;
 pub mod why;
 
 // Nouns.
@@ -34,9 +37,15 @@ pub mod cluster;
 pub mod cluster_identity;
 pub mod env;
 pub mod fleet;
+pub mod forge;
+pub mod image;
 pub mod pipeline;
+pub mod provenance;
 pub mod repo;
+pub mod runner;
+pub mod secret;
 pub mod token;
+pub mod trigger;
 
 // This program.
 pub mod completion;
@@ -52,6 +61,7 @@ mod finish;
 mod health;
 mod log_stream;
 mod overview;
+mod scheduling;
 
 /// How many items a list shows by default.
 pub const LIST_MAX: usize = 1000;

@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 use super::{
     LIST_MAX, body,
     change::{Change, ChangeArgs, Kind},
-    or_dash,
+    labels, or_dash,
+    scheduling::{SchedulingArgs, cron_text},
+    source_access::SourceAccessArgs,
 };
 use crate::{
     context::Context,
@@ -110,6 +112,10 @@ pub struct EditArgs {
     #[arg(long, group = "edits", value_name = "BOOL")]
     pub supersede: Option<bool>,
     #[command(flatten)]
+    pub scheduling: Box<SchedulingArgs>,
+    #[command(flatten)]
+    pub access: Box<SourceAccessArgs>,
+    #[command(flatten)]
     pub retention: RetentionArgs,
     #[command(flatten)]
     pub flags: ChangeArgs,
@@ -154,9 +160,13 @@ async fn create(context: &Context, args: CreateArgs) -> Result<Exit> {
 async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
     let request = body([
         ("source", args.repo.map(|name| json!({ "hosted": name })).or(args.url.map(|url| json!({ "remote": url })))),
+        ("login", args.access.login()?),
+        ("logout", args.access.logout.map(Into::into)),
+        ("submodule_repos", args.access.submodule_repos.map(Into::into)),
         ("file", args.file.map(Into::into)),
         ("concurrency", args.concurrency.map(Into::into)),
         ("supersede", args.supersede.map(Into::into)),
+        ("scheduling", args.scheduling.request()),
         ("retention_releases", args.retention.releases.map(|count| json!(count))),
         ("retention_age", args.retention.age.map(|age| json!(age))),
         ("retention_history", args.retention.history.map(|time| json!(time))),
@@ -205,9 +215,23 @@ fn text(context: &Context, pipeline: &Pipeline) -> String {
     info([
         ("pipeline", pipeline.name.clone()),
         ("source", source(&pipeline.source)),
+        (
+            "logins",
+            pipeline
+                .logins
+                .iter()
+                .map(|login| format!("{} with secret {}", login.address, login.secret))
+                .collect::<Vec<_>>()
+                .join(", "),
+        ),
+        ("submodule repos", pipeline.submodule_repos.join(", ")),
         ("file", pipeline.file.clone()),
         ("newest release", pipeline.newest_release.clone().unwrap_or_default()),
         ("builds at once", pipeline.concurrency.to_string()),
+        ("hotfix branches", pipeline.scheduling.hotfix.join(", ")),
+        ("background", pipeline.scheduling.background.join(", ")),
+        ("runner labels", labels(&pipeline.scheduling.runner_labels)),
+        ("scheduled", cron_text(context, &pipeline.scheduling)),
         (
             "supersedes",
             if pipeline.supersede { "a newer push replaces a queued build" } else { "never; every push is built" }.to_owned(),

@@ -72,6 +72,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                 ("requested", format!("{} by {} ({})", human::ago(build.created_at, now), build.by, build.cause)),
                 ("commit", build.commit.clone()),
                 ("artifact", build.artifact.clone().unwrap_or_default()),
+                ("unchanged since", build.unchanged_since.clone().unwrap_or_default()),
                 ("waiting for", build.waits_for.clone().unwrap_or_default()),
             ]);
             for attempt in &build.attempts {
@@ -93,6 +94,15 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                         phase.memory_peak_bytes.map(|peak| format!(", peak memory {}", human::bytes(peak))).unwrap_or_default();
                     out += &format!("  {:9} {how}{memory}\n", phase.phase);
                 }
+                if let Some(tests) = attempt.tests {
+                    out +=
+                        &format!("  {:9} {} passed, {} failed, {} skipped\n", "tests", tests.passed, tests.failed, tests.skipped);
+                }
+                out += &caches(&attempt.caches);
+                for (name, digest) in [("image", &attempt.image), ("sbom", &attempt.sbom)] {
+                    out.extend(digest.iter().map(|digest| format!("  {name:9} {digest}\n")));
+                }
+                out += &egress(&attempt.egress);
                 if let Some(why) = &attempt.unisolated {
                     out += &format!("  NOT ISOLATED: {why}\n");
                 }
@@ -120,6 +130,44 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
         out += &failure_details(resource).unwrap_or_default();
     }
     out
+}
+
+/// The hit rate, and a line for each cache.
+fn caches(caches: &[views::Cache]) -> String {
+    if caches.is_empty() {
+        return String::new();
+    }
+    let line = |cache: &views::Cache| {
+        let restored =
+            cache.restored_from.as_ref().map(|build| format!(", from {build} in {}", human::duration(cache.restore_ms)));
+        let saved = cache.uploaded_bytes.map(|bytes| format!(", saved with {} new", human::bytes(bytes)));
+        format!("  {:9} {}: {}{}{}\n", "", cache.path, cache.result, restored.unwrap_or_default(), saved.unwrap_or_default())
+    };
+    let hits = caches.iter().filter(|cache| cache.result == "hit").count();
+    format!("  {:9} {hits} of {} hit\n{}", "caches", caches.len(), caches.iter().map(line).collect::<String>())
+}
+
+/// The egress ledger, a line for each entry.
+fn egress(ledger: &views::Egress) -> String {
+    let line = |entry: &views::EgressEntry| {
+        let port = entry.port.map(|port| format!(":{port}")).unwrap_or_default();
+        let bytes = match (entry.sent_bytes, entry.received_bytes) {
+            (0, 0) => String::new(),
+            (sent, received) => format!(", sent {}, received {}", human::bytes(sent), human::bytes(received)),
+        };
+        format!("{}{port} {} ({}x){bytes}", entry.host, entry.outcome, entry.count)
+    };
+    let omitted = (ledger.omitted > 0).then(|| format!("further tries that failed: {}", ledger.omitted));
+    let incomplete = ledger.incomplete.then(|| "the traffic of a phase is unknown".to_owned());
+    ledger
+        .entries
+        .iter()
+        .map(line)
+        .chain(omitted)
+        .chain(incomplete)
+        .map(|text| format!("  network   {text}\n"))
+        .collect::<Vec<_>>()
+        .concat()
 }
 
 async fn release(context: &Context, id: &str) -> Result<Exit> {

@@ -42,6 +42,9 @@ fn build(old: Option<&Build>, new: &Build) -> Vec<String> {
         let before = old.and_then(|old| old.attempts.iter().find(|before| before.number == attempt.number));
         lines.extend(attempt_changes(&new.id, before, attempt));
     }
+    if let Some(earlier) = new.unchanged_since.as_ref().filter(|_| old.is_none_or(|old| old.unchanged_since.is_none())) {
+        lines.push(format!("{} has the same inputs as {earlier}, and takes its artifact; `--again` builds", new.id));
+    }
     lines.extend(state(&new.id, old.map(|old| old.state.name()), new.state.name()));
     lines
 }
@@ -99,6 +102,8 @@ fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
             None => {}
         }
     }
+    let replaced = new.replaced_secrets.iter().filter(|sentence| old.is_none_or(|old| !old.replaced_secrets.contains(sentence)));
+    lines.extend(replaced.map(|sentence| format!("{id} {sentence}")));
     for wave in &new.waves {
         let before = old.and_then(|old| old.waves.iter().find(|before| before.number == wave.number));
         let untouched = wave.counts.waiting == wave.targets.count && before.is_none();

@@ -147,7 +147,7 @@ impl FollowedResource {
         }
         Some(match self {
             Self::Build(build) => match build.state.get() {
-                Some(BuildState::ReadyToDeploy) => Exit::Done,
+                Some(BuildState::ReadyToDeploy | BuildState::Passed) => Exit::Done,
                 _ => Exit::Failed,
             },
             Self::Rollout(rollout) => match rollout.state.get() {
@@ -180,7 +180,8 @@ fn build_sentence(build: &Build) -> String {
         return format!("{what} is being canceled");
     }
     let release = build.release.as_ref().map(|release| format!(", release {release}")).unwrap_or_default();
-    format!("{what} {}{release}{}", build.state, took(build.created_at, build.ended_at))
+    let verified = build.verification.as_ref().map(|found| format!(": {found}")).unwrap_or_default();
+    format!("{what} {}{release}{verified}{}", build.state, took(build.created_at, build.ended_at))
 }
 
 fn rollout_sentence(rollout: &Rollout) -> String {

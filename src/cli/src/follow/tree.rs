@@ -57,7 +57,8 @@ impl Tree {
             }
             FollowedResource::Rollout(rollout) => {
                 let way = format!("{} to {}", rollout.release, rollout.environment);
-                self.head.set_message(format!("{} {way}  {state}  {passed}", rollout.id));
+                let head = [format!("{} {way}  {state}  {passed}", rollout.id)];
+                self.head.set_message([&head[..], &rollout.replaced_secrets[..]].concat().join("\n  "));
                 self.waves(output, rollout);
             }
         }

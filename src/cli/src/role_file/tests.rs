@@ -214,7 +214,11 @@ fn example_files_set_nothing_and_show_every_flag_with_its_default() {
         }
         let known: BTreeSet<String> =
             flags.iter().map(name).chain(GATEWAY_TABLES.map(str::to_owned)).chain(SERVER_TABLES.map(str::to_owned)).collect();
-        assert!(table.keys().all(|key| known.contains(key) || (role, key.as_str()) == ("agent", "policy")));
+        assert!(
+            table
+                .keys()
+                .all(|key| known.contains(key) || matches!((role, key.as_str()), ("agent", "policy") | ("runner", "network")))
+        );
     }
 }
 

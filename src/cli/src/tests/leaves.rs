@@ -9,6 +9,7 @@ use super::{
     tree::leaves,
 };
 use crate::Exit;
+use swell_security::{SealKey, provenance::SigningKey};
 
 /// An artifact's digest.
 const DIGEST: &str = "sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -46,7 +47,12 @@ pub fn fine(seen: &Seen) -> Reply {
             json!({ "leader": 1, "failure_tolerance": 0, "servers": [{ "id": 1 }] })
         }
         (_, ["v1", "cluster", "ca", ..]) => json!({ "number": 1, "hash": DIGEST, "certificate": "PEM\n" }),
+        (_, ["v1", "cluster", "signing-key"]) => json!({ "public_key": "PEM\n" }),
         (_, ["v1", "cluster", "seal-key"]) => json!({ "seal_key": "00" }),
+        ("GET", ["v1", "secrets"]) => one("db"),
+        (_, ["v1", "secrets", ..]) => {
+            json!({ "entries": [{ "versions": [{}] }], "usages": [{ "outdated": true }], "value_base64": "YQ==" })
+        }
         ("GET", ["v1", "tokens"]) => one("ada"),
         ("GET", ["v1", "audit", "chain"]) => {
             json!({ "events": 9, "up_to": "9.0", "previous": swell_model::digest::Digest::default(), "head": DIGEST })
@@ -65,6 +71,9 @@ pub fn fine(seen: &Seen) -> Reply {
                 |n: u64| json!({ "start": n, "end": n + 1, "phase": "build", "text": format!("line {n}\n") }).to_string() + "\n";
             return Reply::Stream(vec![line(0), line(1)], false);
         }
+        ("GET", ["v1", "builds", _, "log", "excerpt"]) => {
+            json!({ "lines": [{ "number": 9, "text": "error: no", "matches": true }] })
+        }
         (_, ["v1", "builds"]) if seen.method == "GET" => json!({ "items": [build()], "next": null }),
         (_, ["v1", "rollouts"]) if seen.method == "GET" => json!({ "items": [rollout()], "next": null }),
         (_, ["v1", "builds", ..] | ["v1", "pipelines", _, "artifacts"]) => build(),
@@ -79,6 +88,7 @@ pub fn fine(seen: &Seen) -> Reply {
             json!({ "items": [{ "environment": "production", "pipeline": "shop", "stable": "shop@12" }], "next": null })
         }
         ("GET", ["v1", "environments"]) => one("production"),
+        ("GET", ["v1", "forges"]) => one("hub"),
         ("GET", ["v1", "targets" | "pipelines" | "repositories"]) => one("shop"),
         ("DELETE", ["v1", "environments" | "pipelines" | "repositories" | "targets", _]) => json!({ "consequences": [] }),
         ("DELETE", _) => return Reply::Json(204, Value::Null),
@@ -94,6 +104,8 @@ const RUNS: &[&[&str]] = &[
     &["schema"],
     &["plan", "shop"],
     &["build", "shop"],
+    &["build", "show", "b3"],
+    &["build", "shop", "--verify"],
     &["deploy", "shop"],
     &["reconfigure", "shop", "--set", "LOG=a=b", "--unset", "OLD", "--file", "@/swell.toml"],
     &["rollback", "shop"],
@@ -110,6 +122,8 @@ const RUNS: &[&[&str]] = &[
     &["status", "shop@12"],
     &["status", "shop"],
     &["logs", "b3"],
+    &["logs", "b3", "--errors", "-C", "2"],
+    &["tests", "b3"],
     &["logs", "r7"],
     &["logs", "shop/web", "--since", "5m"],
     &["restart", "shop"],
@@ -121,6 +135,13 @@ const RUNS: &[&[&str]] = &[
     &["audit", "--subject", "rollout/"],
     &["audit", "export"],
     &["audit", "verify"],
+    &["secret", "set", "db", "--file", "@/token", "--pipeline", "shop", "--builds"],
+    &["secret", "ls"],
+    &["secret", "reveal", "db", "2"],
+    &["secret", "history", "db"],
+    &["secret", "rotate", "db", "--vault", "secret/data/shop#password"],
+    &["secret", "revoke", "db", "1"],
+    &["secret", "rm", "db", "--yes"],
     &["token", "create", "web-1", "--role", "agent", "--label", "role=web"],
     &["token", "ls", "--state", "expiring"],
     &["token", "renew", "ada", "--lifetime", "30d"],
@@ -133,8 +154,14 @@ const RUNS: &[&[&str]] = &[
     &["pipeline", "show", "shop"],
     &["pipeline", "edit", "shop", "--retention-history", "90d"],
     &["pipeline", "edit", "shop", "--file", "shop.toml", "--dry-run"],
+    &["pipeline", "edit", "shop", "--cron", "@daily", "--hotfix", "fix/*,main", "--runner-labels"],
     &["pipeline", "rename", "shop", "store"],
     &["pipeline", "rm", "shop", "--yes"],
+    &["forge", "set", "hub", "--provider", "gitea", "--url", "https://git.example", "--hook-secret", "hook"],
+    &["forge", "ls"],
+    &["forge", "rm", "hub"],
+    &["trigger", "set", "shop", "--poll", "1m", "--forks"],
+    &["trigger", "show", "shop"],
     &["repo", "create", "shop"],
     &["repo", "protect", "shop", "release/*"],
     &["repo", "unprotect", "shop", "main"],
@@ -146,6 +173,18 @@ const RUNS: &[&[&str]] = &[
     &["artifact", "push", "shop", "@", "--commit", "0123456789012345678901234567890123456789", "--file", "@/swell.toml"],
     &["artifact", "ls", "shop"],
     &["artifact", "show", "aaaa"],
+    &["artifact", "pull", "shop@12", "@/new"],
+    &["artifact", "key"],
+    &["artifact", "verify", "@/built", "--key", "@/cluster.pem"],
+    &["image", "import", "@/built", "--name", "debian:13"],
+    &["image", "pull", "registry.example/debian:13", "--arch", "arm64"],
+    &["image", "ls"],
+    &["image", "rm", "debian:13"],
+    &["runner", "ls"],
+    &["runner", "label", "r1", "pool=large"],
+    &["runner", "drain", "r1"],
+    &["runner", "resume", "r1"],
+    &["runner", "rm", "r1"],
     &["fleet", "ls"],
     &["fleet", "show", "web-1"],
     &["fleet", "cordon", "web-1", "--why", "disk"],
@@ -183,12 +222,21 @@ const RUNS: &[&[&str]] = &[
 ];
 
 /// Roles print no result; the output of `completion` is for a shell, that of `git-credential` for git.
-const WITHOUT_RESULT: &[&str] = &["dev", "cluster init", "server", "runner", "agent", "gateway", "completion", "git-credential"];
+const WITHOUT_RESULT: &[&str] = &["dev", "cluster init", "server", "agent", "gateway", "completion", "git-credential"];
 
 fn prepare(folder: &Path) {
     use std::os::unix::fs::PermissionsExt as _;
     std::fs::write(folder.join("swell.toml"), "[service.app]\ncommand = [\"bin/app\"]\n").unwrap();
     std::fs::write(folder.join("key.pub"), "age1pq1\n").unwrap();
+    let key = SigningKey::of(&SealKey::from_hex(&"0".repeat(64)).unwrap()).unwrap();
+    let subject = json!([{ "digest": { "sha256": swell_model::digest::Digest::of(b"").hex() } }]);
+    let statement = json!({ "predicateType": "https://slsa.dev/provenance/v1", "subject": subject }).to_string();
+    for (name, text) in
+        [("built", String::new()), ("built.intoto.jsonl", key.sign(statement.as_bytes())), ("cluster.pem", key.public_pem())]
+    {
+        std::fs::write(folder.join(name), text).unwrap();
+    }
+    std::fs::remove_file(folder.join("new.intoto.jsonl")).ok();
     for program in ["program", "program.previous"].map(|name| folder.join(name)) {
         std::fs::write(&program, "#!/bin/sh\necho swell 1.0.0\n").unwrap();
         std::fs::set_permissions(program, std::fs::Permissions::from_mode(0o700)).unwrap();

@@ -29,7 +29,8 @@ fn every_command_takes_json_and_documents_itself_and_its_arguments() {
     Cli::command().debug_assert();
     let mut command = Cli::command();
     command.build();
-    for leaf in leaves() {
+    // `swell runner` is a command by itself, too.
+    for leaf in leaves().into_iter().chain(["runner".to_owned()]) {
         let mut at = &command;
         for word in leaf.split(' ') {
             at = at.find_subcommand(word).unwrap();
@@ -70,7 +71,7 @@ fn top_level_help_matches_snapshot() {
     Commands:
       dev          Runs everything on this machine: a server with a runner, a gateway and a few agents
       server       Runs a server of the cluster
-      runner       Runs builds on this machine
+      runner       Runs builds on this machine, or manages the runners of the cluster
       agent        Makes this machine a target that releases are deployed to
       gateway      Forwards users' requests to healthy instances
       init         Writes a commented swell.toml for the current repository
@@ -90,18 +91,23 @@ fn top_level_help_matches_snapshot() {
       restart      Replaces a pipeline's instances by new ones, a few targets at a time
       status       Shows what runs where, or one build, rollout, release or pipeline
       logs         Prints the output of a pipeline's services, a build, or a rollout's failed targets
+      tests        Shows the results in a build's JUnit reports
       history      Lists builds and rollouts, newest first
       why          Explains the state of a build or rollout, or the health of a pipeline
       diff         Compares two releases
       events       Lists events, and follows them
       audit        Lists who changed what, from where and why, and who was refused
       pipeline     Manages pipelines: repositories that are built and deployed
+      forge        Manages forges, which send webhooks and get commit statuses
+      trigger      Manages how a pipeline learns of pushes to a repository elsewhere
       repo         Manages git repositories hosted by Groundswell
       artifact     Manages artifacts: the output of builds
+      image        Manages the OCI images in which builds run
       fleet        Manages targets: the machines that releases run on
       env          Manages environments: sets of targets, and the policy for changing them
       cluster      Founds a cluster, lets machines join it, and shows and changes its servers
       backup       Creates, checks and restores backups of the cluster
+      secret       Manages secrets for builds, services and logins
       token        Manages tokens: one for each person, agent, runner and gateway
       login        Stores a token for a server
       whoami       Shows the role and name that the server knows you by

@@ -1,6 +1,7 @@
 //! Real git commands: how they end, and what one that was taken over can reach.
 
 use super::*;
+use crate::process::GRACE;
 
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let deadline = tokio::time::Instant::now() + 4 * GRACE;
@@ -14,12 +15,13 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 async fn dropped_command_may_clean_up_and_is_killed_when_it_does_not_end() {
     let dir = tempfile::tempdir().unwrap();
     let there = |name: &str| dir.path().join(name).exists();
-    let start = |script: &str| {
-        let mut command = Command::new("sh");
-        command.args(["-c", script]).current_dir(dir.path()).process_group(0).kill_on_drop(true);
-        ProcessGroup::of(command.spawn().unwrap())
+    let start = async |script: &str, held: Option<std::os::fd::OwnedFd>| {
+        let mut shell = Prepared::from(Command::new("/bin/sh"));
+        shell.command.args(["-c", &format!("cd \"$0\"; exec 2>&-; {script}")]).arg(dir.path());
+        shell.files[0] = held;
+        shell.spawn().await.unwrap().group
     };
-    let tidy = start("touch lock; trap 'rm lock; exit' TERM; touch tidy; while :; do sleep 0.05; done");
+    let tidy = start("touch lock; trap 'rm lock; exit' TERM; touch tidy; while :; do sleep 0.05; done", None).await;
     until("it runs", || there("tidy")).await;
     drop(tidy);
     until("it removes its lock", || !there("lock")).await;
@@ -27,14 +29,22 @@ async fn dropped_command_may_clean_up_and_is_killed_when_it_does_not_end() {
     // Its child holds the pipe as long as it lives.
     let (alive, held) = std::os::unix::net::UnixStream::pair().unwrap();
     alive.set_nonblocking(true).unwrap();
-    let mut command = Command::new("sh");
-    command.args(["-c", "trap '' TERM; touch stubborn; sleep 1000; sleep 1000"]).current_dir(dir.path());
-    command.process_group(0).kill_on_drop(true).stdin(std::os::fd::OwnedFd::from(held));
-    let stubborn = ProcessGroup::of(command.spawn().unwrap());
-    drop(command);
+    let stubborn = start("trap '' TERM; touch stubborn; sleep 1000; sleep 1000", Some(held.into())).await;
     until("it runs", || there("stubborn")).await;
     drop(stubborn);
     until("it is killed with its child", || matches!(std::io::Read::read(&mut &alive, &mut [0]), Ok(0))).await;
+}
+
+#[tokio::test]
+async fn command_does_not_start_when_confining_it_fails_or_its_program_is_missing() {
+    let kind = async |prepared: Prepared| match prepared.spawn().await {
+        Err(GitError::Start(error)) => error.kind(),
+        _ => panic!("it started"),
+    };
+    // SAFETY: the step does nothing.
+    let confine = Some(unsafe { crate::vfork::BeforeExec::new(|| Err(nix::Error::EPERM)) });
+    assert_eq!(kind(Prepared { confine, ..Command::new("/bin/true").into() }).await, io::ErrorKind::PermissionDenied);
+    assert_eq!(kind(Command::new("/missing").into()).await, io::ErrorKind::NotFound);
 }
 
 #[tokio::test]
@@ -62,7 +72,8 @@ async fn assert_confined(git: &Git) {
         ["cat link", "touch ../other.git/x", "touch ../x", "cat /etc/shadow", "chown 1 copy"].map(String::from).to_vec();
     attacks.extend([format!("cat /proc/{us}/environ"), "git ls-remote ../shown.git".to_owned()]);
     if git.confinement.jail.is_some() {
-        attacks.extend(["test $(id -u) = 0", "test -e ../other.git", "unshare --user true"].map(String::from));
+        attacks
+            .extend(["test $(id -u) = 0", "id -G | grep -w 0", "test -e ../other.git", "unshare --user true"].map(String::from));
         attacks.push(format!("kill -0 {us}"));
     }
     if git.confinement.has_landlock {

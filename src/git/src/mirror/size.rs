@@ -9,6 +9,16 @@ use crate::{error::GitError, files};
 const MEASURE_EVERY: Duration = Duration::from_millis(500);
 
 impl Mirror {
+    /// Adds its bytes to `total`, those of the mirrors of a commit's submodules, which together have the bound of one. Errors: `TooLarge`.
+    pub async fn add_size_to(&self, total: &mut u64) -> Result<(), GitError> {
+        *total += files::aside("measure", &self.git_dir, |git_dir| Ok(size_of(git_dir))).await?;
+        if *total <= self.size_max.0 {
+            return Ok(());
+        }
+        let what = "the history of all submodules together (`[git] mirror_size_max`)".to_owned();
+        Err(GitError::TooLarge { what, bytes_max: self.size_max.0.try_into().unwrap_or(usize::MAX) })
+    }
+
     /// Waits for `fetch`, and ends it with [`GitError::TooLarge`] once the mirror is beyond its bound.
     pub(super) async fn within_size<T>(&self, fetch: impl Future<Output = Result<T, GitError>>) -> Result<T, GitError> {
         let mut fetch = pin!(fetch);

@@ -101,6 +101,7 @@ async fn mirror_beyond_its_size_is_stopped_and_emptied() {
     fs::remove_dir_all(&path).unwrap();
     remote(&path, b"small");
     mirror.fetch().await.unwrap();
+    assert!(mirror.add_size_to(&mut 0).await.is_ok() && mirror.add_size_to(&mut (255 << 10)).await.is_err());
 
     fs::write(mirror.git_dir.join("objects/pack/tmp_pack_x"), noise).unwrap();
     let endless = mirror.within_size::<()>(std::future::pending()).await;

@@ -2,7 +2,7 @@
 //! hashed as it arrives, then read back once to validate its contents; it is never in memory as a whole.
 
 use std::{
-    io::{self, Read},
+    io,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -13,7 +13,6 @@ use axum::{
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
 use serde::Deserialize;
-use tokio::sync::mpsc;
 use utoipa::IntoParams;
 
 use super::builds::build_id;
@@ -25,6 +24,7 @@ use crate::{
     views::build::BuildView,
 };
 use swell_artifacts::{
+    blocking_read::read_blocking,
     manifest::{Manifest, Origin},
     pack::Packed,
     pieces::{Content, ContentHasher},
@@ -106,7 +106,6 @@ pub async fn create(
         git_ref: Some(git_ref.clone()),
         created_at: Timestamp(unix_ms()),
         host_fingerprint: None,
-        provenance: None,
     };
     let manifest = Manifest::new(packed, origin);
     let manifest_digest = app.content.put(stream_of(manifest.to_bytes()), None).await?.digest;
@@ -121,6 +120,7 @@ pub async fn create(
         unpacked_size: ByteSize(unpacked_size),
         manifest: manifest_digest,
         lost_manifest,
+        provenance: None,
     };
     let guards = guards.and(file_digest).and(stored.digest);
     let outcome = app.propose(caller, guards, BuildAction::ImportArtifact { pipeline, commit, git_ref, artifact, file }).await?;
@@ -132,7 +132,7 @@ pub async fn create(
 type Chunks = futures::stream::BoxStream<'static, io::Result<Bytes>>;
 
 /// The body, with a time-out for each chunk.
-fn incoming(app: &App, body: Body) -> Chunks {
+pub(super) fn incoming(app: &App, body: Body) -> Chunks {
     let chunks = tokio_stream::StreamExt::timeout(body.into_data_stream(), app.options.idle_timeout);
     let ended = |_| io::Error::new(io::ErrorKind::TimedOut, "the body stalled");
     chunks.map(move |chunk| chunk.map_err(ended)?.map_err(io::Error::other)).boxed()
@@ -174,14 +174,8 @@ async fn store(app: &App, archive: impl Stream<Item = io::Result<Bytes>> + Send 
 /// The digest and size of the tar inside. An archive that targets would refuse to unpack is refused here.
 async fn unpacked(store: &dyn ContentStore, stored: Stored) -> Result<(Digest, u64), Problem> {
     let content = store.get_range(stored.digest, 0..stored.size).await?;
-    let (sender, chunks) = mpsc::channel(4);
     let limits = Limits::of_upload(stored.size);
-    let reading = tokio::task::spawn_blocking(move || unpack::inspect(Bridge { chunks, left: Bytes::new() }, &limits));
-    // Fails only when the reader has seen enough: its answer says why.
-    if content.map(Ok).try_for_each(|chunk| sender.send(chunk)).await.is_err() {
-        tracing::debug!("an archive was not read to its end");
-    }
-    drop(sender);
+    let reading = read_blocking(content, move |archive| unpack::inspect(archive, &limits));
     let inspected = reading.await.map_err(Problem::internal)?.map_err(|error| not_unpacked(&error))?;
     Ok((inspected.digest, inspected.size))
 }
@@ -209,24 +203,4 @@ fn not_unpacked(error: &UnpackError) -> Problem {
         ),
     };
     Problem::new(StatusCode::UNPROCESSABLE_ENTITY, code, detail, hint)
-}
-
-/// A reader of an async stream, for a blocking thread.
-struct Bridge {
-    chunks: mpsc::Receiver<io::Result<Bytes>>,
-    left: Bytes,
-}
-
-impl Read for Bridge {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.left.is_empty() {
-            match self.chunks.blocking_recv() {
-                Some(chunk) => self.left = chunk?,
-                None => return Ok(0),
-            }
-        }
-        let count = buffer.len().min(self.left.len());
-        buffer[..count].copy_from_slice(&self.left.split_to(count));
-        Ok(count)
-    }
 }

@@ -28,6 +28,7 @@ use swell_model::{
         Build,
         assignment::{Assignment, AttemptKey, assigned_build, assignments, may_fetch},
         report::{AttemptReport, REPORT_BYTES_MAX, UploadKind},
+        test_results::FAILED_TESTS_BYTES_MAX,
     },
     command::StoredArtifact,
     digest::Digest,
@@ -77,8 +78,9 @@ pub async fn report(
     // The latest state, since a runner deletes an attempt that it hears is not live.
     let build = app.read_latest(move |view| assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))).await?;
     let mut report = receive_report(&app, body).await?;
-    if let AttemptReport::Succeeded { artifact, .. } = &mut report {
-        check_artifact(&app, &build, artifact).await?;
+    if let AttemptReport::Succeeded { artifact, file, .. } = &mut report {
+        let manifest = check_artifact(&app, &build, artifact).await?;
+        artifact.provenance = super::provenance::store(&app, &build, &manifest, file).await?;
         artifact.lost_manifest = lost_manifest(&app, artifact.digest).await?;
     }
     let action = tokio::task::spawn_blocking(move || report.into_action(attempt)).await.map_err(Problem::internal)??;
@@ -99,7 +101,7 @@ async fn receive_report(app: &App, body: Body) -> Result<AttemptReport, Problem>
 }
 
 /// Checks that the artifact is stored, with a manifest that describes it as one of `build`. Leases both until state names them.
-async fn check_artifact(app: &App, build: &Build, artifact: &StoredArtifact) -> Result<(), Problem> {
+async fn check_artifact(app: &App, build: &Build, artifact: &StoredArtifact) -> Result<Manifest, Problem> {
     let wrong = |detail: String| {
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "wrong_artifact", detail, "upload the artifact and its manifest first")
     };
@@ -123,7 +125,7 @@ async fn check_artifact(app: &App, build: &Build, artifact: &StoredArtifact) -> 
     if head.try_collect::<Vec<_>>().await.map_err(Problem::internal)?.concat() != ARCHIVE_MAGIC {
         return Err(wrong(format!("{} is not an archive", artifact.digest)));
     }
-    Ok(())
+    Ok(manifest)
 }
 
 /// The manifest that state has for an artifact that was built before, if the content store has lost it.
@@ -164,6 +166,7 @@ pub async fn upload(
     let bytes_max = match kind {
         UploadKind::Artifact => app.options.artifact_bytes_max,
         UploadKind::Manifest => MANIFEST_BYTES_MAX as u64,
+        UploadKind::Tests => FAILED_TESTS_BYTES_MAX,
         UploadKind::Log => LOG_BYTES_MAX,
     };
     let left = bytes_max.checked_sub(offset).ok_or(StoreError::TooLarge(bytes_max))?;
@@ -204,6 +207,6 @@ fn at_most(body: Body, bytes_max: u64) -> ByteStream {
 }
 
 /// The same answer whether the attempt has ended, is another runner's or never was.
-fn stale((build, attempt): AttemptKey) -> Problem {
+pub(super) fn stale((build, attempt): AttemptKey) -> Problem {
     Rejection::StaleAttempt(Subject::Build(build), attempt).into()
 }

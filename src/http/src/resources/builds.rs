@@ -19,13 +19,12 @@ use crate::{
 use swell_artifacts::segments::records::Order;
 use swell_model::{
     archive::ArchiveKind,
-    build::{Build, BuildByPipeline, BuildState, Cause, OpenBuild, Resources},
+    build::{Build, BuildByPipeline, BuildState, Cause, OpenBuild, Verification, queue::expected_resources},
     command::{BuildAction, Outcome},
     event::Subject,
     ids::{BuildId, PipelineName},
     pipeline::Pipeline,
-    rejection::Rejection,
-    release::Release,
+    rejection::{RefusedStep, Rejection},
     repository::CommitId,
     tables::{ReadTables, Scan, key},
 };
@@ -168,7 +167,7 @@ pub struct CreateBuild {
     /// Branch or tag, by its short or full name.
     #[serde(rename = "ref")]
     git_ref: Option<String>,
-    /// Builds the commit again even if it has a build.
+    /// Builds the commit again even if it has a build, or its inputs are those of an earlier one.
     #[serde(default)]
     again: bool,
 }
@@ -190,15 +189,15 @@ pub async fn create(
     }
     let CreateBuild { pipeline, commit, git_ref, again } = wanted;
     let name = pipeline.clone();
-    let (source, resources) = app
+    let (resources, registered) = app
         .read_latest(move |view| {
             let pipeline: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
-            Ok((pipeline.source, newest_request(view, &pipeline.name)?))
+            Ok((expected_resources(view, &pipeline.name)?, pipeline))
         })
         .await?;
     let found = match commit {
         Some(commit) => FoundCommit { commit, git_ref: git_ref.unwrap_or_else(|| "HEAD".to_owned()) },
-        None => app.commits.resolve(&source, git_ref).await?,
+        None => app.commits.resolve(&registered, git_ref).await?,
     };
     let FoundCommit { commit, git_ref } = found;
     let action = BuildAction::Request { pipeline, commit, git_ref, cause: Cause::Manual, again, resources };
@@ -211,18 +210,44 @@ async fn created(app: &App, outcome: &Outcome) -> Result<Answer<BuildView>, Prob
     Ok(shown(app, id).await?.after(outcome).created(format!("/v1/builds/{id}")))
 }
 
-/// The resources that the pipeline's newest release requested: those of the new build are known only after its checkout.
-fn newest_request(view: &View, pipeline: &PipelineName) -> Result<Resources, Problem> {
-    let newest: Vec<Release> = view.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?;
-    Ok(Resources::asked_by(&newest.into_iter().next().map(|release| release.file.build).unwrap_or_default()))
-}
-
 /// The build that an outcome is about.
 pub fn build_id(outcome: &Outcome) -> Result<BuildId, Problem> {
     match &outcome.subject {
         Subject::Build(id) => Ok(*id),
         other => Err(Problem::internal(format_args!("a build's command was about {other}"))),
     }
+}
+
+/// Builds the commit of a build a second time without caches, on another runner if there is one. The new build makes no release, and fails
+/// unless its artifact has the same digest.
+#[utoipa::path(
+    post, path = "/v1/builds/{id}/verify", operation_id = "verifyBuild", tag = "builds",
+    params(("id" = String, Path)),
+    responses((status = OK, body = BuildView)),
+)]
+pub async fn verify(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(id): At<BuildId>,
+) -> Result<Answer<BuildView>, Problem> {
+    let first = live_or_archived(&app, id).await?;
+    let Some(artifact) = first.artifact else {
+        return Err(Rejection::Illegal {
+            subject: Subject::Build(id),
+            state: first.state.to_string(),
+            step: RefusedStep::Verify,
+        }
+        .into());
+    };
+    // An unchanged rebuild took its artifact from an earlier build, perhaps of another runner.
+    let maker = live_or_archived(&app, first.reuse.unchanged_since.unwrap_or(id)).await?;
+    let runner = maker.attempts.last().map(|attempt| attempt.runner.clone());
+    let cause = Cause::Verify(Box::new(Verification { build: maker.id, artifact, runner }));
+    let Build { pipeline, commit, git_ref, resources, .. } = first;
+    let outcome =
+        app.propose(caller, guards, BuildAction::Request { pipeline, commit, git_ref, cause, again: true, resources }).await?;
+    Ok(shown(&app, build_id(&outcome)?).await?.after(&outcome))
 }
 
 /// Cancels a build.

@@ -54,7 +54,7 @@ pub struct NewJoinToken {
     /// Zones that agents may name. Default: only `default`.
     #[serde(default)]
     zones: Vec<String>,
-    /// Labels that agents may have, each with its allowed values.
+    /// Labels that agents may have, each with its allowed values. Runners get them all, each with its one value.
     #[serde(default)]
     labels: BTreeMap<String, Vec<String>>,
     /// IP addresses of which each agent must name one. Default: the one that it connects from.

@@ -1,6 +1,9 @@
 //! Edits, renames and removals of resources, undeploys and drains. Each can be tried first, and answers with its effect on dependents.
 
-use std::{collections::BTreeMap, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    str::FromStr,
+};
 
 use axum::{
     Json,
@@ -18,6 +21,8 @@ use crate::{
     views::{
         lifecycle::{ImpactView, LeftoversView},
         pipeline::SourceView,
+        scheduling::EditScheduling,
+        source_access::GitLoginView,
         targets::{NAMED_MAX, TargetSet},
     },
 };
@@ -28,7 +33,7 @@ use swell_model::{
     fleet::EnvironmentEdit,
     ids::{EnvironmentName, IdError, PipelineName, RepositoryName, TargetName},
     lifecycle::{Leftovers, consequences},
-    pipeline::{PipelineEdit, Source},
+    pipeline::{GitLogin, PipelineEdit, Source, SourceAccessEdit},
     principal::Role,
     units::{Amount, Millis},
 };
@@ -164,12 +169,22 @@ pub struct EditPipeline {
     /// Repository that its commits come from. Takes an admin.
     #[schema(value_type = Option<SourceView>)]
     source: Option<Source>,
+    /// Login to add, or to put in the place of the one with its address. Takes an admin.
+    #[schema(value_type = Option<GitLoginView>)]
+    login: Option<GitLogin>,
+    /// Address whose login is removed. Takes an admin.
+    logout: Option<String>,
+    /// Hosted repositories that may be its submodules. Takes an admin.
+    #[schema(value_type = Option<Vec<String>>)]
+    submodule_repos: Option<BTreeSet<RepositoryName>>,
     /// Path of the pipeline file in the repository. Takes an admin.
     file: Option<String>,
     /// Number of its builds that may run at once.
     concurrency: Option<u32>,
     /// Whether a newer push replaces a queued build of the same ref.
     supersede: Option<bool>,
+    /// Order, runners and times of its builds.
+    scheduling: Option<EditScheduling>,
     /// Number of newest releases whose artifacts are kept.
     retention_releases: Option<u32>,
     /// Age up to which artifacts are kept, such as `30d`.
@@ -186,15 +201,50 @@ pub struct EditPipeline {
     params(("name" = String, Path), DryRun), request_body = EditPipeline, responses((status = OK, body = ImpactView)),
 )]
 pub async fn edit_pipeline(change: Change, At(name): At<PipelineName>, Body(edit): Body<EditPipeline>) -> Impact {
-    let EditPipeline { source, file, concurrency, supersede, retention_releases, retention_age, retention_history } = edit;
+    let EditPipeline {
+        scheduling,
+        login,
+        logout,
+        submodule_repos,
+        source,
+        file,
+        concurrency,
+        supersede,
+        retention_releases,
+        retention_age,
+        retention_history,
+    } = edit;
     // They decide whose code runs with the pipeline's data and grants.
     if (source.is_some() || file.is_some()) && change.caller.0.role != Role::Admin {
         return Err(forbidden("only an admin may change the source or the file of a pipeline"));
     }
+    let access = Box::new(SourceAccessEdit { login, logout, submodule_repositories: submodule_repos });
+    if *access != SourceAccessEdit::default() && change.caller.0.role != Role::Admin {
+        return Err(forbidden("only an admin may change which private repositories a pipeline reads"));
+    }
+    access.check()?;
+    let scheduling = scheduling.unwrap_or_default();
+    if scheduling.needs_admin() && change.caller.0.role != Role::Admin {
+        return Err(forbidden(
+            "only an admin may change the priorities or the runner labels of a pipeline, or schedule by the second",
+        ));
+    }
+    let hint = "write minute, hour, day, month and weekday, such as `30 2 * * MON-FRI`, and a zone such as `Europe/Berlin`";
+    let scheduling = scheduling.checked().map_err(|error| Problem::unprocessable(error.to_string(), hint))?;
     if let Some(source) = &source {
         change.app.commits.check_source(source)?;
     }
-    let edit = PipelineEdit { source, file, concurrency, supersede, retention_releases, retention_age, retention_history };
+    let edit = PipelineEdit {
+        scheduling,
+        access,
+        source,
+        file,
+        concurrency,
+        supersede,
+        retention_releases,
+        retention_age,
+        retention_history,
+    };
     change.make(PipelineAction::Edit { name, edit }.into()).await
 }
 

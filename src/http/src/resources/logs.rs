@@ -85,17 +85,12 @@ impl From<LogChunk> for LogLine {
 )]
 pub async fn log(State(app): State<App>, At(id): At<BuildId>, Params(query): Params<LogQuery>) -> Result<Response, Problem> {
     let (asked, tail) = (query.attempt, checked_tail(query.tail)?);
-    let attempt = attempt(builds::live_or_archived(&app, id).await?.attempts, id, asked)?;
+    let attempt = attempt(&app, id, asked).await?;
     if let Some(digest) = attempt.log {
-        return Ok(ndjson(kept(&app, digest, query.start, tail).await?));
+        let chunks = kept(&app, digest, query.start, tail).await?;
+        return Ok(ndjson(chunks.map(|chunk| line(&LogLine::from(chunk.map_err(io::Error::other)?)))));
     }
-    if attempt.end.is_some() {
-        return Err(no_log(format!("the log of {id}, attempt {}, was not stored", attempt.number), "run the build again"));
-    }
-    let Some(live) = app.logs.follow(id, attempt.number, query.start) else {
-        let detail = format!("runner {} has the log of {id}, and is not connected or has too many readers", attempt.runner);
-        return Err(no_log(detail, "retry in a moment").retryable());
-    };
+    let live = live(&app, id, &attempt, query.start)?;
     let chunks = stream::once(async move {
         let mut live = live.fuse().boxed();
         let last = match tail {
@@ -112,6 +107,34 @@ pub async fn log(State(app): State<App>, At(id): At<BuildId>, Params(query): Par
         stream::iter(last).chain(rest)
     });
     Ok(ndjson(chunks.flatten().map(|chunk| line(&LogLine::from(chunk)))))
+}
+
+/// The log of an attempt from its beginning to the present.
+pub(super) async fn so_far(
+    app: &App,
+    id: BuildId,
+    attempt: &Attempt,
+) -> Result<BoxStream<'static, Result<LogChunk, Problem>>, Problem> {
+    if let Some(digest) = attempt.log {
+        return Ok(kept(app, digest, 0, None).await?.map(|chunk| chunk.map_err(unreadable)).boxed());
+    }
+    let asked_at = unix_ms();
+    let chunks = stream::unfold(live(app, id, attempt, 0)?, move |mut live| async move {
+        Some((Ok(before_silence(&mut live).await.filter(|chunk| chunk.at.0 <= asked_at)?), live))
+    });
+    Ok(chunks.boxed())
+}
+
+/// The log of an attempt that has no stored one, from its runner.
+fn live(app: &App, id: BuildId, attempt: &Attempt, start: u64) -> Result<BoxStream<'static, LogChunk>, Problem> {
+    if attempt.end.is_some() {
+        return Err(no_log(format!("the log of {id}, attempt {}, was not stored", attempt.number), "run the build again"));
+    }
+    let Some(live) = app.logs.follow(id, attempt.number, start) else {
+        let detail = format!("runner {} has the log of {id}, and is not connected or has too many readers", attempt.runner);
+        return Err(no_log(detail, "retry in a moment").retryable());
+    };
+    Ok(live)
 }
 
 /// Refuses a number of last lines that is too high.
@@ -147,7 +170,9 @@ async fn last_lines(live: &mut BoxStream<'static, LogChunk>, count: u64) -> VecD
     last.into_iter().filter_map(|(_, chunk)| without_lines(chunk, &mut surplus)).collect()
 }
 
-fn attempt(mut attempts: Vec<Attempt>, id: BuildId, asked: Option<u32>) -> Result<Attempt, Problem> {
+/// The attempt with the number `asked`, or the last one.
+pub(super) async fn attempt(app: &App, id: BuildId, asked: Option<u32>) -> Result<Attempt, Problem> {
+    let mut attempts = builds::live_or_archived(app, id).await?.attempts;
     let found = match asked {
         Some(number) => attempts.into_iter().find(|attempt| attempt.number == number),
         None => attempts.pop(),
@@ -179,14 +204,17 @@ async fn kept(
     digest: Digest,
     start: u64,
     tail: Option<u32>,
-) -> Result<impl Stream<Item = io::Result<Bytes>> + use<>, Problem> {
-    let chunks = read_log(Arc::clone(&app.content), digest, start, tail).await.map_err(|error| match error {
+) -> Result<BoxStream<'static, Result<LogChunk, LogError>>, Problem> {
+    read_log(Arc::clone(&app.content), digest, start, tail).await.map_err(unreadable)
+}
+
+fn unreadable(error: LogError) -> Problem {
+    match error {
         LogError::Store(StoreError::NotFound(_)) => {
             let detail = "the log was deleted when its build left state for the archive";
             no_log(detail.to_owned(), "`swell pipeline edit NAME --retention-history` sets how long logs are kept")
         }
         LogError::Store(error) => Problem::from(error),
         error => no_log(error.to_string(), "run the build again"),
-    })?;
-    Ok(chunks.map(|chunk| chunk.map_err(io::Error::other).and_then(|chunk| line(&LogLine::from(chunk)))))
+    }
 }

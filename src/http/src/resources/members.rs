@@ -77,7 +77,8 @@ pub async fn remove(
         let action = ServerAction::Remove { server, healthy, force };
         dry_run(&app.node.view(), action.into(), caller.0.clone(), None)?;
         app.content.hand_over(server).await?;
-        if !is_healthy {
+        // It may have fallen silent just before it was asked to hand over.
+        if !is_healthy || !app.node.survey().await?.healthy().contains(&server) {
             check_content_is_found(&app, &name).await?;
         }
     }
@@ -92,7 +93,7 @@ pub async fn remove(
 /// A silent server hands nothing over, and may have the only copy of what the cluster needs.
 async fn check_content_is_found(app: &App, silent: &ServerName) -> Result<(), Problem> {
     let content = Arc::clone(&app.content);
-    let cause = match app.read(move |view| Ok(count_missing_objects(view, &content))).await? {
+    let cause = match app.read_latest(move |view| Ok(count_missing_objects(view, &content))).await? {
         Ok(0) => return Ok(()),
         Ok(count) => format!("{count} objects were not found"),
         Err(error) => error.to_string(),

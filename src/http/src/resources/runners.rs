@@ -1,19 +1,29 @@
 //! `/v1/runners`: the machines that run builds.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use axum::{Json, extract::State};
+use hyper::StatusCode;
+use serde::Deserialize;
+use utoipa::ToSchema;
 
 use crate::{
-    app::App,
-    input::Params,
+    app::{Answer, App, existing},
+    caller::Caller,
+    input::{At, Body, Guards, Params},
     page::{self, Listing, Page},
     problem::Problem,
     views::fleet::RunnerView,
 };
 use swell_model::{
     build::{LiveAttempt, Runner},
+    command::FleetAction,
+    event::Subject,
     ids::RunnerName,
+    rejection::Rejection,
     tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
+use swell_raft::View;
 
 /// Lists runners by name, with the builds that run there.
 #[utoipa::path(
@@ -23,15 +33,81 @@ use swell_model::{
 pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<RunnerView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<RunnerName> = page::cursor(&query.cursor)?;
+    let available = app.sessions.available_runners();
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
         let (runners, last) = page::collect::<_, Runner>(view, scan, limit, |_| true)?;
-        let shown = |runner: Runner| {
-            let live: Vec<LiveAttempt> = view.scan(&Scan::prefix(key(runner.name.as_str())), SCAN_RECORDS_MAX)?;
-            Ok(RunnerView::new(runner, live.into_iter().map(|live| live.build.to_string()).collect()))
-        };
-        let items = runners.into_iter().map(shown).collect::<Result<_, Problem>>()?;
+        let items = runners.into_iter().map(|runner| with_builds(view, runner, &available)).collect::<Result<_, Problem>>()?;
         Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
     })
     .await
+}
+
+fn with_builds(view: &View, runner: Runner, available: &BTreeSet<RunnerName>) -> Result<RunnerView, Problem> {
+    let live: Vec<LiveAttempt> = view.scan(&Scan::prefix(key(runner.name.as_str())), SCAN_RECORDS_MAX)?;
+    let is_available = available.contains(&runner.name);
+    Ok(RunnerView::new(runner, live.into_iter().map(|live| live.build.to_string()).collect(), is_available))
+}
+
+/// Shows a runner with the builds that run there.
+#[utoipa::path(
+    get, path = "/v1/runners/{name}", operation_id = "getRunner", tag = "fleet",
+    params(("name" = String, Path)), responses((status = OK, body = RunnerView)),
+)]
+pub async fn get(State(app): State<App>, At(name): At<RunnerName>) -> Result<Answer<RunnerView>, Problem> {
+    shown(&app, name).await
+}
+
+async fn shown(app: &App, name: RunnerName) -> Result<Answer<RunnerView>, Problem> {
+    let available = app.sessions.available_runners();
+    app.read(move |view| {
+        let runner = existing(view, &key(name.as_str()), || Subject::Runner(name.clone()))?;
+        Ok(Answer::read(view, with_builds(view, runner, &available)?, None))
+    })
+    .await
+}
+
+/// New settings of a runner; those that are left out stay.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EditRunner {
+    /// All of its labels but `os` and `arch`.
+    labels: Option<BTreeMap<String, String>>,
+    /// Whether it is assigned no further builds. Those that it has go on.
+    drained: Option<bool>,
+}
+
+/// Changes the labels of a runner, drains it, or lets it take builds again.
+#[utoipa::path(
+    post, path = "/v1/runners/{name}/edit", operation_id = "editRunner", tag = "fleet",
+    params(("name" = String, Path)), request_body = EditRunner, responses((status = OK, body = RunnerView)),
+)]
+pub async fn edit(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<RunnerName>,
+    Body(EditRunner { labels, drained }): Body<EditRunner>,
+) -> Result<Answer<RunnerView>, Problem> {
+    let outcome =
+        app.propose(caller, guards, FleetAction::EditRunner { name: name.clone(), labels, is_drained: drained }).await?;
+    Ok(shown(&app, name).await?.after(&outcome))
+}
+
+/// Removes a runner that was stopped. It returns without its labels if it connects again, unless its token is revoked.
+#[utoipa::path(
+    delete, path = "/v1/runners/{name}", operation_id = "removeRunner", tag = "fleet",
+    params(("name" = String, Path)), responses((status = NO_CONTENT, description = "The runner is removed.")),
+)]
+pub async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<RunnerName>,
+) -> Result<StatusCode, Problem> {
+    if app.sessions.available_runners().contains(&name) {
+        return Err(Rejection::RunnerInUse(Subject::Runner(name)).into());
+    }
+    app.propose(caller, guards, FleetAction::RemoveRunner { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
 }

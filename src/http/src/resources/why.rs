@@ -67,7 +67,7 @@ fn of_build(view: &View, waits: &Waits, newest: NewestEvents, build: Build) -> R
     let id = build.id;
     let shown = builds::full(view, waits, build)?;
     let failure = shown.attempts.last().and_then(|attempt| attempt.failure.as_ref());
-    let because = shown.failure.as_ref().or(shown.waits_for.as_ref());
+    let because = shown.verification.as_ref().or(shown.failure.as_ref()).or(shown.waits_for.as_ref());
     Ok(WhyView {
         id: id.to_string(),
         summary: match shown.cancel_requested && !shown.ended {

@@ -16,7 +16,12 @@ fn concrete(path: &str) -> String {
     } else {
         "b9"
     };
-    let path = path.replace("{digest}", &digest).replace("{id}", id).replace("{release}", "shop@9");
+    let path = path
+        .replace("{provider}/{pipeline}", "gitea/shop")
+        .replace("{provider}", "gitea")
+        .replace("{digest}", &digest)
+        .replace("{id}", id)
+        .replace("{release}", "shop@9");
     path.replace("{name}", "shop").replace("{repository}", "shop").replace("{*rest}", "info/refs")
 }
 
@@ -34,8 +39,10 @@ async fn request_without_valid_token_is_refused_except_for_health_and_document()
                 continue;
             }
             assert_eq!(response.status(), StatusCode::UNAUTHORIZED, "{} {}", rule.method, rule.path);
-            let challenge = response.headers()[WWW_AUTHENTICATE].to_str().unwrap().to_owned();
-            assert!(challenge.starts_with(if rule.needs == Needs::Git { "Basic" } else { "Bearer" }), "{challenge}");
+            if rule.needs != Needs::Signature {
+                let challenge = response.headers()[WWW_AUTHENTICATE].to_str().unwrap().to_owned();
+                assert!(challenge.starts_with(if rule.needs == Needs::Git { "Basic" } else { "Bearer" }), "{challenge}");
+            }
             assert_problem(StatusCode::UNAUTHORIZED, &response.json().await.unwrap(), "unauthorized");
         }
     }
@@ -45,7 +52,9 @@ async fn request_without_valid_token_is_refused_except_for_health_and_document()
 async fn role_is_refused_what_it_may_not_do() {
     let server = Server::start().await;
     let before = *server.node.last_event().borrow();
-    for rule in rules().iter().filter(|rule| rule.method != Method::GET && rule.path != "/v1/plans" && rule.needs != Needs::Git) {
+    for rule in rules().iter().filter(|rule| {
+        rule.method != Method::GET && rule.path != "/v1/plans" && !matches!(rule.needs, Needs::Git | Needs::Signature)
+    }) {
         let method = rule.method.clone();
         let (status, body) = answer(server.request(method, &concrete(&rule.path), Role::Viewer)).await;
         assert_eq!(status, StatusCode::FORBIDDEN, "{} {}", rule.method, rule.path);

@@ -88,6 +88,11 @@ impl Server {
             content: Arc::clone(&content),
             sessions: sessions.clone(),
             logs: logs.clone(),
+            secrets: Arc::new(crate::Secrets::new(
+                node.clone(),
+                swell_security::SealKey::from_hex(&"07".repeat(32)).unwrap(),
+                None,
+            )),
             git: Some(hosted),
             commits: swell_repositories::Commits::new(node.clone(), None),
             options,
@@ -197,6 +202,10 @@ pub struct Sessions {
 impl SessionSink for Sessions {
     fn is_in_touch(&self) -> bool {
         true
+    }
+
+    fn available_runners(&self) -> std::collections::BTreeSet<RunnerName> {
+        ["r1".parse().unwrap()].into()
     }
 
     fn runner<'s>(&'s self, _: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {

@@ -73,7 +73,7 @@ async fn builds_are_listed_newest_first_and_filtered() {
         let body = json!({ "pipeline": pipeline, "commit": format!("{number:040x}") });
         let build = server.done("/v1/builds", body).await;
         assert_eq!(build["id"], format!("b{number}"));
-        assert_eq!(build["waits_for"], "a runner: none is connected");
+        assert_eq!(build["waits_for"], "a runner: none is connected, or all are drained; see `swell runner ls`");
     }
     let ids = async |query: &str| {
         let (_, page) = server.get(&format!("/v1/builds{query}")).await;

@@ -146,7 +146,7 @@ async fn imported_artifact_becomes_release_and_is_served() {
 
     let (status, body) = push(&server, 2, "[service.web]\ncomand = []\n", Vec::new()).await;
     assert_problem(status, &body, "invalid_file");
-    let (status, body) = push(&server, 2, "[test]\nrun = \"make check\"\nreports = [\"junit.xml\"]\n", Vec::new()).await;
+    let (status, body) = push(&server, 2, "[task.migrate]\ncommand = [\"bin/migrate\"]\n", Vec::new()).await;
     assert_problem(status, &body, "invalid_file");
     assert!(body["detail"].as_str().unwrap().contains("not in this version yet"), "{body}");
     let (status, body) = push(&server, 2, FILE, b"no archive".to_vec()).await;
@@ -327,7 +327,7 @@ async fn rollback_finds_environment_and_release_or_names_choices() {
 async fn log_is_readable_during_and_after_attempt() {
     let server = fleet(1).await;
     let resources = swell_model::build::Resources::asked_by(&Default::default());
-    server.apply(FleetAction::RegisterRunner { name: name("r1"), resources }).await;
+    server.apply(FleetAction::RegisterRunner { name: name("r1"), info: resources.into() }).await;
     let build = server.done("/v1/builds", json!({ "pipeline": "shop", "commit": "1".repeat(40) })).await;
     assert_eq!(build["waits_for"], "its turn on runner r1");
     let (status, body) = server.get("/v1/builds/b1/log").await;

@@ -4,6 +4,9 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::build_reason;
+use super::cache::CacheView;
+use super::egress::EgressView;
+use super::test_results::TestCountsView;
 use swell_model::{
     build::{Attempt, AttemptEnd, Build, BuildFailure, Cause, PhaseRecord, queue::wait_of, schedule::BuildWait},
     units::Timestamp,
@@ -20,8 +23,10 @@ pub struct BuildView {
     pub commit: String,
     /// Ref that the commit was requested by.
     pub git_ref: String,
-    /// `push`, `manual`, or `import` for an artifact built elsewhere.
+    /// `push`, `manual`, `schedule`, `verify`, or `import` for an artifact built elsewhere.
     pub cause: String,
+    /// Sentence that says whether the artifact of an earlier build was reproduced, once a build with the cause `verify` has made its own.
+    pub verification: Option<String>,
     /// State, such as `testing`.
     pub state: String,
     /// Whether the state is final.
@@ -44,6 +49,8 @@ pub struct BuildView {
     pub memory_bytes: u64,
     /// Digest of the artifact, once it is stored.
     pub artifact: Option<String>,
+    /// Id of the build with the same inputs whose artifact it took instead of running.
+    pub unchanged_since: Option<String>,
     /// Id of the release, once it exists.
     pub release: Option<String>,
     /// Principal that requested it.
@@ -73,6 +80,16 @@ pub struct AttemptView {
     pub phases: Vec<PhaseView>,
     /// Why its phases ran without isolation, if they did.
     pub unisolated: Option<String>,
+    /// Digest of the image that it ran in, once it has ended; none for the runner's own system.
+    pub image: Option<String>,
+    /// Digest of the bill of materials in its artifact.
+    pub sbom: Option<String>,
+    /// Its traffic with the outside, once it has ended.
+    pub egress: EgressView,
+    /// Its caches, once it has ended.
+    pub caches: Vec<CacheView>,
+    /// Counts from its JUnit reports, once it has ended.
+    pub tests: Option<TestCountsView>,
     /// Digest of its log, once it has ended.
     pub log: Option<String>,
     /// `succeeded`, `failed`, `timed-out`, `lost` or `canceled`, once it has ended.
@@ -116,7 +133,7 @@ pub struct FailureView {
 }
 
 impl BuildView {
-    /// The build with its attempts. `queued` is its entry of [`swell_model::build::queue::queue_waits`].
+    /// The build with its attempts. `queued` is its entry of [`swell_model::build::queue::QueueStatus::waits`].
     pub fn full(build: Build, queued: Option<BuildWait>) -> Self {
         let attempts = build.attempts.iter().map(AttemptView::of).collect();
         Self { attempts, ..Self::brief(&build, queued) }
@@ -136,8 +153,11 @@ impl BuildView {
                 Cause::Push => "push",
                 Cause::Manual => "manual",
                 Cause::Import => "import",
+                Cause::Schedule(_) => "schedule",
+                Cause::Verify(_) => "verify",
             }
             .to_owned(),
+            verification: build_reason::verification(build),
             state: build.state.to_string(),
             ended: build.state.is_end(),
             waits_for: wait.as_ref().map(build_reason::wait),
@@ -149,6 +169,7 @@ impl BuildView {
             cpu_millis: build.resources.cpu_millis,
             memory_bytes: build.resources.memory.0,
             artifact: build.artifact.map(|digest| digest.to_string()),
+            unchanged_since: build.reuse.unchanged_since.map(|build| build.to_string()),
             release: build.release.as_ref().map(ToString::to_string),
             by: build.by.to_string(),
             created_at: build.created_at.0,
@@ -168,6 +189,11 @@ impl AttemptView {
             acknowledged: attempt.acknowledged,
             phases: attempt.phases.iter().map(PhaseView::of).collect(),
             unisolated: attempt.unisolated.clone(),
+            image: attempt.facts.image.map(|digest| digest.to_string()),
+            sbom: attempt.facts.sbom.map(|digest| digest.to_string()),
+            egress: EgressView::of(&attempt.facts.egress),
+            caches: attempt.facts.caches.iter().map(CacheView::of).collect(),
+            tests: attempt.facts.tests.map(Into::into),
             log: attempt.log.map(|digest| digest.to_string()),
             end: attempt.end.as_ref().map(|end| end_name(end).to_owned()),
             failure: failure(attempt),

@@ -1,7 +1,7 @@
 //! Sentences about builds, made of the typed reasons of the rules. Pure: reads no state.
 
 use swell_model::{
-    build::{ACKNOWLEDGE_WITHIN, LossReason, RUNNER_GRACE, Resources, schedule::BuildWait},
+    build::{ACKNOWLEDGE_WITHIN, Build, LossReason, RUNNER_GRACE, Resources, schedule::BuildWait},
     ids::RunnerName,
 };
 
@@ -11,7 +11,12 @@ pub fn wait(wait: &BuildWait) -> String {
         BuildWait::ContentFull => {
             "space: the content store is at its high water mark; free space on the servers' disks".to_owned()
         }
-        BuildWait::NoRunner => "a runner: none is connected".to_owned(),
+        BuildWait::NoRunner => "a runner: none is connected, or all are drained; see `swell runner ls`".to_owned(),
+        BuildWait::Labels { asked } => {
+            let asked: Vec<String> = asked.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            format!("a runner with the labels {}: none is connected, or all are drained; see `swell runner ls`", asked.join(","))
+        }
+        BuildWait::OtherRunner { avoided } => format!("a free runner other than {avoided}, where its commit ran before"),
         BuildWait::TooLarge { asked, largest } => format!("a larger runner: {}", too_large(*asked, *largest)),
         BuildWait::Busy { ahead: 0 } => "a free runner: every one that is large enough is busy".to_owned(),
         BuildWait::Busy { ahead } => {
@@ -28,6 +33,24 @@ pub fn wait(wait: &BuildWait) -> String {
         }
         BuildWait::ActorFailing { failure } => super::reason::actor_failure(failure),
     }
+}
+
+/// Says whether a build reproduced the artifact of an earlier one. None for other builds, and before it has an artifact.
+pub fn verification(build: &Build) -> Option<String> {
+    let (first, artifact, runner) = (build.verification()?, build.artifact?, &build.attempts.last()?.runner);
+    let place = match &first.runner {
+        Some(same) if same == runner => "on the same runner (no other could build it)".to_owned(),
+        Some(other) => format!("on runner {other}"),
+        None => "elsewhere".to_owned(),
+    };
+    if artifact == first.artifact {
+        return Some(format!("reproducible: runner {runner} made {artifact}, as {} did {place}", first.build));
+    }
+    Some(format!(
+        "not reproducible: runner {runner} made {artifact}, but {} made {} {place}; look in $OUT for times (use SOURCE_DATE_EPOCH), \
+         random values, unpinned downloads, and tools that differ between runners or images",
+        first.build, first.artifact
+    ))
 }
 
 /// Renders the reason why an attempt on `runner` is lost.

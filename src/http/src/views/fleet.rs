@@ -294,6 +294,12 @@ impl From<Observation> for ObservationView {
 pub struct RunnerView {
     /// Name of the runner.
     pub name: String,
+    /// `ready`, `unavailable` while it is not connected or accepts no work, `draining` or `drained`.
+    pub state: String,
+    /// Labels by which pipelines select it.
+    pub labels: BTreeMap<String, String>,
+    /// Whether it has a scale hook.
+    pub pooled: bool,
     /// CPU offered to builds, in thousandths.
     pub cpu_millis: u32,
     /// Memory offered to builds.
@@ -306,8 +312,17 @@ pub struct RunnerView {
 
 impl RunnerView {
     /// The runner with the builds that run there.
-    pub fn new(runner: Runner, builds: Vec<String>) -> Self {
+    pub fn new(runner: Runner, builds: Vec<String>, is_available: bool) -> Self {
+        let state = match (runner.is_drained, is_available) {
+            (true, _) if builds.is_empty() => "drained",
+            (true, _) => "draining",
+            (false, true) => "ready",
+            (false, false) => "unavailable",
+        };
         Self {
+            state: state.to_owned(),
+            labels: runner.labels,
+            pooled: runner.is_pooled,
             name: runner.name.to_string(),
             cpu_millis: runner.resources.cpu_millis,
             memory_bytes: runner.resources.memory.0,

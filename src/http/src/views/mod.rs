@@ -3,6 +3,8 @@
 
 pub mod build;
 pub mod build_reason;
+mod cache;
+mod egress;
 pub mod event;
 pub mod failure;
 pub mod fleet;
@@ -14,5 +16,9 @@ pub mod plan;
 pub mod reason;
 pub mod release;
 pub mod rollout;
+pub mod scheduling;
+pub mod secret;
 pub mod skipped_push;
+pub mod source_access;
 pub mod targets;
+pub mod test_results;

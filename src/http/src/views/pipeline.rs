@@ -3,7 +3,9 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::scheduling::SchedulingView;
 use super::skipped_push::SkippedPushView;
+use super::source_access::GitLoginView;
 use swell_model::{
     pipeline::{Pipeline, Source},
     repository::{Ref, Repository},
@@ -26,12 +28,18 @@ pub struct PipelineView {
     pub name: String,
     /// Repository that its commits come from.
     pub source: SourceView,
+    /// Deploy keys and tokens for its source and its submodules.
+    pub logins: Vec<GitLoginView>,
+    /// Hosted repositories that may be its submodules.
+    pub submodule_repos: Vec<String>,
     /// Path of the pipeline file in the repository.
     pub file: String,
     /// Number of its builds that may run at once.
     pub concurrency: u32,
     /// Whether a newer push replaces a queued build of the same ref.
     pub supersede: bool,
+    /// Order, runners and times of its builds.
+    pub scheduling: SchedulingView,
     /// Number of newest releases whose artifacts are kept.
     pub retention_releases: u32,
     /// Age up to which artifacts are kept.
@@ -51,12 +59,15 @@ pub struct PipelineView {
 impl From<Pipeline> for PipelineView {
     fn from(pipeline: Pipeline) -> Self {
         Self {
+            scheduling: SchedulingView::of(&pipeline),
             newest_release: pipeline.newest_release().map(|id| id.to_string()),
             name: pipeline.name.to_string(),
             source: match pipeline.source {
                 Source::Hosted(name) => SourceView::Hosted(name.to_string()),
                 Source::Remote(url) => SourceView::Remote(url),
             },
+            logins: pipeline.access.logins.into_iter().map(Into::into).collect(),
+            submodule_repos: pipeline.access.submodule_repositories.iter().map(ToString::to_string).collect(),
             skipped_pushes: Vec::new(),
             file: pipeline.file,
             concurrency: pipeline.concurrency,

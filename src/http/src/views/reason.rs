@@ -230,7 +230,9 @@ pub fn event_why(event: &Event) -> Option<String> {
     if let Some(rejection) = &event.rejection {
         return Some(format!("{rejection}: {}", rejection.hint()));
     }
-    if let Some(sentence) = fleet_sentence(event).or_else(|| event_sentence(event)) {
+    if let Some(sentence) =
+        fleet_sentence(event).or_else(|| super::secret::secret_sentence(event)).or_else(|| event_sentence(event))
+    {
         return Some(sentence);
     }
     let Some(code) = event.data.get(&DataKey::Reason) else { return event.why.clone() };

@@ -58,6 +58,8 @@ pub struct RolloutView {
     pub counts: Counts,
     /// Present health of the environment, while the release that it deployed is the stable one; null in lists.
     pub health: Option<HealthView>,
+    /// A sentence for each revoked version of a secret that the current one replaces; empty in lists.
+    pub replaced_secrets: Vec<String>,
     /// Number of the current wave, from 1.
     pub wave: u32,
     /// Current gate; null after the last.
@@ -211,6 +213,7 @@ impl RolloutView {
     pub fn full<T: ReadTables>(tables: &T, rollout: &Rollout, wait: Option<RolloutWait>) -> Result<Self, TablesError> {
         let mut view = Self::brief(rollout, wait);
         view.health = HealthView::after(tables, rollout)?;
+        view.replaced_secrets = super::secret::replaced_secrets(tables, rollout)?;
         for number in 0..rollout.plan.waves.len() as u32 {
             view.waves.push(wave(tables, rollout, number)?);
         }
@@ -257,6 +260,7 @@ impl RolloutView {
             total: rollout.plan.total,
             counts: Counts::of_all(rollout),
             health: None,
+            replaced_secrets: Vec::new(),
             wave: rollout.wave + 1,
             gate: at_gate.then(|| GateView {
                 gate: rollout.gate.name().to_owned(),

@@ -100,7 +100,7 @@ impl World {
             policy: PolicyLimits::default(),
         });
         let resources = Resources { cpu_millis: 4000, memory: ByteSize(8 << 30) };
-        world.ok(FleetAction::RegisterRunner { name: name("r1"), resources });
+        world.ok(FleetAction::RegisterRunner { name: name("r1"), info: resources.into() });
         for number in 0..count {
             world.ok(FleetAction::Join { info: info(number) });
         }
@@ -472,6 +472,7 @@ pub fn artifact(number: u8) -> StoredArtifact {
         unpacked_size: ByteSize(200),
         manifest: Digest::of(&[number, 1]),
         lost_manifest: None,
+        provenance: None,
     }
 }
 

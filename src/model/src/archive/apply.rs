@@ -16,6 +16,7 @@ use crate::{
     rejection::RuleError,
     release::{Release, release_key, uses},
     rollout::record,
+    secret::ReleaseSecrets,
     tables::{Record, Scan, Tables, TablesError, key},
 };
 
@@ -113,6 +114,7 @@ pub(crate) fn remove_build<T: Tables>(tables: &mut T, id: BuildId) -> Result<(),
 pub(crate) fn remove_release<T: Tables>(tables: &mut T, id: &ReleaseId) -> Result<(), TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(()) };
     tables.delete::<Release>(&release_key(id))?;
+    tables.delete::<ReleaseSecrets>(&release_key(id))?;
     uses::remove_release(tables, release.artifact)
 }
 

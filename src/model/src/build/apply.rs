@@ -1,31 +1,28 @@
 //! Applies commands on builds, from the queue to the release.
 
-use std::collections::BTreeSet;
-
+use super::{
+    cache::{Reuse, apply::take_unchanged},
+    release::{create_release, deploy_known},
+    transition::{close_attempt, illegal, last_attempt, live, move_to, pass_states, save},
+};
 use crate::{
     apply::context::{Context, Draft, invalid},
     build::assign::assign,
-    check::{Check, is_enforced},
-    pipeline::{apply::consider, push::default_ref},
+    pipeline::{apply::consider, push::default_ref, scheduling_apply::serve_cron},
     repository::apply::is_harmless_ref,
-    rollout::apply as rollout_apply,
 };
 use crate::{
     build::{
-        ATTEMPTS_MAX, Attempt, AttemptEnd, Build, BuildByCommit, BuildState, Cause, LossReason, PhaseRecord, PipelineLoad,
-        QueuedByRef, Resources, index, queued_by_ref_prefix,
+        ATTEMPTS_MAX, AttemptEnd, Build, BuildByCommit, BuildState, Cause, LossReason, Phase, PhaseRecord, PipelineLoad,
+        QueuedByRef, Resources, is_fork_ref, queued_by_ref_prefix,
     },
-    command::{BuildAction, StoredArtifact},
+    command::BuildAction,
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     ids::{BuildId, PipelineName},
-    pipeline::{ConsideredRef, ConsideredRefByCommit, Retention, considered_key},
-    pipeline_file::PipelineFile,
-    principal::Role,
     rejection::{RefusedStep, Rejection, RuleError},
-    release::{Artifact, ArtifactExpiry, REF_MOVED, Release, default, put_artifact, uses},
     repository::CommitId,
-    tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, key},
+    tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
     units::ByteSize,
 };
 
@@ -65,6 +62,11 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &BuildActio
             save(context, build)
         }
         BuildAction::RecordPhase { build, attempt, phase } => progress(context, *build, *attempt, phase),
+        BuildAction::RecordFacts { build, attempt, facts } => {
+            let mut build = live(context, *build, *attempt)?;
+            last_attempt(&mut build)?.facts = (**facts).clone();
+            save(context, build)
+        }
         BuildAction::Succeed { build, attempt, artifact, file, log } => {
             let mut build = live(context, *build, *attempt)?;
             if build.cancel_requested {
@@ -89,7 +91,7 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &BuildActio
                 return Err(illegal(&build, RefusedStep::Retry));
             }
             let (pipeline, commit, git_ref) = (&build.pipeline, &build.commit, &build.git_ref);
-            let cause = &Cause::Manual;
+            let cause = &build.cause.of_retry();
             request_build(context, Request { pipeline, commit, git_ref, cause, again: true, resources: build.resources })
         }
     }
@@ -110,6 +112,11 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
     if !is_harmless_ref(request.git_ref) {
         return Err(invalid("ref", format!("{:?} is no name of a branch, tag or ref", request.git_ref)));
     }
+    if let Cause::Schedule(Some(due)) = request.cause
+        && let Some(queued) = serve_cron(context, &pipeline, request.git_ref, *due)?
+    {
+        return Ok(Subject::Build(queued));
+    }
     let mut moved_here = false;
     if *request.cause == Cause::Push {
         let stood = consider(context, request.pipeline, request.git_ref, Some(request.commit), None)?;
@@ -121,10 +128,21 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
     if let Some(known) = known.filter(|_| !request.again) {
         let known = context.build(known.build)?;
         let counts = match known.state {
+            // The pull request was merged: the commit is built again, with secrets and a release.
+            _ if known.is_of_fork() && !is_fork_ref(request.git_ref) => false,
+            _ if moved_here
+                && known.reuse.is_bound_to_ref
+                && known.git_ref != request.git_ref
+                && !is_fork_ref(request.git_ref) =>
+            {
+                false
+            }
             // A newer push superseded it before it ran.
             BuildState::Superseded => false,
             // A push to another branch asks for a build again; a push that is delivered twice does not.
             BuildState::Canceled | BuildState::Exhausted => !moved_here,
+            // None of its commands ran. This branch may get a secret that the other was refused.
+            BuildState::BuildFailed if failed_in_checkout(&known) => !moved_here || known.git_ref == request.git_ref,
             _ => true,
         };
         // Not a build of a removed pipeline of the same name.
@@ -161,6 +179,7 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
         resources: request.resources,
         attempts: Vec::new(),
         cancel_requested: false,
+        reuse: Reuse { is_forced: request.again, ..Reuse::default() },
         artifact: None,
         release: None,
         by: context.principal.clone(),
@@ -169,7 +188,9 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
         ended_at: None,
         revision: context.index,
     };
-    context.tables.put(&BuildByCommit { pipeline: build.pipeline.clone(), commit: build.commit.clone(), build: id })?;
+    if !build.cause.is_repetition() {
+        context.tables.put(&BuildByCommit { pipeline: build.pipeline.clone(), commit: build.commit.clone(), build: id })?;
+    }
     let subject = Subject::Build(id);
     let event = context.event(subject.clone(), EventKind::BuildQueued).moved("", BuildState::Queued);
     event.data(DataKey::Pipeline, &build.pipeline).data(DataKey::Commit, &build.commit).data(DataKey::Ref, &build.git_ref);
@@ -177,18 +198,9 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
     save(context, build)
 }
 
-/// Deploys the release of a commit that was built before, where `git_ref` is deployed automatically: after a fast-forward merge, say. An event
-/// says why where it does not, such as when a branch was reset to a commit before the one that is deployed.
-fn deploy_known<T: Tables>(context: &mut Context<'_, T>, build: &Build, git_ref: &str) -> Result<(), RuleError> {
-    let (Some(id), Some(branch)) = (&build.release, git_ref.strip_prefix("refs/heads/")) else { return Ok(()) };
-    let release = context.release(id)?;
-    let (mut pipeline, branches) = (context.pipeline(&build.pipeline)?, [branch.to_owned()]);
-    if default::has_default_branch(context.tables, &pipeline, &branches)? {
-        pipeline.default_release = Some(id.number);
-        context.tables.put(&pipeline)?;
-    }
-    let by = context.principal.clone();
-    rollout_apply::create_automatic_rollouts(context, &release, &branches, &by)
+fn failed_in_checkout(build: &Build) -> bool {
+    let end = build.attempts.last().and_then(|attempt| attempt.end.as_ref());
+    matches!(end, Some(AttemptEnd::Failed(failure)) if failure.phase == Phase::Checkout)
 }
 
 /// Ends the queued builds of a ref, whose place the newer build `by` takes.
@@ -201,8 +213,10 @@ fn supersede<T: Tables>(
     let of_ref = Scan::prefix(queued_by_ref_prefix(pipeline, git_ref));
     for queued in context.tables.scan::<QueuedByRef>(&of_ref, SCAN_RECORDS_MAX)? {
         let mut build = context.build(queued.build)?;
-        move_to(context, &mut build, BuildState::Superseded)?.data(DataKey::Build, by);
-        save(context, build)?;
+        if !build.cause.is_repetition() {
+            move_to(context, &mut build, BuildState::Superseded)?.data(DataKey::Build, by);
+            save(context, build)?;
+        }
     }
     Ok(())
 }
@@ -239,98 +253,6 @@ fn progress<T: Tables>(
     save(context, build)
 }
 
-/// Records the artifact of a build and creates its release, with rollouts to the environments that deploy the branch automatically.
-fn create_release<T: Tables>(
-    context: &mut Context<'_, T>,
-    build: &mut Build,
-    stored: &StoredArtifact,
-    file: &PipelineFile,
-) -> Result<Subject, RuleError> {
-    let mut pipeline = context.pipeline(&build.pipeline)?;
-    let manifest = store_artifact(context, build, stored, pipeline.retention)?;
-    let id = pipeline.release(pipeline.next_release);
-    pipeline.next_release += 1;
-    context.tables.put(&pipeline)?;
-    let release = Release {
-        id: id.clone(),
-        artifact: stored.digest,
-        manifest,
-        build: build.id,
-        commit: build.commit.clone(),
-        git_ref: build.git_ref.clone(),
-        file: file.clone(),
-        by: build.by.clone(),
-        created_at: context.at,
-    };
-    context.tables.put(&release)?;
-    uses::add_release(context.tables, stored.digest)?;
-    build.artifact = Some(stored.digest);
-    build.release = Some(id.clone());
-    move_to(context, build, BuildState::ReadyToDeploy)?;
-    let event = context.event(Subject::Release(id.clone()), EventKind::ReleaseCreated);
-    event.data(DataKey::Build, build.id).data(DataKey::Artifact, stored.digest).data(DataKey::Commit, &build.commit);
-    context.created.push(Subject::Release(id));
-    // Other branches may have moved to the commit while it was built.
-    let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
-    let here: Vec<ConsideredRefByCommit> = context.tables.scan(&of_commit, SCAN_RECORDS_MAX)?;
-    // A manual build of an older commit does not replace what the branch has now.
-    let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
-    let is_manual = build.cause == Cause::Manual;
-    let moved_to = considered.map(|considered| considered.commit).filter(|commit| *commit != build.commit);
-    let head = moved_to.as_ref().filter(|_| is_manual);
-    let refs = here.iter().map(|here| here.git_ref.as_str()).chain(head.is_none().then_some(build.git_ref.as_str()));
-    let branches: BTreeSet<String> = refs.filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect();
-    if let Some(head) = &head {
-        let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
-        event.data(DataKey::Reason, REF_MOVED).data(DataKey::Ref, &build.git_ref).data(DataKey::Commit, head);
-    }
-    let branches = Vec::from_iter(branches);
-    // Whoever imports artifacts without naming branches has only one line of releases.
-    let is_plain_import = build.cause == Cause::Import && build.git_ref == "HEAD";
-    if is_plain_import || default::has_default_branch(context.tables, &pipeline, &branches)? {
-        default::offer(context.tables, pipeline, &release, moved_to.as_ref().filter(|_| build.cause == Cause::Push))?;
-    }
-    let subject = save(context, build.clone())?;
-    rollout_apply::create_automatic_rollouts(context, &release, &branches, &release.by)?;
-    Ok(subject)
-}
-
-/// Records the artifact and returns its manifest. An artifact that is stored already keeps its first manifest, which targets may be
-/// using, unless that is lost, and the longest retention of all pipelines that built it.
-fn store_artifact<T: Tables>(
-    context: &mut Context<'_, T>,
-    build: &Build,
-    stored: &StoredArtifact,
-    retention: Retention,
-) -> Result<Digest, RuleError> {
-    let expires_at = context.at.plus(retention.age);
-    let kept: Option<Artifact> = context.tables.get(&key(stored.digest.hex().as_str()))?;
-    let before = kept.clone();
-    let artifact = match kept {
-        Some(kept) if kept.deleted_at.is_none() => {
-            // The new release needs the artifact, which therefore does not expire for now.
-            let entry = ArtifactExpiry { expires_at: kept.expires_at, digest: kept.digest };
-            context.tables.delete::<ArtifactExpiry>(&entry.key())?;
-            let is_lost = stored.lost_manifest == Some(kept.manifest);
-            let manifest = if is_lost { stored.manifest } else { kept.manifest };
-            Artifact { expires_at: kept.expires_at.max(expires_at), manifest, ..kept }
-        }
-        kept => Artifact {
-            digest: stored.digest,
-            size: stored.size,
-            unpacked_size: stored.unpacked_size,
-            manifest: stored.manifest,
-            pipeline: build.pipeline.clone(),
-            commit: build.commit.clone(),
-            created_at: kept.map_or(context.at, |kept| kept.created_at),
-            expires_at,
-            deleted_at: None,
-        },
-    };
-    put_artifact(context.tables, before.as_ref(), &artifact)?;
-    Ok(artifact.manifest)
-}
-
 /// Ends the live attempt and changes the state of the build accordingly.
 fn end_attempt<T: Tables>(
     context: &mut Context<'_, T>,
@@ -340,7 +262,8 @@ fn end_attempt<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let acknowledged = build.live_attempt().is_some_and(|attempt| attempt.acknowledged);
     let next = match &end {
-        AttemptEnd::Succeeded => return Err(invalid("end", "an attempt that succeeded ends with its artifact")),
+        AttemptEnd::Succeeded if build.cancel_requested => return end_attempt(context, build, AttemptEnd::Canceled, log),
+        AttemptEnd::Succeeded => return take_unchanged(context, build, log),
         AttemptEnd::Failed(failure) => failure.phase.failed_state(),
         AttemptEnd::TimedOut(_) => BuildState::TimedOut,
         AttemptEnd::Canceled => BuildState::Canceled,
@@ -402,20 +325,6 @@ fn describe(end: &AttemptEnd, event: &mut Draft) {
     };
 }
 
-/// Takes the build through the states that lead to `end`, so that each transition has its event.
-fn pass_states<T: Tables>(context: &mut Context<'_, T>, build: &mut Build, end: BuildState) -> Result<(), RuleError> {
-    let way = [BuildState::Building, BuildState::Testing, BuildState::Packaging, BuildState::Uploading];
-    for next in way {
-        if build.state.may_become(end) || build.state == BuildState::Uploading {
-            return Ok(());
-        }
-        if build.state.may_become(next) {
-            move_to(context, build, next)?;
-        }
-    }
-    Ok(())
-}
-
 /// Cuts `output` to its end, which usually has the reason.
 fn cut_front(output: &str) -> String {
     match output.len().saturating_sub(OUTPUT_BYTES_MAX) {
@@ -440,61 +349,4 @@ fn cancel<T: Tables>(context: &mut Context<'_, T>, id: BuildId, why: Option<&Str
     }
     move_to(context, &mut build, BuildState::Canceled)?.why_given(why);
     save(context, build)
-}
-
-/// Reads a build whose live attempt is `attempt`. To a runner, no attempt is live but its own.
-fn live<T: Tables>(context: &Context<'_, T>, id: BuildId, attempt: u32) -> Result<Build, RuleError> {
-    let build = context.build(id)?;
-    let by = &context.principal;
-    match build.live_attempt().filter(|live| by.role != Role::Runner || by.name == live.runner.as_str()) {
-        Some(live) if live.number == attempt || !is_enforced(Check::Fence) => Ok(build),
-        _ => Err(Rejection::StaleAttempt(Subject::Build(id), attempt).into()),
-    }
-}
-
-fn last_attempt(build: &mut Build) -> Result<&mut Attempt, RuleError> {
-    let id = build.id;
-    build.attempts.last_mut().ok_or_else(|| Rejection::StaleAttempt(Subject::Build(id), 0).into())
-}
-
-fn close_attempt<T: Tables>(
-    context: &Context<'_, T>,
-    build: &mut Build,
-    end: AttemptEnd,
-    log: Option<Digest>,
-) -> Result<(), RuleError> {
-    let at = context.at;
-    let attempt = last_attempt(build)?;
-    attempt.end = Some(end);
-    attempt.log = log;
-    attempt.ended_at = Some(at);
-    Ok(())
-}
-
-pub(super) fn illegal(build: &Build, step: RefusedStep) -> RuleError {
-    Rejection::Illegal { subject: Subject::Build(build.id), state: build.state.to_string(), step }.into()
-}
-
-/// Changes the state of a build, and returns the event of its new state. No other function changes it.
-fn move_to<'c, T: Tables>(
-    context: &'c mut Context<'_, T>,
-    build: &mut Build,
-    next: BuildState,
-) -> Result<&'c mut Draft, RuleError> {
-    if !build.state.may_become(next) && is_enforced(Check::BuildArrow) {
-        return Err(illegal(build, RefusedStep::Become(next.to_string())));
-    }
-    let (at, from) = (context.at, build.state);
-    build.state = next;
-    build.ended_at = next.is_end().then_some(at);
-    let event = context.event(Subject::Build(build.id), EventKind::of_build_state(next)).moved(from, next);
-    Ok(event.data(DataKey::Pipeline, &build.pipeline))
-}
-
-pub(super) fn save<T: Tables>(context: &mut Context<'_, T>, mut build: Build) -> Result<Subject, RuleError> {
-    build.revision = context.index;
-    let before: Option<Build> = context.tables.get(&key(build.id.0))?;
-    index::update(context.tables, before.as_ref(), Some(&build))?;
-    context.tables.put(&build)?;
-    Ok(Subject::Build(build.id))
 }

@@ -3,8 +3,9 @@
 use crate::{
     apply::context::Context,
     build::{
-        ATTEMPTS_MAX, Attempt, BuildState, PipelineLoad, Runner,
-        apply::{illegal, save},
+        ATTEMPTS_MAX, Attempt, BuildState, PipelineLoad,
+        runner_apply::record_assignment,
+        transition::{illegal, save},
     },
     check::{Check, is_enforced},
     event::{DataKey, EventKind, Subject},
@@ -19,9 +20,6 @@ pub(super) fn assign<T: Tables>(context: &mut Context<'_, T>, id: BuildId, runne
     if build.state != BuildState::Queued || is_live {
         return Err(illegal(&build, RefusedStep::Assign));
     }
-    if context.tables.get::<Runner>(&key(runner.as_str()))?.is_none() {
-        return Err(Rejection::NotFound(Subject::Runner(runner.clone())).into());
-    }
     let pipeline = context.pipeline(&build.pipeline)?;
     let load: Option<PipelineLoad> = context.tables.get(&key(build.pipeline.as_str()))?;
     let running = load.map_or(0, |load| load.running);
@@ -32,6 +30,7 @@ pub(super) fn assign<T: Tables>(context: &mut Context<'_, T>, id: BuildId, runne
     if build.attempts.len() >= ATTEMPTS_MAX {
         return Err(illegal(&build, RefusedStep::AttemptAgain));
     }
+    record_assignment(context, runner, &pipeline)?;
     let number = build.attempts.len() as u32 + 1;
     build.attempts.push(Attempt {
         number,
@@ -40,6 +39,7 @@ pub(super) fn assign<T: Tables>(context: &mut Context<'_, T>, id: BuildId, runne
         acknowledged: false,
         phases: Vec::new(),
         unisolated: None,
+        facts: Default::default(),
         log: None,
         end: None,
         ended_at: None,

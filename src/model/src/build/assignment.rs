@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     build::{Build, LiveAttempt},
     ids::{BuildId, RepositoryName, RunnerName},
-    pipeline::{Pipeline, Source},
+    pipeline::{Pipeline, Source, SourceAccess},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
@@ -19,6 +19,7 @@ pub struct Assignment {
     /// Number of the attempt within the build.
     pub attempt: u32,
     pub source: Source,
+    pub access: SourceAccess,
     /// The path of the pipeline file in the repository.
     pub file: String,
 }
@@ -39,7 +40,13 @@ pub fn assignments<T: ReadTables>(tables: &T, runner: &RunnerName) -> Result<Vec
     for live in tables.scan::<LiveAttempt>(&Scan::prefix(key(runner.as_str())), SCAN_RECORDS_MAX)? {
         let Some(build) = tables.get::<Build>(&key(live.build.0))? else { continue };
         let Some(pipeline) = tables.get::<Pipeline>(&key(build.pipeline.as_str()))? else { continue };
-        all.push(Assignment { build, attempt: live.attempt, source: pipeline.source, file: pipeline.file });
+        all.push(Assignment {
+            build,
+            attempt: live.attempt,
+            source: pipeline.source,
+            access: pipeline.access,
+            file: pipeline.file,
+        });
     }
     Ok(all)
 }
@@ -57,12 +64,16 @@ pub fn assigned_build<T: ReadTables>(
     Ok(build.filter(|build| build.live_attempt().is_some_and(|live| live.number == attempt && live.runner == *runner)))
 }
 
-/// Whether `runner` may fetch a hosted repository: only while it has an attempt that builds from it.
+/// Whether `runner` may fetch a hosted repository: only while it has an attempt that builds from it, or may have it as a submodule.
 ///
 /// # Errors
 /// When state cannot be read.
 pub fn may_fetch<T: ReadTables>(tables: &T, runner: &RunnerName, repository: &RepositoryName) -> Result<bool, TablesError> {
-    Ok(assignments(tables, runner)?.iter().any(|assigned| matches!(&assigned.source, Source::Hosted(name) if name == repository)))
+    let reads = |assigned: &Assignment| {
+        matches!(&assigned.source, Source::Hosted(name) if name == repository)
+            || (assigned.access.submodule_repositories.contains(repository) && !assigned.build.is_of_fork())
+    };
+    Ok(assignments(tables, runner)?.iter().any(reads))
 }
 
 /// The runners that may have to start or stop something now that `build` has changed. The progress of an attempt affects none.

@@ -18,6 +18,10 @@ pub struct BuildCaps {
     pub inodes: u64,
     /// Processes and threads of one build.
     pub pids: u64,
+    /// Disk space of the unpacked images of all builds.
+    pub image_disk: ByteSize,
+    /// Disk space of the caches of all builds.
+    pub caches: ByteSize,
 }
 
 /// The limits of a build that its pipeline file has a say in.
@@ -73,7 +77,14 @@ mod tests {
         let file = "[build]\ncpu = 4\nmemory = '4GiB'\ndisk = '4GiB'\ntimeout = '4s'\n[package]\nrun = 'true'\n";
         let file = PipelineFile::parse(file).unwrap();
         let (small, large) = (limits(1000, 1, 1, 1), limits(8500, 8, 8, 8));
-        let caps = |total: BuildLimits, each| BuildCaps { total: total.resources, each, inodes: 1, pids: 10 };
+        let caps = |total: BuildLimits, each| BuildCaps {
+            total: total.resources,
+            each,
+            inodes: 1,
+            pids: 10,
+            image_disk: ByteSize(0),
+            caches: ByteSize(0),
+        };
         assert_eq!(caps(large, large).grant(&file), limits(4000, 4, 4, 4));
         assert_eq!(caps(large, small).grant(&file), small);
         assert_eq!(caps(small, large).grant(&file), limits(1000, 1, 4, 4));

@@ -43,6 +43,7 @@ mod tests {
             acknowledged,
             phases: Vec::new(),
             unisolated: None,
+            facts: Default::default(),
             log: None,
             end: None,
             ended_at: None,

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    build::{Build, BuildState, Resources},
+    build::{AttemptEnd, Build, BuildState, LossReason, Resources},
     change::Change,
     ids::{BuildId, PipelineName, RunnerName},
     tables::{Key, Record, Table, Tables, TablesError, key},
-    units::{ByteSize, Timestamp},
+    units::Timestamp,
 };
 
 /// A build that has not ended.
@@ -44,15 +44,21 @@ pub struct QueuedBuild {
     /// Time at which it last entered the queue.
     pub queued_at: Timestamp,
     pub is_of_default_branch: bool,
+    /// The runner that gets it only if no other could: the one whose artifact it verifies, or else the one that lost it last.
+    pub avoided: Option<RunnerName>,
+    /// Whether it is in no hurry: it is never a hotfix, and waits for a busy runner rather than take the avoided one.
+    pub is_repetition: bool,
 }
 
 impl QueuedBuild {
     /// The entry of `build`. None unless it waits for a runner.
-    fn of(build: &Build) -> Option<Self> {
+    pub fn of(build: &Build) -> Option<Self> {
         if build.state != BuildState::Queued || build.live_attempt().is_some() {
             return None;
         }
-        let Build { id, pipeline, git_ref, resources, queued_at, is_of_default_branch, .. } = build;
+        let lost = build.attempts.last().filter(|last| !matches!(last.end, Some(AttemptEnd::Lost(LossReason::NeedsMore(_)))));
+        let avoided = build.verification().and_then(|first| first.runner.as_ref()).or(lost.map(|last| &last.runner)).cloned();
+        let Build { id, pipeline, git_ref, resources, queued_at, is_of_default_branch, cause, .. } = build;
         let (build, pipeline, git_ref) = (*id, pipeline.clone(), git_ref.clone());
         Some(Self {
             build,
@@ -61,6 +67,8 @@ impl QueuedBuild {
             resources: *resources,
             queued_at: *queued_at,
             is_of_default_branch: *is_of_default_branch,
+            avoided,
+            is_repetition: cause.is_repetition(),
         })
     }
 }
@@ -195,6 +203,7 @@ impl Record for RunnerLoad {
 
 /// Updates the indexes for a build that changed from `before` to `after`. None stands for a build that is not in state.
 pub(crate) fn update<T: Tables>(tables: &mut T, before: Option<&Build>, after: Option<&Build>) -> Result<(), TablesError> {
+    before.map_or(Ok(()), |before| super::cache::state::follow_build(tables, before, after))?;
     let (listed_before, listed) = (before.map(BuildByPipeline::of), after.map(BuildByPipeline::of));
     match (&listed_before, &listed) {
         (Some(before), None) => tables.delete::<BuildByPipeline>(&before.key())?,
@@ -270,9 +279,8 @@ fn change_runner_load<T: Tables>(
     runner: &RunnerName,
     change: impl FnOnce(&mut RunnerLoad),
 ) -> Result<(), TablesError> {
-    let none = Resources { cpu_millis: 0, memory: ByteSize(0) };
     let kept = tables.get(&key(runner.as_str()))?;
-    let mut load = kept.unwrap_or_else(|| RunnerLoad { runner: runner.clone(), attempts: 0, resources: none });
+    let mut load = kept.unwrap_or_else(|| RunnerLoad { runner: runner.clone(), attempts: 0, resources: Resources::NONE });
     change(&mut load);
     if load.attempts == 0 { tables.delete::<RunnerLoad>(&load.key()) } else { tables.put(&load) }
 }

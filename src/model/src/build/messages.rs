@@ -29,8 +29,7 @@ pub enum RunnerToServer {
     Hello {
         /// [`PROTOCOL_VERSION`](crate::wire::PROTOCOL_VERSION) of the runner.
         version: u16,
-        /// Resources that it offers to builds.
-        resources: Resources,
+        info: RunnerInfo,
     },
     /// Sent once the runner has acted on the session's first assignments, then on each change and every [`RUNNER_HEARTBEAT_EVERY`].
     Heartbeat(RunnerStatus),
@@ -38,11 +37,40 @@ pub enum RunnerToServer {
     Log { reader: u64, chunks: Vec<LogChunk> },
 }
 
+/// The facts that a runner states about itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunnerInfo {
+    /// Capacity offered to the scheduler; a build that asks for more is never assigned there.
+    pub resources: Resources,
+    /// Architecture of its processors, such as `x86_64`.
+    pub arch: String,
+    /// Whether it has a scale hook.
+    pub is_pooled: bool,
+}
+
+/// A simulated runner, which has nothing but resources.
+impl From<Resources> for RunnerInfo {
+    fn from(resources: Resources) -> Self {
+        Self { resources, arch: "none".to_owned(), is_pooled: false }
+    }
+}
+
+/// The part of one runner in fitting its pool to the queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum PoolAdvice {
+    #[default]
+    Stay,
+    /// The pool needs this many runners in all, more than it has.
+    Grow(u32),
+    /// No build waits for the pool, and another runner stays.
+    MayLeave,
+}
+
 /// The attempts that a runner works on.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RunnerStatus {
     pub attempts: BTreeSet<AttemptKey>,
-    /// False while it deletes attempts that were given up in its absence.
+    /// False while it deletes attempts that were given up in its absence, and while it leaves its pool.
     pub accepts_work: bool,
 }
 
@@ -53,6 +81,8 @@ pub enum ServerToRunner {
     Assignments(Vec<Assignment>),
     /// The answer to each heartbeat.
     Heartbeat,
+    /// The answer in its place for a runner of a pool.
+    Pool(PoolAdvice),
     /// Asks for the next batch of a log. A slow reader asks later, so nothing is queued for it.
     ReadLog {
         /// Number of the reader within the session.

@@ -1,71 +1,53 @@
 //! Reads the scheduler's input from state, and derives what each build waits for.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use crate::{
     actor_failure::{ActorFailure, actor_failure_key},
     build::{
-        Build, BuildState, PipelineLoad, QueuedBuild, Runner, RunnerLoad,
-        schedule::{BuildWait, PendingBuild, PipelineUsage, RunnerCapacity, Schedule, schedule},
+        Build, BuildState, PipelineLoad, QueuedBuild, Resources, Runner, RunnerLoad,
+        schedule::{BuildWait, PipelineUsage, RunnerCapacity, SchedulerInput},
     },
     cluster::Cluster,
     content::Level,
     event::Subject,
     ids::{BuildId, PipelineName, RunnerName},
     pipeline::Pipeline,
-    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    release::Release,
+    tables::{ReadTables, Scan, TablesError, key},
 };
 
-/// Input of the scheduler.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct SchedulerInput {
-    /// Builds that wait for a runner, longest waiting first.
-    pub queue: Vec<PendingBuild>,
-    /// Running builds and concurrency of each pipeline with a queued build.
-    pub usage: BTreeMap<PipelineName, PipelineUsage>,
-    /// Connected runners, with their free resources.
-    pub runners: Vec<RunnerCapacity>,
-}
-
-impl SchedulerInput {
-    /// Decides which builds are assigned now, and what the others wait for.
-    pub fn schedule(&self) -> Schedule {
-        schedule(&self.queue, &self.runners, &self.usage)
-    }
-}
-
-/// Reads the scheduler's input from state. `is_connected` tells which of the registered runners are connected.
+/// Reads the scheduler's input from state, which does not know the `connected` runners.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn scheduler_input<T: ReadTables>(
-    tables: &T,
-    is_connected: impl Fn(&RunnerName) -> bool,
-) -> Result<SchedulerInput, TablesError> {
-    let mut found = SchedulerInput::default();
-    tables.for_each(Scan::all(), |queued: QueuedBuild| {
-        let QueuedBuild { build, pipeline, resources, queued_at, is_of_default_branch, .. } = queued;
-        found.queue.push(PendingBuild { build, pipeline, resources, queued_at, is_of_default_branch });
-    })?;
-    if found.queue.is_empty() {
-        return Ok(found);
+pub fn scheduler_input<T: ReadTables>(tables: &T, connected: &BTreeSet<RunnerName>) -> Result<SchedulerInput, TablesError> {
+    let (mut queue, mut usage, mut runners) = (Vec::new(), BTreeMap::new(), Vec::new());
+    tables.for_each(Scan::all(), |queued: QueuedBuild| queue.push(queued))?;
+    for name in queue.iter().map(|queued| &queued.pipeline).collect::<BTreeSet<_>>() {
+        let Some(pipeline) = tables.get::<Pipeline>(&key(name.as_str()))? else { continue };
+        let running = tables.get(&key(name.as_str()))?.map_or(0, |load: PipelineLoad| load.running);
+        usage.insert(name.clone(), PipelineUsage { pipeline: Arc::new(pipeline), running });
     }
-    for queued in &found.queue {
-        if !found.usage.contains_key(&queued.pipeline) {
-            let by_name = key(queued.pipeline.as_str());
-            let concurrency = tables.get(&by_name)?.map_or(1, |pipeline: Pipeline| pipeline.concurrency);
-            let running = tables.get(&by_name)?.map_or(0, |load: PipelineLoad| load.running);
-            found.usage.insert(queued.pipeline.clone(), PipelineUsage { running, concurrency });
-        }
+    for name in connected {
+        let Some(runner) = tables.get::<Runner>(&key(name.as_str()))?.filter(|runner| !runner.is_drained) else { continue };
+        let load: Option<RunnerLoad> = tables.get(&key(name.as_str()))?;
+        let left = load.map_or(runner.resources, |load| runner.resources.less(load.resources));
+        runners.push(RunnerCapacity { runner: Arc::new(runner), left });
     }
-    for Runner { name, resources: total, .. } in tables.scan(&Scan::all(), SCAN_RECORDS_MAX)? {
-        if is_connected(&name) {
-            let load: Option<RunnerLoad> = tables.get(&key(name.as_str()))?;
-            let left = load.map_or(total, |load| total.less(load.resources));
-            found.runners.push(RunnerCapacity { runner: name, total, left });
-        }
-    }
-    Ok(found)
+    Ok(SchedulerInput { queue, usage, runners, at: Cluster::load(tables)?.clock.now })
+}
+
+/// The resources that a pipeline's newest release asked for. They stand in for those of a build whose file nobody has read yet.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn expected_resources<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Resources, TablesError> {
+    let newest: Vec<Release> = tables.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?;
+    Ok(Resources::asked_by(&newest.into_iter().next().map(|release| release.file.build).unwrap_or_default()))
 }
 
 /// Whether all builds wait, since there is no room for their artifacts.
@@ -76,15 +58,25 @@ pub fn is_queue_held<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
     Ok(Cluster::load(tables)?.content_level == Level::High)
 }
 
-/// Returns what each queued build waits for, as the scheduler decides it. Counts all registered runners, since state does not know which
-/// are connected.
+/// The queue as people and autoscalers see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueueStatus {
+    pub waits: BTreeMap<BuildId, BuildWait>,
+    /// Resources of each build that would start now if there were more runners.
+    pub demand: Vec<Resources>,
+    /// Connected runners that are not drained.
+    pub runners: Vec<RunnerCapacity>,
+}
+
+/// Returns what each queued build waits for, as the scheduler decides it.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn queue_waits<T: ReadTables>(tables: &T) -> Result<BTreeMap<BuildId, BuildWait>, TablesError> {
-    let found = scheduler_input(tables, |_| true)?;
+pub fn queue_status<T: ReadTables>(tables: &T, connected: &BTreeSet<RunnerName>) -> Result<QueueStatus, TablesError> {
+    let found = scheduler_input(tables, connected)?;
     if is_queue_held(tables)? {
-        return Ok(found.queue.iter().map(|queued| (queued.build, BuildWait::ContentFull)).collect());
+        let waits = found.queue.iter().map(|queued| (queued.build, BuildWait::ContentFull)).collect();
+        return Ok(QueueStatus { waits, demand: Vec::new(), runners: found.runners });
     }
     let scheduler: Option<ActorFailure> = tables.get(&actor_failure_key(&Subject::Cluster))?;
     let decided = found.schedule();
@@ -96,10 +88,10 @@ pub fn queue_waits<T: ReadTables>(tables: &T) -> Result<BTreeMap<BuildId, BuildW
             *wait = BuildWait::ActorFailing { failure };
         }
     }
-    Ok(waits)
+    Ok(QueueStatus { waits, demand: decided.demand.into_iter().map(|(_, asked)| asked).collect(), runners: found.runners })
 }
 
-/// Returns what `build` waits for. None while it runs and after its end. `queued` is its entry in [`queue_waits`].
+/// Returns what `build` waits for. None while it runs and after its end. `queued` is its entry in [`QueueStatus::waits`].
 pub fn wait_of(build: &Build, queued: Option<BuildWait>) -> Option<BuildWait> {
     if build.state == BuildState::Exhausted {
         return Some(BuildWait::Person);
@@ -124,14 +116,14 @@ mod tests {
     fn running_build_takes_its_resources_and_its_share() {
         let (mut world, _) = World::with_fleet(1, FILE);
         let first = world.request(1);
-        let idle = scheduler_input(&world.tables, |_| true).unwrap();
+        let idle = scheduler_input(&world.tables, &[name("r1")].into()).unwrap();
         assert_eq!(idle.queue.iter().map(|queued| queued.build).collect::<Vec<_>>(), [first]);
-        assert_eq!(idle.runners[0].left, idle.runners[0].total);
+        assert_eq!(idle.runners[0].left, idle.runners[0].runner.resources);
 
         world.ok(BuildAction::Assign { build: first, runner: name("r1") });
         let second = world.request(2);
-        let busy = scheduler_input(&world.tables, |_| true).unwrap();
-        assert_eq!(busy.runners[0].left, busy.runners[0].total.less(idle.queue[0].resources));
+        let busy = scheduler_input(&world.tables, &[name("r1")].into()).unwrap();
+        assert_eq!(busy.runners[0].left, busy.runners[0].runner.resources.less(idle.queue[0].resources));
         assert_eq!(busy.usage[&busy.queue[0].pipeline].running, 1);
         assert_eq!(busy.queue.iter().map(|queued| queued.build).collect::<Vec<_>>(), [second]);
     }
@@ -140,7 +132,7 @@ mod tests {
     fn runner_that_is_not_connected_is_assigned_nothing() {
         let (mut world, _) = World::with_fleet(1, FILE);
         let build = world.request(1);
-        let apart = scheduler_input(&world.tables, |_| false).unwrap().schedule();
+        let apart = scheduler_input(&world.tables, &BTreeSet::new()).unwrap().schedule();
         assert!(apart.assign.is_empty() && apart.waits.contains_key(&build), "{apart:?}");
     }
 
@@ -149,13 +141,16 @@ mod tests {
         let (mut world, _) = World::with_fleet(1, FILE);
         let first = world.request(1);
         let runner = name::<RunnerName>("r1");
-        assert_eq!(queue_waits(&world.tables).unwrap()[&first], BuildWait::Assignment { runner: runner.clone() });
+        assert_eq!(
+            queue_status(&world.tables, &[name("r1")].into()).unwrap().waits[&first],
+            BuildWait::Assignment { runner: runner.clone() }
+        );
         world.ok(BuildAction::Assign { build: first, runner: runner.clone() });
         let second = world.request(2);
-        let waits = queue_waits(&world.tables).unwrap();
+        let waits = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits;
         assert_eq!(waits, BTreeMap::from([(second, BuildWait::Concurrency { running: 1 })]));
         let wait = |world: &World, build: BuildId| {
-            let queued = queue_waits(&world.tables).unwrap().remove(&build);
+            let queued = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits.remove(&build);
             wait_of(&world.get(key(build.0)), queued)
         };
         assert_eq!(wait(&world, first), Some(BuildWait::Acknowledgement { runner: runner.clone() }));
@@ -175,13 +170,13 @@ mod tests {
         };
         for subject in [Subject::Cluster, Subject::Build(build)] {
             world.ok(failing(&subject, Some("it panics")));
-            let wait = queue_waits(&world.tables).unwrap().remove(&build);
+            let wait = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits.remove(&build);
             let Some(BuildWait::ActorFailing { failure }) = wait else { panic!("{wait:?}") };
             assert_eq!((&failure.subject, failure.why.as_str()), (&subject, "it panics"));
             world.ok(failing(&subject, None));
         }
         world.ok(failing(&Subject::Archive, Some("its disk is full")));
-        let waits = queue_waits(&world.tables).unwrap();
+        let waits = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits;
         assert!(matches!(waits[&build], BuildWait::Assignment { .. }), "builds do not wait for the archiver: {waits:?}");
     }
 }

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    build::{AttemptEnd, LossReason, PhaseRecord, assignment::AttemptKey},
+    build::{AttemptEnd, LossReason, PhaseRecord, assignment::AttemptKey, facts::AttemptFacts},
     command::{BuildAction, StoredArtifact},
     digest::Digest,
     pipeline_file::{FILE_BYTES_MAX, PipelineFile},
@@ -27,6 +27,8 @@ pub enum AttemptReport {
     },
     /// A phase began or ended.
     Phase(PhaseRecord),
+    /// All that the attempt has learned.
+    Facts(Box<AttemptFacts>),
     /// The artifact and its manifest are uploaded.
     Succeeded {
         artifact: StoredArtifact,
@@ -50,6 +52,10 @@ impl AttemptReport {
                 BuildAction::Acknowledge { build, attempt, unisolated }
             }
             Self::Phase(phase) => BuildAction::RecordPhase { build, attempt, phase },
+            Self::Facts(mut facts) => {
+                facts.bound();
+                BuildAction::RecordFacts { build, attempt, facts }
+            }
             Self::Succeeded { artifact, file, log } => {
                 let file = PipelineFile::parse_supported(&file).map_err(|found| {
                     let why = found.into_iter().next().map(|first| first.message).unwrap_or_default();
@@ -81,6 +87,8 @@ fn cut(text: &mut String) {
 pub enum UploadKind {
     Artifact,
     Manifest,
+    /// The failed cases of its tests.
+    Tests,
     Log,
 }
 
@@ -90,6 +98,7 @@ impl UploadKind {
         match self {
             Self::Artifact => "artifact",
             Self::Manifest => "manifest",
+            Self::Tests => "tests",
             Self::Log => "log",
         }
     }

@@ -1,49 +1,59 @@
-//! Assigns queued builds to runners, fairly between pipelines and then by age, and says why the others wait.
+//! Assigns queued builds to runners: by class, then fairly between pipelines, then by age. Says why the others wait.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use crate::{
     actor_failure::ActorFailure,
-    build::Resources,
+    build::{QueuedBuild, Resources, Runner},
     ids::{BuildId, PipelineName, RunnerName},
-    units::Timestamp,
+    pipeline::{Pipeline, scheduling::Priority},
+    units::{Millis, Timestamp},
 };
 
-/// A build in the queue.
+/// Time in the queue after which a build is overdue: it leaves the background, goes before the default branch of its pipeline, and has
+/// resources kept free for it. It never goes before a hotfix.
+const OVERDUE_AFTER: Millis = Millis::from_secs(600);
+
+/// Input of the scheduler.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PendingBuild {
-    pub build: BuildId,
-    pub pipeline: PipelineName,
-    /// Resources that a runner must have free for it.
-    pub resources: Resources,
-    pub queued_at: Timestamp,
-    /// Whether it goes before the other builds of its pipeline.
-    pub is_of_default_branch: bool,
+pub struct SchedulerInput {
+    /// Builds that wait for a runner, in any order.
+    pub queue: Vec<QueuedBuild>,
+    /// Each pipeline with a queued build.
+    pub usage: BTreeMap<PipelineName, PipelineUsage>,
+    /// Connected runners that are not drained.
+    pub runners: Vec<RunnerCapacity>,
+    /// The time of state.
+    pub at: Timestamp,
 }
 
-/// A connected runner, with the resources that it has left.
+/// A runner, with the resources that it has left.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunnerCapacity {
-    pub runner: RunnerName,
-    /// Resources that it offers to builds.
-    pub total: Resources,
+    pub runner: Arc<Runner>,
     /// Resources that no build takes.
     pub left: Resources,
 }
 
-/// Running builds of a pipeline, and its limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A pipeline, with the number of its running builds.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PipelineUsage {
+    pub pipeline: Arc<Pipeline>,
     pub running: u32,
-    /// The pipeline's concurrency.
-    pub concurrency: u32,
 }
 
 /// Reason why a build waits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BuildWait {
-    /// No runner is connected.
+    /// No runner is connected that is not drained.
     NoRunner,
+    /// No such runner has the labels that the pipeline asks for.
+    Labels { asked: BTreeMap<String, String> },
+    /// Only the runner that the build avoids is free.
+    OtherRunner { avoided: RunnerName },
     /// The content store is at its high water mark.
     ContentFull,
     /// No runner is large enough, however long it waits.
@@ -54,7 +64,7 @@ pub enum BuildWait {
     },
     /// Every runner that is large enough is busy.
     Busy {
-        /// Number of waiting builds that come before it.
+        /// Number of builds that wait for a free runner and come before it.
         ahead: usize,
     },
     /// The pipeline runs as many builds as its concurrency allows.
@@ -76,6 +86,8 @@ impl BuildWait {
     pub const fn code(&self) -> &'static str {
         match self {
             BuildWait::NoRunner => "no-runner",
+            BuildWait::Labels { .. } => "no-matching-runner",
+            BuildWait::OtherRunner { .. } => "other-runner",
             BuildWait::ContentFull => "content-full",
             BuildWait::TooLarge { .. } => "too-large",
             BuildWait::Busy { .. } => "runners-busy",
@@ -96,151 +108,155 @@ pub struct Schedule {
     pub assign: Vec<(BuildId, RunnerName)>,
     /// Reason why each of the other builds waits.
     pub waits: BTreeMap<BuildId, BuildWait>,
+    /// Pipeline and resources of each build that would start now if there were more runners.
+    pub demand: Vec<(PipelineName, Resources)>,
 }
 
-/// Assigns queued builds to runners. The pipeline with the fewest running builds comes first, and of its builds the oldest, those of
-/// the default branch before others. A build goes to the runner with the most free CPU among those that have room for it.
-/// Takes O(n log n + r m) time for r runners and n queued builds, of which m do not wait for their pipeline's concurrency.
-pub fn schedule(queue: &[PendingBuild], runners: &[RunnerCapacity], usage: &BTreeMap<PipelineName, PipelineUsage>) -> Schedule {
-    let mut free = runners.to_vec();
-    let mut schedule = Schedule::default();
-    let mut queues: BTreeMap<Priority, PipelineQueue> = PipelineQueue::of_each_pipeline(queue, usage)
-        .into_iter()
-        .filter_map(|waiting| Some((waiting.priority()?, waiting)))
-        .collect();
-    while let Some((_, mut waiting)) = queues.pop_first() {
-        let Some(queued) = waiting.builds.pop_front() else { continue };
-        let PipelineUsage { running, concurrency } = waiting.usage;
-        // Most of a long queue may wait for its pipeline: no runner is looked for then.
-        let runner = if running < concurrency {
-            let large_enough = free.iter_mut().filter(|runner| runner.left.holds(queued.resources));
-            large_enough.max_by_key(|runner| runner.left.cpu_millis)
-        } else {
-            None
-        };
-        match runner {
-            Some(runner) => {
-                runner.left = runner.left.less(queued.resources);
-                waiting.usage.running += 1;
-                schedule.assign.push((queued.build, runner.runner.clone()));
-            }
-            None => {
-                let waits = match runners {
-                    _ if running >= concurrency => BuildWait::Concurrency { running },
-                    [] => BuildWait::NoRunner,
-                    runners if !runners.iter().any(|runner| runner.total.holds(queued.resources)) => {
-                        BuildWait::TooLarge { asked: queued.resources, largest: largest(runners) }
+impl SchedulerInput {
+    /// Decides which builds are assigned now, and what the others wait for. Takes O(n log n + r m) time for r runners and n queued builds,
+    /// of which m do not wait for their pipeline's concurrency.
+    pub fn schedule(&self) -> Schedule {
+        let (mut free, mut schedule, mut ahead) = (self.runners.clone(), Schedule::default(), 0);
+        let mut queues: BTreeMap<Turn, PipelineQueue<'_>> =
+            self.queues().into_values().filter_map(|waiting| Some((waiting.turn()?, waiting))).collect();
+        while let Some((_, mut waiting)) = queues.pop_first() {
+            let Some((priority, queued)) = waiting.builds.pop_front() else { continue };
+            let (pipeline, running) = (waiting.pipeline, waiting.running);
+            // Else smaller builds would take whatever becomes free, forever.
+            let reserves = !waiting.has_reserved && (priority == Priority::Hotfix || self.is_overdue(queued));
+            // Most of a long queue may wait for its pipeline: no runner is looked for then.
+            let placed = if running < pipeline.concurrency {
+                place(&mut free, pipeline, queued, reserves, ahead)
+            } else {
+                Err(BuildWait::Concurrency { running })
+            };
+            match placed {
+                Ok(runner) => {
+                    waiting.running += 1;
+                    schedule.assign.push((queued.build, runner));
+                }
+                Err(wait) => {
+                    if matches!(wait, BuildWait::Busy { .. } | BuildWait::OtherRunner { .. }) {
+                        waiting.has_reserved |= reserves;
+                        ahead += 1;
                     }
-                    _ => BuildWait::Busy { ahead: schedule.waits.len() },
-                };
-                schedule.waits.insert(queued.build, waits);
+                    if running + (waiting.demand.len() as u32) < pipeline.concurrency {
+                        waiting.demand.push((pipeline.name.clone(), queued.resources));
+                    }
+                    schedule.waits.insert(queued.build, wait);
+                }
+            }
+            if let Some(turn) = waiting.turn() {
+                queues.insert(turn, waiting);
+            } else {
+                waiting.demand.truncate(pipeline.concurrency.saturating_sub(waiting.running) as usize);
+                schedule.demand.extend(waiting.demand);
             }
         }
-        queues.extend(waiting.priority().map(|priority| (priority, waiting)));
+        schedule
     }
-    schedule
+
+    fn is_overdue(&self, queued: &QueuedBuild) -> bool {
+        queued.queued_at.plus(OVERDUE_AFTER) <= self.at
+    }
+
+    fn queues(&self) -> BTreeMap<&PipelineName, PipelineQueue<'_>> {
+        let mut queues: BTreeMap<_, _> = self.usage.iter().map(|(name, usage)| (name, PipelineQueue::new(usage))).collect();
+        for (pipeline, at) in self.runners.iter().flat_map(|capacity| &capacity.runner.recent) {
+            queues.entry(pipeline).and_modify(|waiting| waiting.served_at = waiting.served_at.max(*at));
+        }
+        for queued in &self.queue {
+            let Some(waiting) = queues.get_mut(&queued.pipeline) else { continue };
+            let highest = if queued.is_repetition { Priority::Normal } else { Priority::Hotfix };
+            let lowest = if self.is_overdue(queued) { Priority::Normal } else { Priority::Background };
+            waiting.builds.push_back((waiting.pipeline.scheduling.priority(&queued.git_ref).clamp(highest, lowest), queued));
+        }
+        for waiting in queues.values_mut() {
+            waiting.builds.make_contiguous().sort_by_key(|(priority, queued)| {
+                (*priority, !self.is_overdue(queued), !queued.is_of_default_branch, queued.queued_at, queued.build)
+            });
+        }
+        queues
+    }
 }
 
-fn largest(runners: &[RunnerCapacity]) -> Resources {
-    let cpu_millis = runners.iter().map(|runner| runner.total.cpu_millis).max().unwrap_or(0);
-    let memory = runners.iter().map(|runner| runner.total.memory).max().unwrap_or_default();
-    Resources { cpu_millis, memory }
+/// Takes the resources of a build from the runner that built its pipeline last, or else from the one with the most free CPU. A build that
+/// `reserves` takes what there is even while that is too little.
+fn place(
+    free: &mut [RunnerCapacity],
+    pipeline: &Pipeline,
+    queued: &QueuedBuild,
+    reserves: bool,
+    ahead: usize,
+) -> Result<RunnerName, BuildWait> {
+    let asked = queued.resources;
+    let suits = |runner: &Runner| runner.resources.holds(asked) && pipeline.scheduling.selects(&runner.labels);
+    let is_avoided = |runner: &Runner| queued.avoided.as_ref() == Some(&runner.name);
+    let best = free.iter_mut().filter(|capacity| suits(&capacity.runner)).max_by_key(|capacity| {
+        let last_built_if_free = capacity.left.holds(asked).then(|| capacity.runner.recent.get(&pipeline.name).copied());
+        let fits_in_a_hurry = last_built_if_free.is_some() && !queued.is_repetition;
+        (fits_in_a_hurry, !is_avoided(&capacity.runner), last_built_if_free, capacity.left.cpu_millis)
+    });
+    let Some(best) = best else { return Err(why_none_suits(free, pipeline, asked)) };
+    let fits = best.left.holds(asked);
+    if fits || reserves {
+        best.left = best.left.less(asked);
+    }
+    if fits {
+        return Ok(best.runner.name.clone());
+    }
+    let idle = free.iter().find(|capacity| is_avoided(&capacity.runner) && capacity.left.holds(asked));
+    Err(idle.map_or(BuildWait::Busy { ahead }, |idle| BuildWait::OtherRunner { avoided: idle.runner.name.clone() }))
 }
 
-/// Priority of a pipeline's first queued build, lowest first: running builds of the pipeline, then the build's age, then its number.
-type Priority = (u32, Timestamp, BuildId);
+fn why_none_suits(runners: &[RunnerCapacity], pipeline: &Pipeline, asked: Resources) -> BuildWait {
+    let selected = runners.iter().filter(|capacity| pipeline.scheduling.selects(&capacity.runner.labels));
+    let largest = selected.map(|capacity| capacity.runner.resources).reduce(|one, other| Resources {
+        cpu_millis: one.cpu_millis.max(other.cpu_millis),
+        memory: one.memory.max(other.memory),
+    });
+    match largest {
+        Some(largest) => BuildWait::TooLarge { asked, largest },
+        None if pipeline.scheduling.runner_labels.is_empty() => BuildWait::NoRunner,
+        None => BuildWait::Labels { asked: pipeline.scheduling.runner_labels.clone() },
+    }
+}
 
-/// The queued builds of one pipeline: those of the default branch, then the others, each oldest first.
+/// The place of a pipeline among the others, lowest first: class of its first build, its running builds, the time since which it has waited
+/// without being served, and the build's number.
+type Turn = (Priority, u32, Timestamp, BuildId);
+
+/// The queued builds of one pipeline, in the order in which they are served.
 struct PipelineQueue<'a> {
-    usage: PipelineUsage,
-    builds: VecDeque<&'a PendingBuild>,
+    pipeline: &'a Pipeline,
+    running: u32,
+    /// Time of its last assignment, as far as the records of runners have it.
+    served_at: Timestamp,
+    /// Its part of [`Schedule::demand`], unless later builds use up its concurrency.
+    demand: Vec<(PipelineName, Resources)>,
+    /// Whether resources are kept free for one of its builds. Only one may hold others up so.
+    has_reserved: bool,
+    builds: VecDeque<(Priority, &'a QueuedBuild)>,
 }
 
 impl<'a> PipelineQueue<'a> {
-    fn of_each_pipeline(queue: &'a [PendingBuild], usage: &BTreeMap<PipelineName, PipelineUsage>) -> Vec<Self> {
-        let mut queue: Vec<&PendingBuild> = queue.iter().collect();
-        queue.sort_by_key(|queued| (!queued.is_of_default_branch, queued.queued_at, queued.build));
-        let mut queues: BTreeMap<&PipelineName, Self> = BTreeMap::new();
-        for queued in queue {
-            let none = PipelineUsage { running: 0, concurrency: 1 };
-            let usage = usage.get(&queued.pipeline).copied().unwrap_or(none);
-            queues.entry(&queued.pipeline).or_insert_with(|| Self { usage, builds: VecDeque::new() }).builds.push_back(queued);
+    fn new(PipelineUsage { pipeline, running }: &'a PipelineUsage) -> Self {
+        Self {
+            pipeline,
+            running: *running,
+            served_at: Timestamp(0),
+            demand: Vec::new(),
+            has_reserved: false,
+            builds: VecDeque::new(),
         }
-        queues.into_values().collect()
     }
 
-    fn priority(&self) -> Option<Priority> {
-        self.builds.front().map(|queued| (self.usage.running, queued.queued_at, queued.build))
+    fn turn(&self) -> Option<Turn> {
+        let (priority, first) = self.builds.front()?;
+        Some((*priority, self.running, first.queued_at.max(self.served_at), first.build))
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::units::ByteSize;
-
-    fn queued(build: u64, pipeline: &str, cpu_millis: u32, at: u64) -> PendingBuild {
-        let resources = Resources { cpu_millis, memory: ByteSize(1) };
-        PendingBuild {
-            build: BuildId(build),
-            pipeline: pipeline.parse().unwrap(),
-            resources,
-            queued_at: Timestamp(at),
-            is_of_default_branch: false,
-        }
-    }
-
-    fn runner(name: &str, cpu_millis: u32) -> RunnerCapacity {
-        let total = Resources { cpu_millis, memory: ByteSize(100) };
-        RunnerCapacity { runner: name.parse().unwrap(), total, left: total }
-    }
-
-    fn usage(concurrency: u32) -> BTreeMap<PipelineName, PipelineUsage> {
-        ["a", "b"].into_iter().map(|name| (name.parse().unwrap(), PipelineUsage { running: 0, concurrency })).collect()
-    }
-
-    #[test]
-    fn pipelines_take_turns_and_their_oldest_build_goes_first() {
-        let queue = [queued(1, "a", 1000, 1), queued(2, "a", 1000, 2), queued(3, "b", 1000, 3)];
-        let assigned: Vec<_> =
-            schedule(&queue, &[runner("r", 2000)], &usage(2)).assign.into_iter().map(|(build, _)| build.0).collect();
-        assert_eq!(assigned, [1, 3]);
-    }
-
-    #[test]
-    fn waiting_build_has_a_reason() {
-        let queue = [queued(1, "a", 1000, 1), queued(2, "a", 1000, 2), queued(3, "b", 9000, 3), queued(4, "b", 1000, 4)];
-        let waits = schedule(&queue, &[runner("r", 1000)], &usage(1)).waits;
-        assert_eq!(waits[&BuildId(2)], BuildWait::Concurrency { running: 1 });
-        assert!(matches!(waits[&BuildId(3)], BuildWait::TooLarge { .. }));
-        assert!(matches!(waits[&BuildId(4)], BuildWait::Busy { .. }));
-        assert_eq!(schedule(&queue[..1], &[], &usage(1)).waits[&BuildId(1)], BuildWait::NoRunner);
-    }
-
-    proptest! {
-        #[test]
-        fn schedule_keeps_to_every_runners_resources_and_every_pipelines_concurrency(
-            builds in proptest::collection::vec((0usize..2, 1u32..4000, 0u64..10), 0..20),
-            rooms in proptest::collection::vec(1u32..8000, 0..4),
-            concurrency in 1u32..4,
-        ) {
-            let queue: Vec<_> = builds.iter().enumerate()
-                .map(|(i, (pipeline, cpu, at))| queued(i as u64, ["a", "b"][*pipeline], *cpu, *at)).collect();
-            let runners: Vec<_> = rooms.iter().enumerate().map(|(i, cpu)| runner(&format!("r{i}"), *cpu)).collect();
-            let schedule = schedule(&queue, &runners, &usage(concurrency));
-            prop_assert_eq!(schedule.assign.len() + schedule.waits.len(), queue.len());
-            for runner in &runners {
-                let used: u32 = schedule.assign.iter().filter(|(_, name)| *name == runner.runner)
-                    .map(|(build, _)| queue[build.0 as usize].resources.cpu_millis).sum();
-                prop_assert!(used <= runner.total.cpu_millis);
-            }
-            for pipeline in ["a", "b"] {
-                let running = schedule.assign.iter().filter(|(build, _)| queue[build.0 as usize].pipeline.as_str() == pipeline).count();
-                prop_assert!(running as u32 <= concurrency);
-            }
-        }
-    }
-}
+mod tests;

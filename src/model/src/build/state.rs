@@ -1,12 +1,15 @@
 //! Records of builds: states, attempts, phases and runners. Knows nothing of who runs them.
 
-use std::fmt;
 use std::sync::Arc;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
+use super::cache::Reuse;
+use super::facts::AttemptFacts;
 use crate::{archive::Archivable, change::Change, release::Uses};
 use crate::{
+    build::cause::{Cause, Verification},
     digest::Digest,
     ids::{BuildId, PipelineName, ReleaseId, RunnerName},
     principal::Principal,
@@ -40,6 +43,8 @@ pub enum BuildState {
     Uploading,
     /// Ended: the artifact is stored and the release exists.
     ReadyToDeploy,
+    /// Ended: every phase succeeded, in a build that makes no release, such as that of a fork's pull request.
+    Passed,
     /// Ended: the checkout, `[build]` or `[package]` failed, or left nothing that can be an artifact.
     BuildFailed,
     /// Ended: the script of `[test]` failed.
@@ -56,13 +61,14 @@ pub enum BuildState {
 
 impl BuildState {
     /// All states, in the order of a build's life.
-    pub const ALL: [BuildState; 12] = [
+    pub const ALL: [BuildState; 13] = [
         BuildState::Queued,
         BuildState::Building,
         BuildState::Testing,
         BuildState::Packaging,
         BuildState::Uploading,
         BuildState::ReadyToDeploy,
+        BuildState::Passed,
         BuildState::BuildFailed,
         BuildState::TestFailed,
         BuildState::Canceled,
@@ -87,7 +93,7 @@ impl BuildState {
         match (self, next) {
             (Queued, Building | Canceled | Superseded | Uploading) => true,
             (Building, Testing | BuildFailed) | (Testing, Packaging | TestFailed) | (Packaging, Uploading | BuildFailed) => true,
-            (Uploading, ReadyToDeploy | BuildFailed) => true,
+            (Uploading, ReadyToDeploy | Passed | BuildFailed) => true,
             (from, Queued | Canceled | TimedOut | Exhausted) => from.is_running(),
             _ => false,
         }
@@ -102,6 +108,7 @@ impl BuildState {
             BuildState::Packaging => "packaging",
             BuildState::Uploading => "uploading",
             BuildState::ReadyToDeploy => "ready-to-deploy",
+            BuildState::Passed => "passed",
             BuildState::BuildFailed => "build-failed",
             BuildState::TestFailed => "test-failed",
             BuildState::Canceled => "canceled",
@@ -273,6 +280,8 @@ pub struct Attempt {
     pub phases: Vec<PhaseRecord>,
     /// Reason why its phases run without isolation. None if they are isolated.
     pub unisolated: Option<String>,
+    /// Its findings, reported just before its end.
+    pub facts: AttemptFacts,
     /// Digest of its log in the content store. None before its end.
     pub log: Option<Digest>,
     /// None while it is live.
@@ -280,16 +289,11 @@ pub struct Attempt {
     pub ended_at: Option<Timestamp>,
 }
 
-/// Cause of a build.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Cause {
-    /// A push moved a ref.
-    Push,
-    /// A person or program requested it.
-    Manual,
-    /// An artifact that was built elsewhere was imported.
-    Import,
+impl Attempt {
+    /// Its objects in the content store, which are kept while its build is in state.
+    pub(crate) fn content(&self) -> impl Iterator<Item = Digest> {
+        self.log.into_iter().chain(self.facts.tests.and_then(|tests| tests.failures))
+    }
 }
 
 /// CPU and memory that a build needs, or that a runner offers.
@@ -308,6 +312,9 @@ impl Default for Resources {
 }
 
 impl Resources {
+    /// No CPU and no memory.
+    pub(crate) const NONE: Self = Self { cpu_millis: 0, memory: ByteSize(0) };
+
     /// The resources that a pipeline file's `[build]` asks for.
     pub fn asked_by(build: &crate::pipeline_file::Build) -> Self {
         Self { cpu_millis: build.cpu.0.try_into().unwrap_or(u32::MAX), memory: build.memory }
@@ -331,6 +338,11 @@ impl Resources {
     }
 }
 
+/// Whether a ref is neither branch nor tag, such as `refs/pull/7/head`. Forges let people write those who may not push.
+pub fn is_fork_ref(git_ref: &str) -> bool {
+    git_ref.strip_prefix("refs/").is_some_and(|name| !name.starts_with("heads/") && !name.starts_with("tags/"))
+}
+
 /// One commit being built.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Build {
@@ -349,6 +361,7 @@ pub struct Build {
     pub attempts: Vec<Attempt>,
     /// Whether a person canceled it while an attempt was live. The attempt ends once the runner has stopped it.
     pub cancel_requested: bool,
+    pub reuse: Reuse,
     /// None before it has succeeded.
     pub artifact: Option<Digest>,
     /// The release of its artifact. None before it has succeeded.
@@ -366,6 +379,16 @@ impl Build {
     /// The attempt that has not ended, if there is one.
     pub fn live_attempt(&self) -> Option<&Attempt> {
         self.attempts.last().filter(|attempt| attempt.end.is_none())
+    }
+
+    /// Whether it builds a stranger's commit: it gets no secrets, writes no cache, makes no release and stands in for no other build.
+    pub fn is_of_fork(&self) -> bool {
+        is_fork_ref(&self.git_ref)
+    }
+
+    /// The build whose artifact this one is to reproduce. It then uses no cache and no earlier artifact.
+    pub fn verification(&self) -> Option<&Verification> {
+        if let Cause::Verify(verification) = &self.cause { Some(verification) } else { None }
     }
 
     /// Short name of the branch. None if the ref is no branch.
@@ -415,6 +438,14 @@ pub struct Runner {
     pub name: RunnerName,
     /// Resources that it offers to builds.
     pub resources: Resources,
+    /// The labels that an admin gave it, with `os` and `arch`.
+    pub labels: BTreeMap<String, String>,
+    /// Whether it has a scale hook. Such runners with the same labels are a pool.
+    pub is_pooled: bool,
+    /// Whether it is assigned no further builds.
+    pub is_drained: bool,
+    /// The pipelines that it built lately, whose mirrors and caches it has, with the time of the last assignment.
+    pub recent: BTreeMap<PipelineName, Timestamp>,
     pub registered_at: Timestamp,
 }
 

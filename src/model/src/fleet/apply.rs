@@ -6,7 +6,7 @@ use roaring::RoaringBitmap;
 
 use crate::{
     apply::context::{Context, invalid},
-    build::Runner,
+    build::runner_apply,
     check::{Check, is_enforced},
     command::FleetAction,
     event::{DataKey, EventKind, Subject, TEXT_BYTES_MAX, cut},
@@ -53,16 +53,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &FleetActio
             gateways.iter().try_for_each(|id| context.tables.delete::<RegisteredGateway>(&key(id.0.as_str())))?;
             Ok(Subject::Cluster)
         }
-        FleetAction::RegisterRunner { name, resources } => {
-            let subject = Subject::Runner(name.clone());
-            let kept: Option<Runner> = context.tables.get(&key(name.as_str()))?;
-            if kept.as_ref().is_none_or(|kept| kept.resources != *resources) {
-                let registered_at = kept.map_or(context.at, |kept| kept.registered_at);
-                context.tables.put(&Runner { name: name.clone(), resources: *resources, registered_at })?;
-                context.event(subject.clone(), EventKind::RunnerRegistered);
-            }
-            Ok(subject)
-        }
+        FleetAction::RegisterRunner { name, info } => runner_apply::register(context, name, info),
+        FleetAction::EditRunner { name, labels, is_drained } => runner_apply::edit(context, name, labels.as_ref(), *is_drained),
+        FleetAction::RemoveRunner { name } => runner_apply::remove(context, name),
     }
 }
 

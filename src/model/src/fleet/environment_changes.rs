@@ -14,6 +14,7 @@ use crate::{
         deployed::{deployed_targets, deployments_in},
         plan_input::check_not_shared,
     },
+    secret::lifecycle::rename_environment,
     tables::{Record, Tables, key},
 };
 
@@ -91,6 +92,7 @@ pub(super) fn rename<T: Tables>(
     for deployment in deployments {
         context.keep_quarantined(to, &deployment.pipeline, deployment.quarantined)?;
     }
+    rename_environment(context, name, to)?;
     context.event(subject.clone(), EventKind::EnvironmentRenamed).moved(name, to);
     Ok(subject)
 }

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     apply::context::{Context, invalid},
+    build::runner_apply,
     digest::Digest,
     event::{EventKind, Subject},
     fleet::join_apply::check_property,
@@ -43,6 +44,10 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &IdentityAc
             let subject = match join.check(context.tables, context.wall, context.cluster.clock.uptime)? {
                 None => return Ok(Subject::Cluster),
                 Some(Joiner::Machine(grant)) => {
+                    if let (Role::Runner, Ok(name), Credential::Join(terms)) = (grant.role, grant.name.parse(), &token.credential)
+                    {
+                        runner_apply::join(context, name, terms)?;
+                    }
                     create(context, *key, &grant, Credential::Key, certificate_lifetime(grant.role), None)?
                 }
                 Some(Joiner::Server(info)) => {
@@ -111,11 +116,18 @@ fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
     if environments.as_ref().is_some_and(|listed| role != Role::Gateway || !(1..=LISTED_MAX).contains(&listed.len())) {
         return Err(invalid("environments", format!("only tokens of gateways name them, between 1 and {LISTED_MAX}")));
     }
-    let counts = [regions.len(), zones.len(), labels.len(), labels.values().flatten().count(), addresses.len()];
+    let mut counts = vec![regions.len(), zones.len(), addresses.len()];
+    if role == Role::Runner {
+        runner_apply::granted_labels(terms)?;
+    } else {
+        counts.extend([labels.len(), labels.values().flatten().count()]);
+    }
     if counts.into_iter().any(|count| count > if role == Role::Agent { LISTED_MAX } else { 0 }) {
         return Err(invalid(
             "join token",
-            format!("only those of agents name regions, zones, labels and addresses, up to {LISTED_MAX} of each"),
+            format!(
+                "only those of agents name regions, zones, labels and addresses, up to {LISTED_MAX} of each; those of runners name labels"
+            ),
         ));
     }
     let values = labels.values().flatten().filter(|value| !value.is_empty());

@@ -6,7 +6,7 @@ use crate::{
         Archivable, ArchiveEntry,
         apply::{remove_build, remove_release},
     },
-    build::{Build, BuildByCommit, BuildByPipeline, index},
+    build::{Build, BuildByCommit, BuildByPipeline, cache::SavedCache, index},
     event::{EventKind, Subject},
     fleet::observation::Observation,
     ids::{BuildId, PipelineName},
@@ -14,6 +14,7 @@ use crate::{
     rejection::{Rejection, RuleError},
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, put_artifact, release_key, uses},
     rollout::{RolloutByPipeline, record},
+    secret,
     tables::{ReadTables, Record, Scan, Tables, key},
 };
 
@@ -36,6 +37,7 @@ pub(crate) fn step<T: Tables>(context: &mut Context<'_, T>, subject: &Subject) -
                 || some(context, name, |context, listed| rollout(context, listed, to))?
                 || some(context, name, |context, kept| release(context, kept, to))?
                 || some(context, name, |context, listed| artifact(context, listed, to))?
+                || some(context, name, |context, saved: SavedCache| Ok(saved.remove(context.tables)?))?
                 || some(context, name, |context, seen: Observation| Ok(context.tables.delete::<Observation>(&seen.key())?))?
         }
         _ => false,
@@ -68,7 +70,9 @@ fn build<T: Tables>(context: &mut Context<'_, T>, id: BuildId, to: Option<&Succe
     context.tables.put(&build)?;
     index::update(context.tables, None, Some(&build))?;
     let by_commit = BuildByCommit { pipeline: build.pipeline, commit: build.commit, build: id };
-    if context.tables.get::<BuildByCommit>(&by_commit.key())?.is_none_or(|newest| newest.build < id) {
+    if !build.cause.is_repetition()
+        && context.tables.get::<BuildByCommit>(&by_commit.key())?.is_none_or(|newest| newest.build < id)
+    {
         context.tables.put(&by_commit)?;
     }
     Ok(())
@@ -101,6 +105,7 @@ pub(crate) fn copy_release<T: Tables>(tables: &mut T, release: &Release, to: &Su
     }
     let due_at = release.created_at.plus(uses::history_of(tables, &to.name)?);
     tables.put(&ArchiveEntry { due_at, what: Archivable::Release(id.clone()) })?;
+    secret::lifecycle::copy_release(tables, &release.id, &id)?;
     tables.put(&Release { id, ..release.clone() })?;
     Ok(uses::add_release(tables, release.artifact)?)
 }

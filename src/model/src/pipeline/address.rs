@@ -33,9 +33,7 @@ impl Transport {
 pub enum AddressError {
     #[error("it is not a repository's address, such as `https://host/team/shop.git` or `git@host:team/shop.git`")]
     Malformed,
-    #[error(
-        "it holds credentials, which every viewer would see; remove them, and ask the operator for a `[[git.credential]]` instead"
-    )]
+    #[error("it holds credentials, which every viewer would see; remove them, and use `swell pipeline edit --login` instead")]
     Credentials,
 }
 
@@ -55,6 +53,34 @@ impl Address {
     /// The address for git; an absolute path for [`Transport::File`].
     pub fn as_str(&self) -> &str {
         &self.text
+    }
+
+    /// The host, with its port if one is written; empty for a path.
+    pub fn host(&self) -> &str {
+        split(&self.text).and_then(|(_, authority, _)| authority.rsplit('@').next()).unwrap_or_default()
+    }
+
+    /// The address that `url` means in this repository's `.gitmodules`. Unlike in git, `../` never leads to another host.
+    pub(super) fn join(&self, mut url: &str) -> Result<Self, AddressError> {
+        if !url.starts_with("./") && !url.starts_with("../") {
+            return url.parse();
+        }
+        let base = format!("{}/", self.text.trim_end_matches('/'));
+        let (_, _, path) = split(&base).ok_or(AddressError::Malformed)?;
+        let mut folders: Vec<&str> = path.split_inclusive('/').collect();
+        while let Some((step @ ("." | ".."), rest)) = url.split_once('/') {
+            if step == ".." && folders.pop().is_none_or(|folder| folder == "/") {
+                return Err(AddressError::Malformed);
+            }
+            url = rest;
+        }
+        format!("{}{}{url}", &base[..base.len() - path.len()], folders.concat()).parse()
+    }
+
+    /// The host without user and port, and the path there.
+    pub(crate) fn host_and_path(&self) -> (&str, &str) {
+        let host = self.host().rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+        (host.map_or(self.host(), |(host, _)| host), split(&self.text).map_or("", |(.., path)| path))
     }
 
     /// Whether it is `prefix` or lies below it, by whole names: `https://host/team` has neither `https://host/teams` nor

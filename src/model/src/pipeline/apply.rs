@@ -11,11 +11,17 @@ use crate::{
         Address, CONCURRENCY_MAX, ConsideredRef, ConsideredRefByCommit, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention,
         SKIPPED_AT_ONCE_MAX, SkipReason, Source, considered_key,
         removal::{changeable, remove, rename, take_considered, take_name},
+        scheduling::Scheduling,
+        scheduling_apply::edit_scheduling,
     },
+    pipeline_file::paths::is_repository_path,
     rejection::{Rejection, RuleError},
     repository::{CommitId, Repository},
     rollout::FORMER_RELEASES_KEPT,
+    secret::lifecycle::check_new_source,
     tables::{Record, Tables, TablesError, key},
+    token::grant::{joined, joined_labels},
+    trigger::apply::follow_source,
     units::Timestamp,
 };
 
@@ -25,9 +31,13 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &PipelineAc
             let draft = Pipeline {
                 name: name.clone(),
                 source: source.clone(),
+                access: Default::default(),
                 file: file.clone(),
                 concurrency: *concurrency,
                 supersede: *supersede,
+                scheduling: Scheduling::default(),
+                cron: None,
+                cron_served_until: Timestamp(0),
                 retention: *retention,
                 first_release: 1,
                 next_release: 1,
@@ -47,7 +57,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &PipelineAc
 fn create<T: Tables>(context: &mut Context<'_, T>, draft: Pipeline) -> Result<Subject, RuleError> {
     let subject = Subject::Pipeline(draft.name.clone());
     let first_release = take_name(context.tables, &draft.name)?;
+    check_new_source(context, &draft.name)?;
     check(context, &draft)?;
+    follow_source(context, &draft)?;
     let (created_at, revision) = (context.at, context.index);
     context.tables.put(&Pipeline { created_at, revision, first_release, next_release: first_release, ..draft })?;
     context.event(subject.clone(), EventKind::PipelineCreated);
@@ -90,6 +102,7 @@ fn edit<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName, edit: Pipe
     let before = changeable(context, name)?;
     let mut after = Pipeline {
         source: edit.source.unwrap_or_else(|| before.source.clone()),
+        access: before.access.clone().edited(*edit.access)?,
         file: edit.file.unwrap_or_else(|| before.file.clone()),
         concurrency: edit.concurrency.unwrap_or(before.concurrency),
         supersede: edit.supersede.unwrap_or(before.supersede),
@@ -101,11 +114,14 @@ fn edit<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName, edit: Pipe
         revision: context.index,
         ..before.clone()
     };
+    edit_scheduling(&mut after, *edit.scheduling, context.at)?;
     check(context, &after)?;
     if after.source != before.source {
+        check_new_source(context, name)?;
         // The new repository may not have the commits at which the branches were.
         take_considered(context.tables, name)?;
         after.default_release = None;
+        follow_source(context, &after)?;
     }
     let subject = Subject::Pipeline(name.clone());
     if context.edited(&subject, EventKind::PipelineEdited, settings(&before), settings(&after)) {
@@ -115,7 +131,7 @@ fn edit<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName, edit: Pipe
 }
 
 /// The settings as events show them.
-fn settings(pipeline: &Pipeline) -> [(&'static str, String); 5] {
+fn settings(pipeline: &Pipeline) -> [(&'static str, String); 10] {
     let Retention { releases, age, history } = pipeline.retention;
     let source = match &pipeline.source {
         Source::Hosted(repository) => Subject::Repository(repository.clone()).to_string(),
@@ -123,16 +139,20 @@ fn settings(pipeline: &Pipeline) -> [(&'static str, String); 5] {
     };
     [
         ("source", source),
+        ("access", pipeline.access.summary()),
         ("file", pipeline.file.clone()),
         ("concurrency", pipeline.concurrency.to_string()),
         ("supersede", pipeline.supersede.to_string()),
+        ("hotfix", joined(&pipeline.scheduling.hotfix)),
+        ("background", joined(&pipeline.scheduling.background)),
+        ("runner_labels", joined_labels(&pipeline.scheduling.runner_labels)),
+        ("cron", joined(&pipeline.cron)),
         ("retention", format!("{releases} releases, {age}, history {history}")),
     ]
 }
 
 fn check_file(file: &str) -> Result<(), RuleError> {
-    let inside = !file.starts_with('/') && file.split('/').all(|part| !matches!(part, "" | "." | ".."));
-    if inside && file.len() <= 500 && !file.chars().any(char::is_control) {
+    if is_repository_path(file) {
         return Ok(());
     }
     Err(invalid("file", format!("`{file}` is not a path within the repository, such as `services/shop/swell.toml`")))

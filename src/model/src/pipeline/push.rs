@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    build::Resources,
+    build::{Resources, is_fork_ref},
     pipeline::{ConsideredRef, Pipeline, SkipReason, Source},
-    pipeline_file::PipelineFile,
     principal::Principal,
     repository::{CommitId, Ref, Repository},
     tables::{ReadTables, TablesError, key},
+    trigger::Trigger,
 };
 
 /// Failures to read a push after which it is built without its path filter.
@@ -49,12 +49,14 @@ pub fn moved_refs(considered: &[ConsideredRef], refs: &[Ref]) -> Vec<MovedRef> {
     changed.chain(gone).collect()
 }
 
-/// Returns the full name of the branch whose pushes and builds go before the others of `pipeline`: the default one of its hosted repository.
+/// Returns the full name of the branch whose pushes and builds go before the others of `pipeline`: the default one of its repository, if that is known.
 ///
 /// # Errors
 /// When state cannot be read.
 pub fn default_ref(tables: &impl ReadTables, pipeline: &Pipeline) -> Result<Option<String>, TablesError> {
-    let Source::Hosted(name) = &pipeline.source else { return Ok(None) };
+    let Source::Hosted(name) = &pipeline.source else {
+        return Ok(tables.get::<Trigger>(&key(pipeline.name.as_str()))?.and_then(|trigger| trigger.default_ref));
+    };
     let repository: Option<Repository> = tables.get(&key(name.as_str()))?;
     Ok(repository.map(|repository| format!("refs/heads/{}", repository.default_branch)))
 }
@@ -62,25 +64,13 @@ pub fn default_ref(tables: &impl ReadTables, pipeline: &Pipeline) -> Result<Opti
 /// The pipeline file at a pushed commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PushedFile<'a> {
-    Missing,
     TooLarge,
     Text(&'a str),
 }
 
-/// Decides whether a push is built. `changed` are the paths that differ from the last considered commit, none if they are not known.
-pub fn decide_push(file: PushedFile<'_>, changed: Option<&[String]>) -> PushDecision {
-    let parsed = match file {
-        PushedFile::Missing => return PushDecision::Skip(SkipReason::NoPipelineFile),
-        PushedFile::TooLarge => None,
-        PushedFile::Text(text) => PipelineFile::parse(text).ok(),
-    };
-    // The build of an invalid file fails with the reason, where people look for it.
-    let Some(file) = parsed else { return PushDecision::Build(Resources::default()) };
-    // The old commit may be gone after a forced push. Without its differences the push is built.
-    if changed.is_none_or(|changed| file.path_filter().concerns(changed)) {
-        return PushDecision::Build(Resources::asked_by(&file.build));
-    }
-    PushDecision::Skip(SkipReason::NoMatchingPath)
+/// Decides on a push that is not to be read: a fork's objects reach no server, and no branch waits for them. None: it is read.
+pub fn decide_unread_push(git_ref: &str) -> Option<PushDecision> {
+    is_fork_ref(git_ref).then(|| PushDecision::Build(Resources::default()))
 }
 
 /// Decides on a push that could not be read `failures` times in a row. None: it is read again.
@@ -99,7 +89,7 @@ mod tests {
         pipeline::ConsideredRefByCommit,
         principal::Role,
         tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
-        units::{ByteSize, Timestamp},
+        units::Timestamp,
     };
 
     fn seen(git_ref: &str, number: u8) -> ConsideredRef {
@@ -162,23 +152,5 @@ mod tests {
         assert_eq!(subjects, [Subject::Pipeline(name("shop"))]);
         let considered: Vec<ConsideredRef> = world.tables.scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();
         assert_eq!(considered, [ConsideredRef { skipped: Some(SkipReason::NoMatchingPath), ..seen("refs/heads/main", 1) }]);
-    }
-
-    #[test]
-    fn push_is_built_when_its_filter_cannot_be_evaluated_and_skipped_when_it_does_not_concern_the_pipeline() {
-        let file = "paths = [\"services/shop/**\"]\n[build]\nrun = \"make\"\ncpu = 1.5\nmemory = \"2GiB\"\n";
-        let asked = PushDecision::Build(Resources { cpu_millis: 1500, memory: ByteSize(2 << 30) });
-        let decide = |file, changed: Option<&[&str]>| {
-            let changed: Option<Vec<String>> = changed.map(|paths| paths.iter().map(|path| (*path).to_owned()).collect());
-            decide_push(file, changed.as_deref())
-        };
-        let file = PushedFile::Text(file);
-        assert_eq!(decide(file, Some(&["services/shop/main.c"])), asked);
-        assert_eq!(decide(file, None), asked);
-        assert_eq!(decide(file, Some(&["README"])), PushDecision::Skip(SkipReason::NoMatchingPath));
-        for unreadable in [PushedFile::Text("memoy = 1"), PushedFile::TooLarge] {
-            assert_eq!(decide(unreadable, Some(&["README"])), PushDecision::Build(Resources::default()));
-        }
-        assert_eq!(decide(PushedFile::Missing, None), PushDecision::Skip(SkipReason::NoPipelineFile));
     }
 }

@@ -14,7 +14,9 @@ use crate::{
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
     rollout::deployed::deployments_of,
+    secret::lifecycle::replace_pipeline,
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
+    trigger::apply::hand_over,
 };
 
 /// Takes a free name, and returns the first number that no release of that name has had.
@@ -92,11 +94,13 @@ pub(super) fn changeable<T: Tables>(context: &Context<'_, T>, name: &PipelineNam
 /// Deletes a pipeline that is deployed nowhere, and begins the cleanup of its history.
 fn give_up<T: Tables>(context: &mut Context<'_, T>, pipeline: &Pipeline, successor: Option<Successor>) -> Result<(), RuleError> {
     let (name, targets) = (&pipeline.name, context.all_targets());
+    hand_over(context.tables, name, successor.as_ref().map(|successor| &successor.name))?;
     take_considered(context.tables, name)?;
     for deployment in deployments_of(context.tables, name)? {
         context.delete_deployment(&deployment)?;
     }
     context.tables.delete::<Pipeline>(&pipeline.key())?;
+    replace_pipeline(context, name, successor.as_ref().map(|successor| &successor.name))?;
     let has_releases = pipeline.next_release > 1;
     if has_releases {
         port_leases::free_all(context.tables, &targets, name)?;

@@ -3,16 +3,18 @@
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+use super::access::{GitLogin, SourceAccess, SourceAccessEdit};
 use crate::{change::Change, release::Uses};
 use crate::{
     ids::{PipelineName, ReleaseId, RepositoryName},
+    pipeline::scheduling::{Cron, Scheduling, SchedulingEdit},
     repository::CommitId,
     tables::{Key, ReadTables, Record, Scan, Table, TablesError, key},
     units::{Millis, Timestamp},
 };
 
 /// The repository of a pipeline.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
     /// A repository that Groundswell hosts.
@@ -54,9 +56,11 @@ impl Default for Retention {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PipelineEdit {
     pub source: Option<Source>,
+    pub access: Box<SourceAccessEdit>,
     pub file: Option<String>,
     pub concurrency: Option<u32>,
     pub supersede: Option<bool>,
+    pub scheduling: Box<SchedulingEdit>,
     pub retention_releases: Option<u32>,
     pub retention_age: Option<Millis>,
     /// A longer history also applies to records that have ended; a shorter one does not.
@@ -68,12 +72,18 @@ pub struct PipelineEdit {
 pub struct Pipeline {
     pub name: PipelineName,
     pub source: Source,
+    #[serde(default)]
+    pub access: SourceAccess,
     /// The path of its pipeline file within the repository.
     pub file: String,
     /// The most builds that run at once.
     pub concurrency: u32,
     /// Whether a push ends queued builds of the same ref as superseded.
     pub supersede: bool,
+    pub scheduling: Scheduling,
+    pub cron: Option<Cron>,
+    /// The times of `cron` up to this one start no more builds.
+    pub cron_served_until: Timestamp,
     pub retention: Retention,
     /// The number of its first release: 1 unless a former pipeline had its name.
     pub first_release: u64,
@@ -91,6 +101,14 @@ impl Pipeline {
     /// The id of its release with this number.
     pub(crate) fn release(&self, number: u64) -> ReleaseId {
         ReleaseId { pipeline: self.name.clone(), number }
+    }
+
+    /// The login with which its own repository is fetched.
+    pub fn source_login(&self) -> Option<&GitLogin> {
+        match &self.source {
+            Source::Remote(url) => self.access.login_for(url),
+            Source::Hosted(_) => None,
+        }
     }
 
     /// The id of its last release. None before its first.

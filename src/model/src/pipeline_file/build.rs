@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::image::ImageName;
 use crate::pipeline_file::{
+    destination::{DESTINATIONS_MAX, Destination},
+    paths::glob,
     quantities::{Thousandths, exact_size},
     read::{Section, Value},
     schema,
@@ -16,8 +19,6 @@ use crate::units::{ByteSize, Millis};
 pub(super) const SECRETS_MAX: usize = 64;
 /// The most variables of one environment.
 pub(super) const ENV_MAX: usize = 256;
-/// The most hosts of a network allow list.
-const HOSTS_MAX: usize = 64;
 /// The most paths of one list of paths.
 pub(super) const PATHS_MAX: usize = 256;
 /// The longest time-out of a build: a week.
@@ -76,7 +77,8 @@ impl Build {
         let section = value.section()?;
         let default = Self::default();
         let build = Self {
-            image: section.or("image", default.image, |value| value.text(r#""host""#).map(Image::from)),
+            image: section
+                .or("image", default.image, |value| value.parsed::<ImageName>(r#""host""#).map(|name| name.to_string().into())),
             run: section.opt("run", |value| value.text(r#""make""#)),
             env: read_env(&section),
             cpu: section.or("cpu", default.cpu, |value| value.decimal(Thousandths(100), Thousandths::whole(1024))),
@@ -125,14 +127,14 @@ pub enum Network {
     #[default]
     None,
     /// Access to these `host:port` only.
-    Allow(Vec<String>),
+    Allow(Vec<Destination>),
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum NetworkAsWritten {
     Word(String),
-    Hosts(Vec<String>),
+    Hosts(Vec<Destination>),
 }
 
 impl TryFrom<NetworkAsWritten> for Network {
@@ -162,15 +164,14 @@ impl Network {
             return value.word(&[("none", ())]).map(|()| Self::None);
         }
         let mut hosts = Vec::new();
-        for item in value.items(r#""none" or a list of host:port"#, HOSTS_MAX)? {
+        for item in value.items(r#""none" or a list of host:port"#, DESTINATIONS_MAX)? {
             let text = item.text(r#""registry.example.com:443""#)?;
-            let is_host =
-                |host: &str| !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || matches!(c, '/' | '@' | '*'));
-            match text.rsplit_once(':') {
-                Some((host, port)) if is_host(host) && port.parse().is_ok_and(|port: u16| port > 0) => hosts.push(text),
-                _ => {
+            match text.parse::<Destination>() {
+                Ok(host) if hosts.contains(&host) => {}
+                Ok(host) => hosts.push(host),
+                Err(message) => {
                     let help = Some("write a host name or address and a port, such as \"registry.example.com:443\"".to_owned());
-                    item.report("bad_value", format!("`{text}` is not host:port"), help);
+                    item.report("bad_value", message, help);
                     return None;
                 }
             }
@@ -183,25 +184,32 @@ impl Network {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Cache {
-    /// Files whose content identifies the cache, such as lock files.
+    /// Files, folders or globs of the commit whose content identifies the cache, such as lock files.
     pub key: Vec<String>,
-    /// Paths that are kept, relative to the workspace.
+    /// Files and folders that are kept, relative to the workspace.
     pub paths: Vec<String>,
 }
 
 impl Cache {
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
-        let paths = |value: Value<'_>| {
-            let paths = read_relative_paths(&value, r#"["node_modules"]"#)?;
+        let paths = |value: Value<'_>, allows_globs: bool| {
+            let plain = |path: String| path.split('/').filter(|part| !matches!(*part, "" | ".")).collect::<Vec<_>>().join("/");
+            let paths: Vec<_> = read_relative_paths(&value, r#"["node_modules"]"#)?.into_iter().map(plain).collect();
+            let is_usable = |path: &String| if allows_globs { glob(path).is_ok() } else { !path.contains(['*', '~', '$']) };
+            if let Some(path) = paths.iter().find(|path| path.is_empty() || !is_usable(path)) {
+                let help =
+                    "name files or folders below the workspace; `~` and variables are not expanded, and globs only in `key`";
+                value.report("bad_value", format!("`./{path}` cannot stand in `{}`", value.path), Some(help.to_owned()));
+            }
             if paths.is_empty() {
                 value.report("bad_value", format!("`{}` names no file", value.path), None);
             }
             Some(paths)
         };
         let cache = Self {
-            key: section.required("key", r#"["package-lock.json"]"#, paths),
-            paths: section.required("paths", r#"["node_modules"]"#, paths),
+            key: section.required("key", r#"["package-lock.json"]"#, |value| paths(value, true)),
+            paths: section.required("paths", r#"["node_modules"]"#, |value| paths(value, false)),
         };
         section.finish();
         Some(cache)

@@ -12,7 +12,7 @@ use crate::pipeline_file::{
     check,
     deploy::Deploy,
     diagnostic::Diagnostic,
-    paths::{PathFilter, read_globs},
+    paths::{PathFilter, read_dependencies, read_globs},
     read::{DIAGNOSTICS_MAX, Marks, Place, Reader, Section, Source, Value},
     service::{Service, Start},
     task::{EnvironmentSettings, Task},
@@ -28,7 +28,7 @@ const TASKS_MAX: usize = 64;
 /// The most environments.
 pub(super) const ENVIRONMENTS_MAX: usize = 64;
 /// The most caches.
-const CACHES_MAX: usize = 16;
+pub(crate) const CACHES_MAX: usize = 16;
 
 /// A parsed `swell.toml`: how a repository is built, run and rolled out.
 ///
@@ -42,6 +42,8 @@ pub struct PipelineFile {
     pub paths: Vec<String>,
     /// Globs of files whose change alone does not start a build.
     pub paths_ignore: Vec<String>,
+    /// Paths of other pipeline files in the repository. A push that concerns one of them also starts a build.
+    pub depends_on: Vec<String>,
     /// The first phase, and settings of all phases.
     pub build: Build,
     /// Files that are kept from one build to the next.
@@ -113,6 +115,7 @@ impl PipelineFile {
         let file = Self {
             paths: root.or("paths", Vec::new(), |value| read_globs(&value, PATHS_MAX)),
             paths_ignore: root.or("paths_ignore", Vec::new(), |value| read_globs(&value, PATHS_MAX)),
+            depends_on: root.or("depends_on", Vec::new(), |value| read_dependencies(&value, PATHS_MAX)),
             build: root.or("build", Build::default(), Build::read),
             cache: root.or("cache", Vec::new(), caches),
             test: root.opt("test", Test::read),

@@ -7,12 +7,13 @@
 mod build;
 mod check;
 mod deploy;
+mod destination;
 mod diagnostic;
 mod file;
 mod gates;
 mod health;
 mod interpolate;
-mod paths;
+pub(crate) mod paths;
 mod quantities;
 mod read;
 mod schema;
@@ -21,9 +22,11 @@ mod settings;
 mod task;
 mod unsupported;
 
+pub use self::destination::{DESTINATIONS_MAX, Destination, HOST_BYTES_MAX, is_host_name};
 pub use build::{Build, Cache, Image, Network, Package, Test};
 pub use deploy::{Deploy, Order, Rollback, Spread, Strategy, WAVES_MAX};
 pub use diagnostic::{Diagnostic, render_all};
+pub(crate) use file::CACHES_MAX;
 pub use file::{FILE_BYTES_MAX, PipelineFile};
 pub use gates::{Analysis, AnalysisMode, Gate, Judge, Sticky};
 pub use health::{Health, Probe};

@@ -38,7 +38,7 @@ impl PathFilter {
     }
 }
 
-fn glob(pattern: &str) -> Result<globset::Glob, globset::Error> {
+pub(super) fn glob(pattern: &str) -> Result<globset::Glob, globset::Error> {
     GlobBuilder::new(pattern).literal_separator(true).backslash_escape(true).build()
 }
 
@@ -72,6 +72,29 @@ pub(super) fn read_globs(value: &Value<'_>, most: usize) -> Option<Vec<String>> 
         globs.push(text);
     }
     Some(globs)
+}
+
+/// Whether `path` names a file within a repository in the one way in which git lists it.
+pub(crate) fn is_repository_path(path: &str) -> bool {
+    // To git, a colon in front begins options.
+    let inside = !path.starts_with(':') && path.split('/').all(|part| !matches!(part, "" | "." | ".."));
+    inside && path.len() <= 500 && !path.chars().any(char::is_control)
+}
+
+/// A list of the paths of pipeline files.
+pub(super) fn read_dependencies(value: &Value<'_>, most: usize) -> Option<Vec<String>> {
+    let example = r#""libs/money/swell.toml""#;
+    let mut paths = Vec::new();
+    for item in value.items("a list of the paths of pipeline files", most)? {
+        let path = item.text(example)?;
+        if !is_repository_path(&path) || path.contains('*') {
+            let help = format!("write it from the repository's root, such as {example}");
+            item.report("bad_path", format!("`{path}` is not the path of a pipeline file"), Some(help));
+            return None;
+        }
+        paths.push(path);
+    }
+    Some(paths)
 }
 
 #[cfg(test)]

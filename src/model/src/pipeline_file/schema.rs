@@ -99,7 +99,7 @@ written_as! {
         "minLength": 1
     };
     Network => {
-        "description": "\"none\", or a list of host:port that can be reached.",
+        "description": "\"none\", or a list of host:port that can be reached; a host alone means port 443.",
         "anyOf": [{ "const": "none" }, { "type": "array", "items": { "type": "string" }, "maxItems": 64 }]
     };
     Port => {

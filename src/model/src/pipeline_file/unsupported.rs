@@ -1,11 +1,6 @@
 //! Lists the features of pipeline files that this version does not support yet.
 
-use crate::pipeline_file::{
-    build::{Image, Network},
-    deploy::Strategy,
-    diagnostic::Diagnostic,
-    file::PipelineFile,
-};
+use crate::pipeline_file::{deploy::Strategy, diagnostic::Diagnostic, file::PipelineFile};
 
 /// Returns a problem for each part of the file that is not supported.
 pub(super) fn unsupported(file: &PipelineFile) -> Vec<Diagnostic> {
@@ -15,23 +10,8 @@ pub(super) fn unsupported(file: &PipelineFile) -> Vec<Diagnostic> {
             parts.push((path, what));
         }
     };
-    let build = &file.build;
-    part(matches!(build.image, Image::Oci(_)), "build.image".into(), "building in an OCI image");
-    part(matches!(build.network, Network::Allow(_)), "build.network".into(), "a network allow list");
-    part(!build.secrets.is_empty(), "build.secrets".into(), "secrets in builds");
-    for index in 0..file.cache.len() {
-        part(true, format!("cache[{index}]"), "keeping files between builds");
-    }
-    if let Some(test) = &file.test {
-        part(!test.secrets.is_empty(), "test.secrets".into(), "secrets in builds");
-        part(!test.reports.is_empty(), "test.reports".into(), "reading JUnit reports");
-    }
-    if let Some(package) = &file.package {
-        part(!package.secrets.is_empty(), "package.secrets".into(), "secrets in builds");
-    }
     for (name, service) in &file.service {
         part(service.systemd.is_some(), format!("service.{name}.systemd"), "running a systemd unit");
-        part(!service.secrets.is_empty(), format!("service.{name}.secrets"), "secrets of services");
     }
     for name in file.task.keys() {
         part(true, format!("task.{name}"), "running tasks");

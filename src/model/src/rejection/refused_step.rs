@@ -77,4 +77,6 @@ pub enum RefusedStep {
     Cancel,
     #[error("be retried")]
     Retry,
+    #[error("be verified: it has no artifact")]
+    Verify,
 }

@@ -1,13 +1,13 @@
 //! The default release of a pipeline: the one that is deployed when none is named. Never one of an unmerged branch.
 
 use crate::{
-    pipeline::{Pipeline, Source},
+    pipeline::{Pipeline, push::default_ref},
     release::{Release, release_key},
-    repository::{CommitId, Repository},
-    tables::{ReadTables, Tables, TablesError, key},
+    repository::CommitId,
+    tables::{ReadTables, Tables, TablesError},
 };
 
-/// State does not know the default branch of a repository elsewhere. Where it has another name, people name the release.
+/// Without a trigger, state does not know the default branch of a repository elsewhere. Where it has another name, people name the release.
 const REMOTE_DEFAULT_BRANCHES: [&str; 2] = ["main", "master"];
 
 /// Whether one of `branches` is the default branch of the pipeline's repository.
@@ -16,12 +16,9 @@ pub(crate) fn has_default_branch<T: ReadTables>(
     pipeline: &Pipeline,
     branches: &[String],
 ) -> Result<bool, TablesError> {
-    Ok(match &pipeline.source {
-        Source::Hosted(name) => {
-            let repository: Option<Repository> = tables.get(&key(name.as_str()))?;
-            repository.is_some_and(|repository| branches.contains(&repository.default_branch))
-        }
-        Source::Remote(_) => branches.iter().any(|branch| REMOTE_DEFAULT_BRANCHES.contains(&branch.as_str())),
+    Ok(match default_ref(tables, pipeline)? {
+        Some(default) => branches.iter().any(|branch| default.strip_prefix("refs/heads/") == Some(branch.as_str())),
+        None => branches.iter().any(|branch| REMOTE_DEFAULT_BRANCHES.contains(&branch.as_str())),
     })
 }
 

@@ -2,12 +2,13 @@
 
 use crate::{
     archive::ArchiveSegment,
-    build::Build,
+    build::{Attempt, Build},
     cluster::Cluster,
     content::Level,
     digest::Digest,
     fleet::observation::Observation,
-    release::{Artifact, ArtifactExpiry},
+    image::StoredImage,
+    release::{Artifact, ArtifactExpiry, Release},
     repository::Bundle,
     rollout::RolloutEvidence,
     tables::{ReadTables, Scan, TablesError, key},
@@ -53,11 +54,22 @@ pub fn evictable_artifacts<T: ReadTables>(tables: &T, limit: usize) -> Result<Ve
     Ok(digests)
 }
 
+/// Returns those of the deleted `artifacts` whose bytes may go. A developer can upload the very bytes of an image's layer as an artifact.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn without_layers<T: ReadTables>(tables: &T, mut artifacts: Vec<Digest>) -> Result<Vec<Digest>, TablesError> {
+    tables.for_each(Scan::all(), |stored: StoredImage| {
+        artifacts.retain(|digest| stored.image.layers.iter().all(|layer| layer.digest != *digest));
+    })?;
+    Ok(artifacts)
+}
+
 /// Returns the members of `stored` that no record refers to, such as artifacts of canceled builds and bundles of rejected pushes. Reads most of
 /// state once, and takes 33 bytes of memory for each of `stored`.
 ///
 /// `tables` must not be older than `stored`. The caller keeps content that was put or leased lately, since a command that refers to it
-/// may be on its way, and archive segments that other segments list.
+/// may be on its way, the objects of caches, and archive segments that other segments list.
 pub fn unnamed_content<T: ReadTables>(tables: &T, mut stored: Vec<Digest>) -> Result<Vec<Digest>, TablesError> {
     stored.sort_unstable();
     let mut is_named = vec![false; stored.len()];
@@ -72,9 +84,11 @@ pub fn unnamed_content<T: ReadTables>(tables: &T, mut stored: Vec<Digest>) -> Re
             name(artifact.manifest);
         }
     })?;
+    tables.for_each(Scan::all(), |release: Release| release.provenance.into_iter().for_each(&mut name))?;
+    tables.for_each(Scan::all(), |stored: StoredImage| stored.image.layers.iter().for_each(|layer| name(layer.digest)))?;
     tables.for_each(Scan::all(), |segment: ArchiveSegment| name(segment.summary.digest))?;
     tables.for_each(Scan::all(), |bundle: Bundle| name(bundle.digest))?;
-    tables.for_each(Scan::all(), |build: Build| build.attempts.iter().filter_map(|attempt| attempt.log).for_each(&mut name))?;
+    tables.for_each(Scan::all(), |build: Build| build.attempts.iter().flat_map(Attempt::content).for_each(&mut name))?;
     tables.for_each(Scan::all(), |seen: Observation| {
         seen.report.failure.and_then(|failure| failure.output_blob).into_iter().for_each(&mut name);
     })?;

@@ -98,6 +98,8 @@ pub struct Release {
     pub artifact: Digest,
     /// Manifest of the artifact.
     pub manifest: Digest,
+    /// Signed provenance of the artifact, in the content store. None where it was built elsewhere.
+    pub provenance: Option<Digest>,
     /// The build that made it.
     pub build: BuildId,
     pub commit: CommitId,

@@ -199,7 +199,7 @@ pub(crate) fn is_harmless_ref(name: &str) -> bool {
 }
 
 /// Refuses what would protect no branch, such as a ref's full name.
-fn check_pattern(pattern: &str) -> Result<(), RuleError> {
+pub(crate) fn check_pattern(pattern: &str) -> Result<(), RuleError> {
     let example = pattern.strip_suffix('*').map_or_else(|| pattern.to_owned(), |start| format!("{start}x"));
     if pattern.starts_with("refs/") || check_ref_name(&format!("refs/heads/{example}")).is_err() {
         return Err(invalid("branch", "write a name such as `main`, or the beginning of names and `*`, such as `release/*`"));

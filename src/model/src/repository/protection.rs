@@ -4,6 +4,7 @@ use crate::{
     apply::context::{Context, invalid},
     event::{DataKey, EventKind, Subject},
     ids::RepositoryName,
+    pipeline::scheduling::covers,
     rejection::{Rejection, RuleError},
     repository::{RefUpdate, Repository},
     tables::Tables,
@@ -16,8 +17,7 @@ const PROTECTED_MAX: usize = 100;
 pub(super) fn check(repository: &Repository, update: &RefUpdate) -> Result<(), Rejection> {
     let loses_commits = update.old.is_some() && (update.new.is_none() || update.is_forced);
     let Some(branch) = update.name.strip_prefix("refs/heads/").filter(|_| loses_commits) else { return Ok(()) };
-    let covers = |pattern: &&String| pattern.strip_suffix('*').map_or(*pattern == branch, |start| branch.starts_with(start));
-    let Some(pattern) = repository.protected.iter().find(covers) else { return Ok(()) };
+    let Some(pattern) = repository.protected.iter().find(|pattern| covers(pattern, branch)) else { return Ok(()) };
     Err(Rejection::ProtectedBranch { repository: repository.name.clone(), branch: branch.to_owned(), pattern: pattern.clone() })
 }
 

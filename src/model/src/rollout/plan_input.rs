@@ -21,6 +21,7 @@ use crate::{
         BlockReason, Deployment, DeploymentByPipeline, Purpose, RolloutHead, RolloutState, Settings, deployment_key,
         plan::{Plan, PlanError, PlanInput, PlanTarget, PlannedWave, Timing, delivery_time, plan},
     },
+    secret::versions,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
     units::{Amount, BasisPoints, Millis},
 };
@@ -221,7 +222,7 @@ pub(crate) fn check_release<T: ReadTables>(
     if artifact.is_none_or(|artifact| artifact.deleted_at.is_some()) {
         return Err(Rejection::ArtifactDeleted(release.id.clone()).into());
     }
-    Ok(())
+    versions::decide(tables, release, &environment.name, deployment).map(drop)
 }
 
 /// A rollback skips the gates that guard a deploy. Therefore it leads only to a release that ran there before, or to an older one.

@@ -47,6 +47,8 @@ pub enum Denial {
     CertificateNeeded,
     /// A server is from before or after a restore or recovery.
     OtherGeneration,
+    /// A delivery to a hook is not signed with its secret.
+    BadSignature,
     /// The token is valid and does not allow this.
     Forbidden,
 }
@@ -63,6 +65,7 @@ impl Denial {
             Denial::CertificateExpired => "certificate-expired",
             Denial::CertificateNeeded => "certificate-needed",
             Denial::OtherGeneration => "other-generation",
+            Denial::BadSignature => "bad-signature",
             Denial::Forbidden => "forbidden",
         }
     }

@@ -30,7 +30,7 @@ pub struct JoinTerms {
     pub regions: BTreeSet<String>,
     /// Empty: only `default`.
     pub zones: BTreeSet<String>,
-    /// The labels that an agent may have, with their values. It need not have any.
+    /// The labels that an agent may have, with their values. It need not have any. A runner gets them all.
     pub labels: BTreeMap<String, BTreeSet<String>>,
     /// Empty: only the one that an agent connects from.
     pub addresses: BTreeSet<IpAddr>,

@@ -56,11 +56,11 @@ pub struct TargetGrant {
 }
 
 /// Joins values by commas, as flags take them.
-pub(super) fn joined(values: impl IntoIterator<Item = impl ToString>) -> String {
+pub(crate) fn joined(values: impl IntoIterator<Item = impl ToString>) -> String {
     values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(",")
 }
 
 /// Writes labels as `rack=7,role=web`.
-pub(super) fn joined_labels(labels: &BTreeMap<String, String>) -> String {
+pub(crate) fn joined_labels(labels: &BTreeMap<String, String>) -> String {
     joined(labels.iter().map(|(name, value)| format!("{name}={value}")))
 }

@@ -5,7 +5,7 @@ pub mod admission;
 pub(crate) mod apply;
 mod credential;
 mod downloads;
-mod grant;
+pub(crate) mod grant;
 pub mod proof;
 mod state;
 #[cfg(test)]

@@ -3,7 +3,8 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
+    fs, io,
+    os::unix::fs::symlink,
     path::Path,
     time::{Duration, Instant},
 };
@@ -19,21 +20,44 @@ use nix::{
 use super::{
     child::{self, Child},
     record::{Failure, ProcessRef},
+    secrets::{SECRETS_FOLDER, ShimSecrets, not_written, variables_in, with_variables},
     spec::ShimSpec,
 };
 
 /// Names the shim's folder to those who look for what a killed shim left.
 const MARK: &str = "SWELL_SHIM_DIR";
 
-pub(super) fn start(dir: &Path, spec: &ShimSpec) -> Result<Child, Failure> {
+/// The link in the shim's folder to a private one in memory, and the secrets by way of it. Nothing can be mounted here.
+const SECRETS_LINK: &str = "secrets";
+const SECRETS: &str = "secrets/files";
+
+pub(super) fn start(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<Child, Failure> {
+    if secrets.gives_any() {
+        let private = unistd::mkdtemp("/dev/shm/swell-XXXXXX").map_err(|errno| not_written(errno.into()))?;
+        symlink(private, dir.join(SECRETS_LINK)).map_err(not_written)?;
+        secrets.write(&dir.join(SECRETS), unistd::geteuid().as_raw()).map_err(not_written)?;
+    }
     child::start(dir, spec, &environment(dir, spec), || child::limit_open_files(spec.limits.nofile))
 }
 
-/// The command's environment, with the mark by which it is found.
+/// The command's environment, with the mark by which it is found. Paths of secrets lead to where they really are.
 pub(super) fn environment(dir: &Path, spec: &ShimSpec) -> Vec<(String, String)> {
     let mut env = child::environment(spec, &[]);
     env.push((MARK.to_owned(), dir.to_string_lossy().into_owned()));
-    env
+    let secrets = dir.join(SECRETS);
+    for (_, value) in env.iter_mut().filter(|(_, value)| Path::new(value).starts_with(SECRETS_FOLDER)) {
+        *value = value.replacen(SECRETS_FOLDER, &secrets.to_string_lossy(), 1);
+    }
+    with_variables(env, variables_in(&secrets))
+}
+
+/// Removes the secrets of the command in `dir`, if it has any.
+pub(super) fn remove_secrets(dir: &Path) -> io::Result<()> {
+    let link = dir.join(SECRETS_LINK);
+    match fs::read_link(&link).and_then(fs::remove_dir_all).and_then(|()| fs::remove_file(&link)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 /// Kills every descendant of this process and reaps it; returns how `child` ended if it was reaped here. `child` is `None`

@@ -20,6 +20,7 @@ use super::{
     reset_signals,
     spec::ShimSpec,
 };
+use crate::egress::RelayProcess;
 
 /// Looked through where the spec's environment has no `PATH`.
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -29,6 +30,8 @@ pub(super) struct Child {
     pub pid: Pid,
     pub stdout: OwnedFd,
     pub stderr: OwnedFd,
+    /// Only a container with a network has one.
+    pub relay: Option<RelayProcess>,
 }
 
 /// Starts `spec.command` with `env`. `setup` runs in the child, just before the change of directory, and says in words what
@@ -68,7 +71,7 @@ pub(super) fn start(
         nix::sys::wait::waitpid(pid, None).ok();
         return Err(failure(why));
     }
-    Ok(Child { pid, stdout, stderr })
+    Ok(Child { pid, stdout, stderr, relay: None })
 }
 
 fn failure(why: String) -> Failure {

@@ -10,8 +10,8 @@ use std::{
     fs::{self, File},
     io,
     os::{
-        fd::{AsFd, AsRawFd, OwnedFd},
-        unix::fs::{DirBuilderExt, MetadataExt, lchown, symlink},
+        fd::{AsRawFd, OwnedFd},
+        unix::fs::{DirBuilderExt, lchown, symlink},
     },
     path::{Component, Path, PathBuf},
 };
@@ -25,7 +25,7 @@ use libcontainer::{
 use nix::{
     fcntl::{OFlag, open},
     mount::{MsFlags, mount},
-    sched::{CloneFlags, setns, unshare},
+    sched::{CloneFlags, unshare},
     sys::{
         prctl,
         resource::{Resource, setrlimit},
@@ -41,23 +41,35 @@ use super::{
     oci::{self, ResolvedBind},
     record::{CHILD_PID_FILE, Failure, write_process},
     reset_signals,
-    spec::{Bind, ContainerSpec, ShimSpec},
+    secrets::{SECRETS_FOLDER, ShimSecrets, not_written},
+    spec::{Bind, ContainerSpec, ImageSpec, ShimSpec},
 };
+use crate::egress::{RelayProcess, raise_loopback};
+use crate::overlay::Overlay;
+use swell_system::{files::FileError, removal::remove_tree};
 
 /// Places that exist on every system; the first that hides nothing we need gets the staging tmpfs (seen by the shim only).
 const STAGING_PLACES: [&str; 5] = ["/mnt", "/media", "/srv", "/opt", "/home"];
 /// What is never taken from the machine's root besides `/usr`: these are links into it, or folders bound like it.
 const SYSTEM_DIRS: [&str; 8] = ["bin", "sbin", "lib", "lib32", "lib64", "libx32", "libo32", "libn32"];
 
-pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec) -> Result<Child, Failure> {
-    let staged = stage(dir, container).map_err(|error| Failure {
+pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secrets: &ShimSecrets) -> Result<Child, Failure> {
+    let mut staged = stage(dir, container).map_err(|error| Failure {
         what: "prepare the container's root".to_owned(),
         why: error.to_string(),
         way_out: "mounting needs root and a kernel that allows it; `swell doctor` says what this machine allows".to_owned(),
     })?;
+    if secrets.gives_any() {
+        // On the staging tmpfs, beside the root.
+        let source = staged.root.with_file_name("secrets");
+        secrets.write(&source, container.id_base).map_err(not_written)?;
+        staged.binds.push(ResolvedBind { source, destination: SECRETS_FOLDER.into(), read_only: true });
+    }
     let pipe = || pipe2(OFlag::O_CLOEXEC).map_err(|errno| failure(format!("creating a pipe: {errno}")));
     let (stdout, child_stdout) = pipe()?;
     let (stderr, child_stderr) = pipe()?;
+    // The container's root cannot change its user, so the last of its ids is free.
+    let (egress, relay_id) = (container.egress.as_deref(), container.id_base + (ContainerSpec::ID_COUNT - 1));
     let mut container = create(dir, spec, container, &staged, child_stdout, child_stderr)?;
     swell_system::crash::point("shim::after_create");
     let pid = container.pid().ok_or_else(|| failure("libcontainer gave no process id".to_owned()))?;
@@ -67,13 +79,15 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec) -> R
     if let Err(error) = raise_loopback(pid) {
         tracing::warn!(%error, "failed to raise the container's loopback");
     }
+    let relay = egress.map(|egress| RelayProcess::start(pid, egress, relay_id)).transpose();
+    let relay = relay.map_err(|error| failure(format!("opening its network: {error}")))?;
     container.start().map_err(|error| failure(chain(&error)))?;
-    Ok(Child { pid, stdout, stderr })
+    Ok(Child { pid, stdout, stderr, relay })
 }
 
 fn failure(why: String) -> Failure {
     let way_out = if why.contains("not found in $PATH") {
-        "the image `host` has what this machine has in /usr: install it there, or correct the command"
+        "an image needs /bin/sh, and `host` has what this machine has in /usr: install it there, or correct the command"
     } else {
         "`swell doctor` says what this machine allows; shim.log has more"
     };
@@ -154,6 +168,8 @@ enum StageError {
     Mount(String, nix::Error),
     #[error("{0}: {1}")]
     File(String, io::Error),
+    #[error(transparent)]
+    Overlay(#[from] FileError),
     #[error("none of {STAGING_PLACES:?} is a folder that can be covered")]
     NoPlace,
 }
@@ -180,8 +196,11 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
     let (root, held) = (place.join("root"), place.join("binds"));
     make_dir(&root)?;
     make_dir(&held)?;
-    build_root(&root, container.id_base)?;
-    let mut binds = host_system(&root)?;
+    let mounted = root.clone();
+    let (root, mut binds) = match &container.image {
+        Some(image) => (upper_layer(image)?, Vec::new()),
+        None => (root.clone(), build_root(&root, container.id_base).and_then(|()| host_system(&root))?),
+    };
     for (index, (bind, source)) in container.binds.iter().zip(&sources).enumerate() {
         let (point, is_dir) = (held.join(index.to_string()), source.is_dir);
         let file = |path: &Path| File::create(path).map(drop).map_err(filing("creating", path));
@@ -194,7 +213,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
         let from = format!("/proc/self/fd/{}", source.fd.as_raw_fd());
         mount(Some(from.as_str()), &point, none, MsFlags::MS_BIND | MsFlags::MS_REC, none).map_err(mounting(&what))?;
         if bind.owned_by_container {
-            hand_over(&point, source, container.id_base).map_err(filing("handing over", &bind.source))?;
+            crate::overlay::hand_over(&point, container.id_base).map_err(filing("handing over", &bind.source))?;
         }
         // The mount point, where it is on the root itself; below another bind the container's root makes it.
         let inside = root.join(bind.destination.strip_prefix("/").unwrap_or(&bind.destination));
@@ -206,7 +225,23 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
         }
         binds.push(ResolvedBind { source: point, destination: bind.destination.clone(), read_only: bind.read_only });
     }
-    Ok(Staged { root, binds })
+    if let Some(ImageSpec { layers, scratch }) = &container.image {
+        Overlay { lower: layers, upper: &root, scratch, id_base: container.id_base }.mount(&mounted)?;
+    }
+    Ok(Staged { root: mounted, binds })
+}
+
+/// Makes the folder that takes the writes to an image. All mount points are in it before it is mounted: they hide whatever the image has
+/// in their places, so no link of the image is followed on this machine.
+fn upper_layer(image: &ImageSpec) -> Result<PathBuf, StageError> {
+    remove_tree(&image.scratch).map_err(filing("removing", &image.scratch))?;
+    let upper = image.scratch.join("upper");
+    make_dir(&image.scratch)?;
+    for name in ["dev", "etc", "proc", "run", "sys/firmware", "tmp", "var/tmp"] {
+        make_dirs(&image.scratch, &upper.join(name))?;
+    }
+    oci::write_network_files(&upper.join("etc")).map_err(filing("filling", &upper.join("etc")))?;
+    Ok(upper)
 }
 
 struct Source {
@@ -219,22 +254,6 @@ fn open_source(bind: &Bind) -> Result<Source, StageError> {
     let fd = open(&bind.source, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).map_err(opening)?;
     let is_dir = fs::metadata(format!("/proc/self/fd/{}", fd.as_raw_fd())).is_ok_and(|meta| meta.is_dir());
     Ok(Source { fd, is_dir })
-}
-
-/// Gives a folder that is not the container's yet to its root: links are changed themselves, never followed; other file
-/// systems below it are left alone.
-fn hand_over(path: &Path, source: &Source, id_base: u32) -> io::Result<()> {
-    if !source.is_dir {
-        return lchown(path, Some(id_base), Some(id_base));
-    }
-    // The folder itself comes last, so it tells that all was handed over: a tree that a container made is not walked.
-    if fs::metadata(path)?.uid() == id_base {
-        return Ok(());
-    }
-    for entry in walkdir::WalkDir::new(path).follow_links(false).same_file_system(true).contents_first(true) {
-        lchown(entry?.path(), Some(id_base), Some(id_base))?;
-    }
-    Ok(())
 }
 
 fn filing(what: &str, path: &Path) -> impl FnOnce(io::Error) -> StageError {
@@ -294,30 +313,4 @@ fn host_system(root: &Path) -> Result<Vec<ResolvedBind>, StageError> {
         binds.push(read_only(host));
     }
     Ok(binds)
-}
-
-/// Sets `lo` up in the network namespace of `pid`, then returns to our own. Until then nothing in it can use the network.
-fn raise_loopback(pid: Pid) -> io::Result<()> {
-    let (theirs, ours) = (File::open(format!("/proc/{pid}/ns/net"))?, File::open("/proc/self/ns/net")?);
-    setns(theirs.as_fd(), CloneFlags::CLONE_NEWNET)?;
-    let raised = set_loopback_up();
-    setns(ours.as_fd(), CloneFlags::CLONE_NEWNET)?;
-    raised
-}
-
-/// Raises the loopback interface of the current network namespace, as in netdevice(7).
-fn set_loopback_up() -> io::Result<()> {
-    use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
-    let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
-    // SAFETY: ifreq is plain data, for which zeroes are valid.
-    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
-    for (to, from) in request.ifr_name.iter_mut().zip(b"lo") {
-        *to = *from as libc::c_char;
-    }
-    request.ifr_ifru.ifru_flags = (libc::IFF_UP | libc::IFF_RUNNING) as libc::c_short;
-    // SAFETY: the request outlives the call and is what SIOCSIFFLAGS expects.
-    match unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &request) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
 }

@@ -13,7 +13,7 @@ use super::spec::{Account, ProcessSpec};
 /// An identity as numbers, looked up while the machine's name services are in reach.
 pub(super) struct Credentials {
     name: String,
-    uid: Uid,
+    pub uid: Uid,
     gid: Gid,
     groups: Vec<Gid>,
     capabilities: CapsHashSet,

@@ -1,5 +1,5 @@
 //! `swell shim DIR`: the process that owns one container or one instance, single-threaded and outliving whoever started it.
-//! Must not know of builds, releases or servers: everything it needs is in `DIR/spec.json`.
+//! Must not know of builds, releases or servers: everything it needs is in `DIR/spec.json`, but for [`ShimSecrets`].
 //!
 //! What is in `DIR` (all readable by its owner only):
 //!
@@ -8,11 +8,13 @@
 //! | `spec.json` | what to run: [`ShimSpec`] |
 //! | `shim.lock` | held by the shim as long as it lives: no two run in one folder |
 //! | `shim.pid`, `child.pid` | process id and start time ([`ProcessRef`]) of the shim, before anything else is made, and of the command |
-//! | `spool`, `spool.1` | the output, see `sandbox::spool` |
+//! | `spool`, `spool.1` | the output with secrets masked, see `sandbox::spool` |
 //! | `exit.json` | how it ended: [`ExitRecord`], written once, atomically; until then `exit.tmp` keeps its room on the disk |
+//! | `egress.json` | the ledger of a container with a network, written before `exit.json` |
 //! | `shim.log` | the shim's own diagnostics, at most 64 KiB |
 //! | `cgroup.claimed` | the control group is ours: made by this shim, or about to be |
 //! | `confined` | the namespaces of an instance are whole, and probes may join them |
+//! | `secrets` | without isolation: a link to the folder in memory that holds them |
 //! | `bundle/`, `state/` | the container while it exists |
 //!
 //! Signals to the shim: SIGTERM or SIGINT stop politely (`stop` in the spec), SIGUSR1 kills at once; both end with an exit
@@ -29,10 +31,12 @@ mod container;
 mod credentials;
 mod filters;
 mod oci;
+mod output;
 mod private_root;
 mod process;
 mod reap;
 mod record;
+mod secrets;
 mod spec;
 mod supervise;
 
@@ -65,7 +69,8 @@ pub use self::{
         CHILD_PID_FILE, EXIT_FILE, ExitRecord, Failure, Outcome, ProcessRef, RecordError, SHIM_PID_FILE, boot_id, read_exit,
         read_process, write_spec,
     },
-    spec::{Account, Bind, ContainerSpec, Isolation, ProcessSpec, SPEC_FILE, ShimSpec, SpecError, StopPolicy},
+    secrets::{SECRETS_FOLDER, ShimSecrets},
+    spec::{Account, Bind, ContainerSpec, ImageSpec, Isolation, ProcessSpec, SPEC_FILE, ShimSpec, SpecError, StopPolicy},
 };
 use swell_system::error_chain::chain;
 
@@ -76,8 +81,8 @@ const LOG_BYTES_MAX: usize = 64 * 1024;
 
 /// Runs the shim in `dir` to its end. Call it before any thread exists. The exit code is 0 when an exit record was written.
 pub fn main(dir: &Path) -> ExitCode {
-    match prepare(dir) {
-        Ok((dir, _lock)) => match run(&dir) {
+    match ShimSecrets::from_input().map_err(ShimError::Secrets).and_then(|secrets| Ok((prepare(dir)?, secrets))) {
+        Ok(((dir, _lock), secrets)) => match run(&dir, &secrets) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 tracing::error!(error = %chain(&error), "shim failed");
@@ -113,6 +118,9 @@ pub enum ShimError {
     /// The folder is missing or unreadable.
     #[error("failed to open the shim folder {}", .0.display())]
     Folder(PathBuf, #[source] io::Error),
+    /// Standard input is a file, but not one of secrets.
+    #[error("failed to read secrets from standard input")]
+    Secrets(#[source] io::Error),
     /// Another shim lives here.
     #[error("another shim runs in {}; adopt it instead of starting a second", .0.display())]
     Locked(PathBuf),
@@ -156,9 +164,9 @@ fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
 }
 
 /// From here on every failure ends in the exit record.
-fn run(dir: &Path) -> Result<(), RecordError> {
+fn run(dir: &Path, secrets: &ShimSecrets) -> Result<(), RecordError> {
     let record = match ShimSpec::read(dir) {
-        Ok(spec) => supervise::run(dir, &spec),
+        Ok(spec) => supervise::run(dir, &spec, secrets),
         Err(error) => ExitRecord::not_started(Failure {
             what: "read what to run".to_owned(),
             why: chain(&error),

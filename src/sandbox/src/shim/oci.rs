@@ -26,7 +26,12 @@ pub(super) struct ResolvedBind {
 /// What `config.json` says.
 pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, binds: &[ResolvedBind]) -> Value {
     let env = child::environment(spec, &[("HOME", "/tmp")]);
-    let env = env.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>();
+    // For an empty HOME libcontainer would look up the user, with libraries of the image's choice in the shim's program.
+    let env = env
+        .iter()
+        .map(|(name, value)| (name, if name == "HOME" && value.is_empty() { "/tmp" } else { value.as_str() }))
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect::<Vec<_>>();
     let nofile = within_own_limit(Resource::RLIMIT_NOFILE, spec.limits.nofile.unwrap_or(65_536));
     let core = within_own_limit(Resource::RLIMIT_CORE, NO_CORE_DUMPS);
     let ids = json!([{ "containerID": 0, "hostID": container.id_base, "size": ContainerSpec::ID_COUNT }]);
@@ -34,7 +39,7 @@ pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, bi
     json!({
         "ociVersion": "1.2.0",
         "hostname": "build",
-        "root": { "path": root, "readonly": true },
+        "root": { "path": root, "readonly": container.image.is_none() },
         "process": {
             "terminal": false,
             "user": { "uid": 0, "gid": 0, "umask": 0o022 },
@@ -210,16 +215,25 @@ pub(super) fn write_etc(etc: &Path) -> io::Result<()> {
     let made_up = [
         ("passwd", "root:x:0:0:root:/tmp:/bin/sh\nnobody:x:65534:65534:nobody:/nonexistent:/usr/sbin/nologin\n"),
         ("group", "root:x:0:\ntty:x:5:\nnogroup:x:65534:\n"),
-        ("hosts", "127.0.0.1 localhost build\n::1 localhost build\n"),
-        ("hostname", "build\n"),
         ("nsswitch.conf", "passwd: files\ngroup: files\nshadow: files\nhosts: files dns\nservices: files\nprotocols: files\n"),
         ("timezone", "Etc/UTC\n"),
     ];
     for (name, text) in made_up {
         write_public(&etc.join(name), text.as_bytes())?;
     }
+    write_network_files(etc)?;
     symlink("/usr/share/zoneinfo/Etc/UTC", etc.join("localtime"))?;
     symlink("/proc/self/mounts", etc.join("mtab"))
+}
+
+/// Writes the files of `/etc` that describe the container's network, which no image knows.
+pub(super) fn write_network_files(etc: &Path) -> io::Result<()> {
+    let files = [
+        ("hosts", "127.0.0.1 localhost build\n::1 localhost build\n"),
+        ("hostname", "build\n"),
+        ("resolv.conf", "nameserver 127.0.0.1\n"),
+    ];
+    files.into_iter().try_for_each(|(name, text)| write_public(&etc.join(name), text.as_bytes()))
 }
 
 fn write_public(path: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -20,7 +20,10 @@ use nix::{
     unistd::{chdir, pivot_root},
 };
 
-use super::spec::{Account, ProcessSpec};
+use super::{
+    secrets::{SECRETS_FOLDER, ShimSecrets},
+    spec::{Account, ProcessSpec},
+};
 use swell_system::files::{FileError, failed};
 
 /// Seen read-only by every instance, where the machine has them.
@@ -53,13 +56,18 @@ enum Content {
 }
 
 /// Replaces the root of this process, which has a mount namespace of its own. `scratch` is any folder; it is not changed.
-pub(super) fn enter(scratch: &Path, process: &ProcessSpec) -> Result<(), FileError> {
+pub(super) fn enter(scratch: &Path, process: &ProcessSpec, secrets: &ShimSecrets, user: u32) -> Result<(), FileError> {
     let root = Path::new("/");
     umask(Mode::from_bits_truncate(0o022));
     let private = mount(NONE, root, NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE);
     private.map_err(io::Error::from).map_err(failed("make private", root))?;
     let contents = contents(process)?;
     switch_root(scratch).map_err(failed("replace", root))?;
+    // While the root is nothing but memory.
+    if secrets.gives_any() {
+        let folder = Path::new(SECRETS_FOLDER);
+        secrets.write(folder, user).map_err(failed("fill", folder))?;
+    }
     for (path, content) in contents {
         place(path, &content).map_err(failed("mount", path))?;
     }

@@ -19,6 +19,7 @@ use super::{
     filters::{self, Binding},
     private_root,
     record::{CHILD_PID_FILE, Failure, read_process},
+    secrets::{SECRETS_FOLDER, ShimSecrets, variables_in, with_variables},
     spec::{ProcessSpec, ShimSpec},
 };
 use crate::cgroup::Cgroup;
@@ -29,16 +30,23 @@ const CONFINED_FILE: &str = "confined";
 const CONFINED_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(super) fn start(dir: &Path, spec: &ShimSpec, process: &ProcessSpec, cgroup: &Cgroup) -> Result<Child, Failure> {
+pub(super) fn start(
+    dir: &Path,
+    spec: &ShimSpec,
+    process: &ProcessSpec,
+    cgroup: &Cgroup,
+    secrets: &ShimSecrets,
+) -> Result<Child, Failure> {
     let credentials = Credentials::of(process).map_err(|why| Failure {
         what: "look up its user and groups".to_owned(),
         why,
         way_out: "create what is missing on this target, or correct `user` and the agent's `[policy]`".to_owned(),
     })?;
-    let child = child::start(dir, spec, &child::environment(spec, &credentials.variables()), || {
+    let env = with_variables(child::environment(spec, &credentials.variables()), secrets.env.clone());
+    let child = child::start(dir, spec, &env, || {
         cgroup.join().map_err(|error| error.to_string())?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC).map_err(|errno| format!("making namespaces: {errno}"))?;
-        private_root::enter(dir, process).map_err(|error| error.to_string())?;
+        private_root::enter(dir, process, secrets, credentials.uid.as_raw()).map_err(|error| error.to_string())?;
         confine(spec, process, &credentials, Binding::Ports(&process.ports))
     })?;
     File::create(dir.join(CONFINED_FILE)).map_err(|error| Failure {
@@ -71,8 +79,9 @@ pub(super) fn join(dir: &Path, spec: &ShimSpec, process: &ProcessSpec) -> Result
     for (namespace, kind) in namespaces {
         setns(namespace, kind).map_err(|errno| format!("joining the instance: {errno}"))?;
     }
+    let env = with_variables(child::environment(spec, &credentials.variables()), variables_in(Path::new(SECRETS_FOLDER)));
     confine(spec, process, &credentials, Binding::Nothing)?;
-    child::execute(spec, &child::environment(spec, &credentials.variables()))
+    child::execute(spec, &env)
 }
 
 /// Gives up everything that was not granted. The user comes last: from then on its other processes can reach this one.

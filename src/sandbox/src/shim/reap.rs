@@ -88,6 +88,7 @@ pub(super) fn clean(dir: &Path) -> Result<(), ReapError> {
             }
         }
         Isolation::Bare => {
+            bare::remove_secrets(dir).map_err(|error| ReapError::Remove(dir.to_owned(), error))?;
             let child = read_process(dir, CHILD_PID_FILE)?;
             if !bare::kill_marked(dir, child.as_ref(), PATIENCE) {
                 return Err(ReapError::Undead(dir.to_owned()));

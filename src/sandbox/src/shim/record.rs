@@ -94,6 +94,9 @@ pub struct ExitRecord {
     pub took: Millis,
     /// The kernel killed something in it because the memory limit was reached.
     pub oom_killed: bool,
+    /// A process or thread could not start because of the limit on their number.
+    #[serde(default)]
+    pub ran_out_of_pids: bool,
     /// It was killed because its time limit was reached.
     pub timed_out: bool,
     /// Somebody asked it to stop.
@@ -142,6 +145,7 @@ impl ExitRecord {
             ended_at: now,
             took: Millis(0),
             oom_killed: false,
+            ran_out_of_pids: false,
             timed_out: false,
             stopped: false,
             memory_peak_bytes: None,

@@ -9,7 +9,7 @@ use std::{
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
-use crate::{cgroup::Limits, spool::OutputPolicy};
+use crate::{cgroup::Limits, egress::EgressSpec, spool::OutputPolicy};
 use swell_model::units::Millis;
 
 /// The spec's name in a shim's folder.
@@ -59,9 +59,9 @@ pub enum Isolation {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContainerSpec {
-    /// `host`: this machine's own `/usr` and what belongs to it, read-only. The only image so far.
-    #[serde(default = "host_image")]
-    pub image: String,
+    /// None: this machine's own `/usr` and what belongs to it, read-only.
+    #[serde(default)]
+    pub image: Option<ImageSpec>,
     /// Folders and files of the machine that are seen inside. The workspace is one of them, at `/workspace`.
     pub binds: Vec<Bind>,
     /// The machine's user and group id that root in the container really is; 65,536 ids from there on are used.
@@ -70,10 +70,19 @@ pub struct ContainerSpec {
     /// Limits of the control group above its own, which it shares with other containers. All of them must name the same.
     #[serde(default)]
     pub shared_limits: Option<Limits>,
+    /// Without it the container reaches nothing.
+    #[serde(default)]
+    pub egress: Option<Box<EgressSpec>>,
 }
 
-fn host_image() -> String {
-    "host".to_owned()
+/// An OCI image as the root of a container.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ImageSpec {
+    /// Unpacked layers with ids from 0, the topmost first.
+    pub layers: Vec<PathBuf>,
+    /// Folder for what the container writes to its root. It is made anew at each start.
+    pub scratch: PathBuf,
 }
 
 fn default_id_base() -> u32 {
@@ -84,13 +93,13 @@ impl ContainerSpec {
     /// Where the container's ids begin on the machine, unless set otherwise.
     pub const ID_BASE: u32 = 100_000;
     /// How many ids a container has.
-    pub const ID_COUNT: u32 = 65_536;
+    pub const ID_COUNT: u32 = crate::overlay::ID_COUNT;
 
     /// The host's system with `workspace` at `/workspace`, writable and owned by the container's root.
     pub fn host(workspace: impl Into<PathBuf>) -> Self {
         let workspace =
             Bind { source: workspace.into(), destination: "/workspace".into(), read_only: false, owned_by_container: true };
-        Self { image: host_image(), binds: vec![workspace], id_base: Self::ID_BASE, shared_limits: None }
+        Self { image: None, binds: vec![workspace], id_base: Self::ID_BASE, shared_limits: None, egress: None }
     }
 }
 
@@ -211,9 +220,6 @@ impl ShimSpec {
             return invalid("the processor limit must be between 0.01 and 100,000 cores".to_owned());
         }
         if let Isolation::Container(container) = &self.kind {
-            if container.image != "host" {
-                return invalid(format!("image `{}` is not known here; the one image so far is `host`", container.image));
-            }
             for bind in &container.binds {
                 let plain = |path: &Path| path.is_absolute() && !path.components().any(|part| part.as_os_str() == "..");
                 if !plain(&bind.source) || !plain(&bind.destination) || bind.destination == Path::new("/") {

@@ -23,8 +23,11 @@ use nix::{
 use super::{
     bare, chain,
     child::Child,
-    container, process, reap,
+    container,
+    output::Output,
+    process, reap,
     record::{ExitRecord, Failure, Outcome, now},
+    secrets::ShimSecrets,
     spec::{Isolation, ShimSpec},
 };
 use crate::{
@@ -48,11 +51,11 @@ fn handled_signals() -> SigSet {
 }
 
 /// Runs what `spec` asks to its end. Whatever happens is in the record.
-pub(super) fn run(dir: &Path, spec: &ShimSpec) -> ExitRecord {
-    try_run(dir, spec).unwrap_or_else(ExitRecord::not_started)
+pub(super) fn run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> ExitRecord {
+    try_run(dir, spec, secrets).unwrap_or_else(ExitRecord::not_started)
 }
 
-fn try_run(dir: &Path, spec: &ShimSpec) -> Result<ExitRecord, Failure> {
+fn try_run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<ExitRecord, Failure> {
     swell_system::crash::point("shim::before_spool");
     let spool = SpoolWriter::create(dir, spec.output).map_err(|error| Failure {
         what: format!("create the output file in {}", dir.display()),
@@ -71,17 +74,24 @@ fn try_run(dir: &Path, spec: &ShimSpec) -> Result<ExitRecord, Failure> {
     swell_system::crash::point("shim::before_child");
     let started_at = now();
     let started = Instant::now();
-    let child = match (&spec.kind, &cgroup) {
-        (Isolation::Container(container), Some(_)) => container::start(dir, spec, container)?,
-        (Isolation::Process(process), Some(cgroup)) => process::start(dir, spec, process, cgroup)?,
-        (_, _) => bare::start(dir, spec)?,
+    let mut child = match (&spec.kind, &cgroup) {
+        (Isolation::Container(container), Some(_)) => container::start(dir, spec, container, secrets)?,
+        (Isolation::Process(process), Some(cgroup)) => process::start(dir, spec, process, cgroup, secrets)?,
+        (_, _) => bare::start(dir, spec, secrets)?,
     };
     swell_system::crash::point("shim::after_start");
-    let mut supervisor = Supervisor::new(spec, cgroup, spool, child, started)?;
+    // Only now, so that the command does not wait for the patterns to be made.
+    let output = Output::new(spool, secrets.scrubber());
+    let relay = child.relay.take();
+    let mut supervisor = Supervisor::new(spec, cgroup, output, child, started)?;
     let ended = supervisor.watch(&signals);
     swell_system::crash::point("shim::before_kill");
     supervisor.kill_all();
     supervisor.drain();
+    if let Some(Err(error)) = relay.map(|relay| relay.finish(dir)) {
+        tracing::error!(%error, "failed to keep the egress ledger");
+    }
+    supervisor.output.finish();
     Ok(supervisor.record(ended, started_at, started.elapsed()))
 }
 
@@ -116,7 +126,7 @@ fn system(errno: Errno) -> Failure {
 struct Supervisor<'a> {
     spec: &'a ShimSpec,
     cgroup: Option<Cgroup>,
-    spool: SpoolWriter,
+    output: Output,
     pid: Pid,
     pipes: Vec<(OwnedFd, Stream)>,
     kill_at: Option<Instant>,
@@ -129,13 +139,7 @@ struct Supervisor<'a> {
 }
 
 impl<'a> Supervisor<'a> {
-    fn new(
-        spec: &'a ShimSpec,
-        cgroup: Option<Cgroup>,
-        spool: SpoolWriter,
-        child: Child,
-        started: Instant,
-    ) -> Result<Self, Failure> {
+    fn new(spec: &'a ShimSpec, cgroup: Option<Cgroup>, output: Output, child: Child, started: Instant) -> Result<Self, Failure> {
         let pipes = vec![(child.stdout, Stream::Stdout), (child.stderr, Stream::Stderr)];
         for (pipe, _) in &pipes {
             fcntl(pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(system)?;
@@ -143,7 +147,7 @@ impl<'a> Supervisor<'a> {
         Ok(Self {
             spec,
             cgroup,
-            spool,
+            output,
             pid: child.pid,
             pipes,
             kill_at: None,
@@ -166,7 +170,7 @@ impl<'a> Supervisor<'a> {
             if !self.timed_out && self.time_limit_at.is_some_and(|at| at <= now) {
                 self.timed_out = true;
                 let limit = self.spec.time_limit.unwrap_or_default();
-                self.spool.note(super::record::now(), &format!("time limit of {limit} reached; everything is killed\n"));
+                self.output.spool.note(super::record::now(), &format!("time limit of {limit} reached; everything is killed\n"));
                 self.kill_at = Some(now);
             }
             if self.kill_at.is_some_and(|at| at <= now) {
@@ -176,7 +180,7 @@ impl<'a> Supervisor<'a> {
                 continue;
             }
             let limit = if self.timed_out { None } else { self.time_limit_at };
-            let wake_at = [self.kill_at, limit].into_iter().flatten().min();
+            let wake_at = [self.kill_at, limit, self.output.due_at()].into_iter().flatten().min();
             self.wait_for_event(signals, wake_at.map(|at| at.saturating_duration_since(now)));
             self.obey(signals);
         }
@@ -197,7 +201,9 @@ impl<'a> Supervisor<'a> {
         }
         let ready = fds[1..].iter().map(|fd| fd.revents().is_some_and(|events| !events.is_empty())).collect::<Vec<_>>();
         drop(fds);
-        self.read_pipes(&ready);
+        if !self.read_pipes(&ready) {
+            self.output.flush_if_due();
+        }
     }
 
     /// Reads each ready pipe once; drops those that ended. True when anything was read.
@@ -205,7 +211,7 @@ impl<'a> Supervisor<'a> {
         let mut buffer = [0; FRAME_BYTES_MAX];
         let mut ready = ready.iter();
         let mut any = false;
-        let spool = &mut self.spool;
+        let output = &mut self.output;
         self.pipes.retain(|(pipe, stream)| {
             if !ready.next().copied().unwrap_or(false) {
                 return true;
@@ -214,7 +220,7 @@ impl<'a> Supervisor<'a> {
                 Ok(0) => false,
                 Ok(len) => {
                     any = true;
-                    spool.append(now(), *stream, &buffer[..len]);
+                    output.append(*stream, &buffer[..len]);
                     true
                 }
                 Err(Errno::EAGAIN | Errno::EINTR) => true,
@@ -316,12 +322,13 @@ impl<'a> Supervisor<'a> {
             ended_at: now(),
             took: Millis(took.as_millis() as u64),
             oom_killed: usage.oom_kills > 0,
+            ran_out_of_pids: usage.refused_forks > 0,
             timed_out: self.timed_out,
             stopped: self.stopped,
             memory_peak_bytes: usage.memory_peak_bytes,
             cpu_time: usage.cpu_ms.map(Millis),
-            output_bytes: self.spool.output_bytes,
-            truncated_bytes: self.spool.truncated_bytes,
+            output_bytes: self.output.spool.output_bytes,
+            truncated_bytes: self.output.spool.truncated_bytes,
         }
     }
 }
@@ -333,6 +340,6 @@ fn usage_of_children() -> Usage {
     Usage {
         memory_peak_bytes: Some(usage.max_rss() as u64 * 1024),
         cpu_ms: Some(millis(usage.user_time()) + millis(usage.system_time())),
-        oom_kills: 0,
+        ..Usage::default()
     }
 }

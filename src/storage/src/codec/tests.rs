@@ -14,7 +14,7 @@ use swell_model::{
     backup::BackupStatus,
     build::{
         Build, BuildByCommit, BuildByPipeline, BuildCount, LiveAttempt, OpenBuild, PipelineLoad, QueuedBuild, QueuedByRef,
-        Runner, RunnerLoad,
+        Runner, RunnerLoad, cache,
     },
     cluster::{Cluster, IdempotencyKeyByTime, IdempotencyRecord},
     command::{BuildAction, ClusterAction, Command, RepositoryAction},
@@ -26,6 +26,7 @@ use swell_model::{
         observation::{Observation, Progress},
     },
     identity::{Authority, testing::set_authority},
+    image::{ImageAction, ImageByName, StoredImage},
     lifecycle::{Cleanup, ReleaseNumbers},
     notification::NotificationCursor,
     pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline},
@@ -37,9 +38,11 @@ use swell_model::{
         RolloutPlanTargets, RolloutTargets, Verdict,
     },
     routing::messages::GatewayId,
+    secret::{Content, NewVersion, ReleaseSecrets, SealedValue, Secret, SecretAction},
     server::{ServerAction, Servers},
     tables::{ReadTables, Record, Scan, Table, Tables},
     token::{Grant, Token, TokenAction, TokenByExpiry, TokenByName},
+    trigger::{Forge, Trigger, TriggerByRepository, status::PendingStatus, testing::at_forge},
     units::{ByteSize, Millis, Timestamp},
 };
 
@@ -66,6 +69,9 @@ macro_rules! of_table {
             Table::Tokens => $function::<Token>($argument),
             Table::TokensByName => $function::<TokenByName>($argument),
             Table::Authority => $function::<Authority>($argument),
+            Table::Secrets => $function::<Secret>($argument),
+            Table::SealedValues => $function::<SealedValue>($argument),
+            Table::ReleaseSecrets => $function::<ReleaseSecrets>($argument),
             Table::TokensByExpiry => $function::<TokenByExpiry>($argument),
             Table::Repositories => $function::<Repository>($argument),
             Table::Refs => $function::<Ref>($argument),
@@ -75,10 +81,20 @@ macro_rules! of_table {
             Table::ReleaseNumbers => $function::<ReleaseNumbers>($argument),
             Table::ConsideredRefs => $function::<ConsideredRef>($argument),
             Table::ConsideredRefsByCommit => $function::<ConsideredRefByCommit>($argument),
+            Table::Forges => $function::<Forge>($argument),
+            Table::Triggers => $function::<Trigger>($argument),
+            Table::TriggersByRepository => $function::<TriggerByRepository>($argument),
+            Table::PendingStatuses => $function::<PendingStatus>($argument),
             Table::Builds => $function::<Build>($argument),
+            Table::BuildsByInputs => $function::<cache::BuildByInputs>($argument),
+            Table::Caches => $function::<cache::SavedCache>($argument),
+            Table::CachesByUse => $function::<cache::CacheByUse>($argument),
+            Table::CacheTotals => $function::<cache::CacheTotals>($argument),
             Table::BuildsByCommit => $function::<BuildByCommit>($argument),
             Table::OpenBuilds => $function::<OpenBuild>($argument),
             Table::Artifacts => $function::<Artifact>($argument),
+            Table::Images => $function::<StoredImage>($argument),
+            Table::ImagesByName => $function::<ImageByName>($argument),
             Table::Releases => $function::<Release>($argument),
             Table::Environments => $function::<Environment>($argument),
             Table::EnvironmentMembers => $function::<EnvironmentMembers>($argument),
@@ -147,6 +163,7 @@ fn print_golden() {
     let bundle = Some((artifact(9).digest, ByteSize(77)));
     world.ok(RepositoryAction::Push { repository: name("site"), updates: vec![update], bundle });
     world.ok(ServerAction::Found { server: 1, info: server_info(1).into() });
+    at_forge(&mut world);
     let release = world.release(1, &file);
     let rollout = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(rollout);
@@ -156,7 +173,18 @@ fn print_golden() {
     world.report(0, None, Progress::Fetching, false);
     let live = world.request(2);
     world.ok(BuildAction::Assign { build: live, runner: name("r1") });
+    let (inputs, of_cache) = (artifact(9).digest, cache::CacheKey::default());
+    world.ok(cache::CacheAction::Offer {
+        build: live,
+        attempt: 1,
+        lookup: cache::Lookup { inputs, caches: vec![of_cache] },
+        intact: None,
+    });
+    let saved = cache::NewCache { key: of_cache, index: inputs };
+    world.ok(cache::CacheAction::Save { build: live, attempt: 1, cache: saved, bytes: 7, total_bytes_max: 70 });
+    world.tables.put(&cache::BuildByInputs { inputs, build: live }).unwrap();
     world.request(3);
+    world.ok(ImageAction::Import { name: name("debian:13"), image: Box::default() });
     let expiry = ArtifactExpiry { expires_at: Timestamp(7), digest: artifact(9).digest };
     world.tables.put(&expiry).unwrap();
     world.tables.put(&Cleanup { subject: Subject::Pipeline(name("blog")), successor: None }).unwrap();
@@ -187,6 +215,10 @@ fn print_golden() {
     world.propose(command).unwrap();
     let grant = Box::new(Grant { environments: Some([name("production")].into()), ..Grant::new(Role::Gateway, "edge") });
     world.ok(set_authority(1));
+    let version = Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true });
+    world.ok(SecretAction::Set { name: name("db"), environment: None, version, scope: None, why: None });
+    let pins = [(name("production"), [(name("db"), 1)].into())].into();
+    world.put(&ReleaseSecrets { release: name("shop@1"), refs: ["refs/heads/main".to_owned()].into(), pins });
     world.ok(TokenAction::Create { hash: artifact(9).digest, grant, lifetime: Millis::from_secs(60), why: None });
     for table in Table::ALL {
         match of_table!(table, first(&world)) {

@@ -9,7 +9,10 @@ use swell_model::{
         apply,
         testing::{FILE, World, artifact, commit, evidence, info, name, phase_record, request},
     },
-    build::{Cause, Phase, Resources},
+    build::{
+        Cause, Phase, Resources,
+        cache::{CacheAction, Lookup, NewCache},
+    },
     command::{
         Action, BuildAction, ClusterAction, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction, RolloutAction,
     },
@@ -22,6 +25,7 @@ use swell_model::{
     },
     identity::{IdentityAction, testing as identities},
     ids::{GatewayId, RolloutId},
+    image::ImageAction,
     notification::NotificationCursor,
     pipeline::{Retention, Source},
     pipeline_file::PipelineFile,
@@ -33,6 +37,7 @@ use swell_model::{
     },
     tables::{MemoryTables, key},
     token::{Grant, TokenAction, default_lifetime},
+    trigger::{TriggerAction, testing::at_forge},
     units::{ByteSize, Millis, Timestamp},
 };
 
@@ -124,6 +129,11 @@ fn running(world: &mut World) -> swell_model::ids::BuildId {
     build
 }
 
+fn offer(build: swell_model::ids::BuildId) -> CacheAction {
+    let lookup = Lookup { inputs: Digest::default(), caches: vec![Default::default()] };
+    CacheAction::Offer { build, attempt: 1, lookup, intact: None }
+}
+
 fn rolling(world: &mut World, file: &PipelineFile) -> RolloutId {
     let release = world.release(2, file);
     world.start(&release, Purpose::Deploy).unwrap()
@@ -194,7 +204,28 @@ const COMMANDS: &[(&str, Prepare)] = &[
     }),
     ("join of a new target", |world, _| FleetAction::Join { info: info(world.index_of_targets()) }.into()),
     ("join with a new agent", |_, _| FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..info(3) } }.into()),
+    ("import of an image", |_, _| ImageAction::Import { name: name("os"), image: Box::default() }.into()),
+    ("removal of an image", |world, _| {
+        world.ok(ImageAction::Import { name: name("os"), image: Box::default() });
+        ImageAction::Remove { name: name("os") }.into()
+    }),
     ("record of a backup", |_, _| ClusterAction::RecordBackup { manifest: Default::default(), missing_objects: 0 }.into()),
+    ("delivery of a forge", |world, _| {
+        at_forge(world);
+        TriggerAction::Deliver { pipelines: vec![name("shop")], pull_request: None }.into()
+    }),
+    ("record of commit statuses", |world, _| {
+        at_forge(world);
+        queued(world);
+        let done = world.tables.scan(&Scan::all(), 9).unwrap();
+        TriggerAction::RecordStatuses { pipeline: name("shop"), done, failure: None }.into()
+    }),
+    ("offer of caches", |world, _| offer(running(world)).into()),
+    ("new cache", |world, _| {
+        let (build, cache) = (running(world), NewCache { key: Default::default(), index: Digest::default() });
+        world.ok(offer(build));
+        CacheAction::Save { build, attempt: 1, cache, bytes: 1, total_bytes_max: 9 }.into()
+    }),
     ("cursor of notifications", |_, _| {
         let cursor = NotificationCursor { receiver: name("chat"), delivered: name("1.0"), batch_end: name("2.0") };
         ClusterAction::RecordNotified { cursor }.into()
@@ -225,10 +256,16 @@ const COMMANDS: &[(&str, Prepare)] = &[
     }),
     ("build request", |_, _| request(9).into()),
     ("build assign", |world, _| BuildAction::Assign { build: queued(world), runner: name("r1") }.into()),
+    ("runner drain", |_, _| FleetAction::EditRunner { name: name("r1"), labels: None, is_drained: Some(true) }.into()),
+    ("runner removal", |world, _| {
+        world.ok(FleetAction::RegisterRunner { name: name("spare"), info: swell_model::build::Resources::default().into() });
+        FleetAction::RemoveRunner { name: name("spare") }.into()
+    }),
     ("build progress", |world, _| {
         let build = running(world);
         BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(Phase::ALL[0]) }.into()
     }),
+    ("build facts", |world, _| BuildAction::RecordFacts { build: running(world), attempt: 1, facts: Box::default() }.into()),
     ("build end", |world, file| {
         let build = running(world);
         for phase in Phase::ALL {

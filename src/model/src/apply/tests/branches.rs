@@ -74,7 +74,7 @@ fn protected_patterns_are_well_formed_and_few() {
 #[test]
 fn default_branch_is_built_before_older_builds_and_when_other_branches_fill_the_queue() {
     let mut world = world();
-    let next = |world: &World| scheduler_input(&world.tables, |_| true).unwrap().schedule().assign[0].0;
+    let next = |world: &World| scheduler_input(&world.tables, &[name("r1")].into()).unwrap().schedule().assign[0].0;
     world.ok(request("a", 1));
     world.ok(request("b", 2));
     let BuildId(first) = next(&world);

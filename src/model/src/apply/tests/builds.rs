@@ -211,7 +211,7 @@ fn runner_is_recorded_again_only_with_other_resources() {
     let mut world = world();
     let register = |cpu_millis| {
         let resources = Resources { cpu_millis, ..Resources::default() };
-        FleetAction::RegisterRunner { name: name("r2"), resources }
+        FleetAction::RegisterRunner { name: name("r2"), info: resources.into() }
     };
     let events = [4000, 4000, 2000].map(|cpu_millis| world.ok(register(cpu_millis)).events.len());
     assert_eq!(events, [1, 0, 1]);

@@ -22,6 +22,7 @@ mod restarts;
 mod retention;
 mod rollback;
 mod rollouts;
+mod scheduling;
 mod stragglers;
 mod time;
 mod waits;

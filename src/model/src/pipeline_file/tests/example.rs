@@ -69,8 +69,8 @@ fn what_is_not_built_yet_is_said_with_its_line() {
     let found = listed(&parse(EXAMPLE).unsupported());
     let line_of = |text: &str| EXAMPLE.lines().position(|line| line.starts_with(text)).unwrap() + 1;
     assert!(found.contains(&format!(
-        "{}:11 unsupported: not in this version yet: secrets in builds (remove `build.secrets` for now)",
-        line_of("secrets = [\"npm_token\"]")
+        "{}:11 unsupported: not in this version yet: running a systemd unit (remove `service.legacy.systemd` for now)",
+        line_of("systemd")
     )));
     for (text, path) in
         [("[task.migrate]", "task.migrate"), ("traffic", "deploy.production.traffic"), ("systemd", "service.legacy.systemd")]
@@ -78,7 +78,7 @@ fn what_is_not_built_yet_is_said_with_its_line() {
         let prefix = format!("{}:", line_of(text));
         assert!(found.iter().any(|found| found.starts_with(&prefix) && found.contains(path)), "{path} in {found:#?}");
     }
-    assert_eq!(found.len(), 13, "{found:#?}");
+    assert_eq!(found.len(), 9, "{found:#?}");
 }
 
 #[test]

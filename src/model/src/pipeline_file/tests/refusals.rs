@@ -30,9 +30,9 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         ("[build]\ntimeout = \"0s\"\n", &["2:11 out_of_range: `build.timeout` is out of range (from 1s to 7d is possible)"]),
         (
-            "[build]\nnetwork = [\"example.com\"]\n",
+            "[build]\nnetwork = [\"*.example.com\"]\n",
             &[
-                "2:12 bad_value: `example.com` is not host:port (write a host name or address and a port, such as \"registry.example.com:443\")",
+                "2:12 bad_value: `*.example.com` is not host:port (write a host name or address and a port, such as \"registry.example.com:443\")",
             ],
         ),
         (
@@ -270,12 +270,12 @@ fn sizes_are_bounded() {
 }
 
 #[test]
-fn build_reaches_only_hosts_with_a_port() {
+fn build_reaches_only_single_hosts() {
     let read = |network: &str| PipelineFile::parse(&format!("[build]\nnetwork = {network}\n")).map(|file| file.build.network);
-    let hosts = ["registry.example.com:443", "[::1]:8080"].map(str::to_owned);
-    assert_eq!(read(&format!("{hosts:?}")).unwrap(), Network::Allow(hosts.to_vec()));
+    let hosts = ["registry.example.com:443", "10.0.0.1:8080"];
+    assert_eq!(read(&format!("{hosts:?}")).unwrap(), Network::Allow(hosts.map(|host| host.parse().unwrap()).to_vec()));
     assert_eq!((read("\"none\"").unwrap(), read("[]").unwrap()), (Network::None, Network::None));
-    for bad in ["example.com", ":443", "a b:443", "https://a:443", "me@a:443", "*.a:443", "a:0", "a:http"] {
+    for bad in ["[::1]:8080", ":443", "a b:443", "https://a:443", "me@a:443", "*.a:443", "a:0", "a:http"] {
         assert!(read(&format!("[{bad:?}]")).is_err(), "{bad}");
     }
 }

@@ -17,6 +17,7 @@ use crate::{
         },
         availability,
     },
+    secret::pins,
     tables::Tables,
     units::Millis,
 };
@@ -69,6 +70,9 @@ fn turn_back<T: Tables>(
         let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
         quarantine(context, &mut deployment, &rollout.release, rollout.id, reason.clone())?;
         context.put_deployment(&mut deployment)?;
+    }
+    if let Some(stable) = &rollout.stable {
+        pins::announce_replacements(context, rollout, stable)?;
     }
     rollout.rollback_reason = Some(reason);
     Ok(())

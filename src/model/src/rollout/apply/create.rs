@@ -17,6 +17,7 @@ use crate::{
         plan_input::{blocked, check_release, settings},
         rollback_under_way,
     },
+    secret::pins,
     tables::{Tables, key},
     units::Millis,
 };
@@ -95,6 +96,7 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
         .data(DataKey::Purpose, rollout.purpose.name())
         .data(DataKey::By, &rollout.by)
         .why_given(rollout.start_reason.why());
+    pins::pin(context, &release, &rollout, &deployment)?;
     take_place(context, &rollout, &mut deployment)?;
     match rollout.purpose {
         Purpose::Deploy => deployment.next = Some(id),

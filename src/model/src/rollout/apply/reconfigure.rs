@@ -11,6 +11,7 @@ use crate::{
         Purpose, StartReason,
         apply::create::{Request, create},
     },
+    secret::pins,
     tables::Tables,
 };
 
@@ -45,6 +46,7 @@ pub(crate) fn reconfigure<T: Tables>(
     context.tables.put(&pipeline)?;
     let release = Release { id: id.clone(), file: file.clone(), by: by.clone(), created_at: context.at, ..base };
     context.tables.put(&release)?;
+    pins::inherit_refs(context, stable, &release)?;
     uses::add_release(context.tables, release.artifact)?;
     let event = context.event(Subject::Release(id.clone()), EventKind::ReleaseCreated);
     event.data(DataKey::Release, stable).data(DataKey::Artifact, release.artifact).why_given(why.as_ref());

@@ -34,7 +34,13 @@ impl History {
         let number = if self.random.chance(20) { self.next_commit } else { self.next_commit.wrapping_add(1) };
         self.next_commit = number;
         let again = self.random.chance(10);
-        let git_ref = if self.random.chance(80) { "refs/heads/main" } else { "refs/heads/next" };
+        let git_ref = if self.random.chance(80) {
+            "refs/heads/main"
+        } else if number % 3 == 0 {
+            "refs/pull/7/head"
+        } else {
+            "refs/heads/next"
+        };
         let cause = if self.random.chance(90) { Cause::Push } else { Cause::Manual };
         let (pipeline, resources) = (self.random.pick(&self.pipelines).unwrap().clone(), Resources::default());
         let commit = commit(number);

@@ -123,7 +123,7 @@ impl History {
         }
         for runner in ["r1", "r2"] {
             let resources = Resources { cpu_millis: 4000, memory: ByteSize(8 << 30) };
-            world.ok(FleetAction::RegisterRunner { name: name(runner), resources });
+            world.ok(FleetAction::RegisterRunner { name: name(runner), info: resources.into() });
         }
         let are_apart = seed % 5 < 2 && !is_in_place;
         let mut agents: Vec<Agent> = (0..count).map(|number| Agent::new(number, first_role(number, are_apart))).collect();

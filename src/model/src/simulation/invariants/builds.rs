@@ -36,6 +36,7 @@ impl Checks {
         let (build, attempt) = match action {
             BuildAction::Acknowledge { build, attempt, .. }
             | BuildAction::RecordPhase { build, attempt, .. }
+            | BuildAction::RecordFacts { build, attempt, .. }
             | BuildAction::Succeed { build, attempt, .. }
             | BuildAction::EndAttempt { build, attempt, .. } => (build, attempt),
             _ => return Ok(()),

@@ -1,0 +1,212 @@
+//! The secrets of one pipeline on this target: fetched for each assignment, and kept sealed so that instances start without servers. Must
+//! not know how instances get them.
+
+use std::{fs, path::Path, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    deliver::{DeliverError, Origin, UNREACHABLE},
+    journal::Instance,
+    refusal::Refusal,
+};
+use swell_model::{
+    digest::Digest,
+    fleet::observation::AssignedBy,
+    ids::{EnvironmentName, ReleaseId},
+    pipeline_file::SecretUse,
+    rollout::assignment::DesiredRelease,
+    scrub::Scrubber,
+    secret::{AttemptSecrets, VALUE_BYTES_MAX},
+};
+use swell_sandbox::shim::ShimSecrets;
+use swell_security::{IdentityError, SealKey};
+use swell_system::{
+    error_chain::chain,
+    files::{self, Survives, failed},
+};
+
+/// Name of the file in the pipeline's folder, and the purpose that it is sealed for.
+const FILE: &str = "secrets";
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+/// The longest answer for each secret, in bytes: MessagePack takes up to two for one.
+const ANSWER_BYTES_EACH: usize = 2 * VALUE_BYTES_MAX + 128;
+
+/// The values of one release.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Delivery {
+    release: ReleaseId,
+    environment: EnvironmentName,
+    artifact: Digest,
+    /// The step for which they were fetched. For another they are fetched anew: a version may have been revoked since.
+    assigned_by: Option<AssignedBy>,
+    values: AttemptSecrets,
+}
+
+impl Delivery {
+    fn is_of(&self, desired: &DesiredRelease) -> bool {
+        (&self.release, &self.environment, self.artifact) == (&desired.release, &desired.environment, desired.artifact)
+    }
+
+    fn is_for(&self, instance: &Instance) -> bool {
+        (&self.release, &self.environment, self.artifact) == (&instance.release, &instance.environment, instance.artifact)
+    }
+}
+
+/// The values of the releases that are desired or have instances.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Secrets {
+    deliveries: Vec<Delivery>,
+    /// Whether the file is behind.
+    pub is_unsaved: bool,
+}
+
+impl Secrets {
+    /// Reads the file in a pipeline's `folder`. What cannot be read is fetched again. Blocking.
+    pub fn load(data: &Path, folder: &Path) -> Self {
+        let path = folder.join(FILE);
+        let open = || SealKey::of_host(data)?.open(FILE, &fs::read(&path).map_err(failed("read", &path))?);
+        if !path.exists() {
+            return Self::default();
+        }
+        let deliveries: Option<Vec<Delivery>> = open().ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok());
+        if deliveries.is_none() {
+            tracing::error!(file = %path.display(), "failed to open secrets with `identity/host.key`, fetching them again");
+        }
+        Self { deliveries: deliveries.unwrap_or_default(), is_unsaved: false }
+    }
+
+    /// Replaces that file. Blocking.
+    pub fn save(&self, data: &Path, folder: &Path) -> Result<(), IdentityError> {
+        // Plain fields always serialize.
+        let (path, bytes) = (folder.join(FILE), rmp_serde::to_vec_named(&self.deliveries).unwrap_or_default());
+        Ok(files::replace(&path, &SealKey::of_host(data)?.seal(FILE, &bytes)?, Survives::PowerCuts)
+            .map_err(failed("write", &path))?)
+    }
+
+    /// Whether values must be fetched before `desired` gets a new instance.
+    pub fn lacks(&self, desired: &DesiredRelease, assigned_by: Option<AssignedBy>) -> bool {
+        let is_fresh = |delivery: &Delivery| assigned_by.is_none() || delivery.assigned_by == assigned_by;
+        count(desired) > 0 && !self.deliveries.iter().any(|delivery| delivery.is_of(desired) && is_fresh(delivery))
+    }
+
+    pub fn insert(&mut self, desired: &DesiredRelease, delivery: Delivery) {
+        self.deliveries.retain(|older| !older.is_of(desired));
+        self.deliveries.push(delivery);
+        self.is_unsaved = true;
+    }
+
+    /// Forgets the values of all other releases.
+    pub fn retain(&mut self, desired: Option<&DesiredRelease>, instances: &[Instance]) {
+        let before = self.deliveries.len();
+        self.deliveries.retain(|delivery| {
+            desired.is_some_and(|desired| delivery.is_of(desired)) || instances.iter().any(|instance| delivery.is_for(instance))
+        });
+        self.is_unsaved |= self.deliveries.len() != before;
+    }
+
+    /// The values that the service of `instance` names.
+    pub fn of(&self, instance: &Instance) -> Result<ShimSecrets, Refusal> {
+        let (delivery, mut secrets) = (self.deliveries.iter().find(|delivery| delivery.is_for(instance)), ShimSecrets::default());
+        for (variable, used) in &instance.settings.settings.secrets {
+            let missing = || {
+                let reason = format!("service {} needs the secret `{}`, which this target lacks", instance.service, used.name());
+                Refusal::new(reason, UNREACHABLE)
+            };
+            let value = delivery.and_then(|delivery| delivery.values.get(used.name())).ok_or_else(missing)?;
+            match used {
+                SecretUse::Value(_) => {
+                    drop(secrets.env.insert(variable.clone(), value.as_text().ok_or_else(missing)?.to_owned()))
+                }
+                SecretUse::File(name) => drop(secrets.files.insert(name.clone(), value.0.clone())),
+            }
+        }
+        Ok(secrets)
+    }
+
+    /// Masks the values in the answer to a probe, which is reported and passes no shim.
+    pub fn mask(&self, answer: String) -> String {
+        if self.deliveries.is_empty() {
+            return answer;
+        }
+        let values = || self.deliveries.iter().flat_map(|delivery| delivery.values.values()).map(|value| value.0.as_slice());
+        // The answer may have been cut within a value.
+        let is_beginning = |place: &usize| values().any(|value| value.starts_with(&answer.as_bytes()[*place..]));
+        let cut = answer.char_indices().map(|(place, _)| place).find(is_beginning).map(|place| &answer.as_bytes()[place..]);
+        Scrubber::new(values().chain(cut)).scrub_text(&answer)
+    }
+}
+
+fn count(desired: &DesiredRelease) -> usize {
+    desired.services.values().map(|service| service.settings.secrets.len()).sum()
+}
+
+/// Asks one server after the other, until one gives the values or refuses them for good.
+pub(super) async fn fetch(
+    origin: &Origin,
+    desired: &DesiredRelease,
+    assigned_by: Option<AssignedBy>,
+) -> Result<Delivery, DeliverError> {
+    let mut first = None;
+    for server in &origin.servers {
+        match ask(origin, server, desired).await {
+            Ok(values) => {
+                let (release, environment) = (desired.release.clone(), desired.environment.clone());
+                return Ok(Delivery { release, environment, artifact: desired.artifact, assigned_by, values });
+            }
+            Err(error) if error.retryable => first = first.or(Some(error)),
+            Err(error) => return Err(error),
+        }
+    }
+    Err(first.unwrap_or_else(|| DeliverError::new("no server is known", UNREACHABLE, true)))
+}
+
+#[derive(Deserialize)]
+struct Problem {
+    detail: String,
+    hint: String,
+}
+
+async fn ask(origin: &Origin, server: &str, desired: &DesiredRelease) -> Result<AttemptSecrets, DeliverError> {
+    let away = |why: String| DeliverError::new(format!("failed to fetch secrets from {server}: {why}"), UNREACHABLE, true);
+    let broken = |error: reqwest::Error| away(chain(&error.without_url()));
+    let url = format!("{server}/v1/agents/secrets/{}/{}", desired.environment, desired.release);
+    let response = origin.client.get(url).timeout(ANSWER_WITHIN).send().await.map_err(broken)?;
+    let status = response.status();
+    if response.content_length().is_none_or(|bytes| bytes > (count(desired) * ANSWER_BYTES_EACH) as u64) {
+        return Err(away(format!("its answer ({status}) is too long")));
+    }
+    if !status.is_success() {
+        let Problem { detail, hint } = response.json().await.map_err(|_| away(status.to_string()))?;
+        return Err(DeliverError { reason: detail, hint, retryable: status != reqwest::StatusCode::CONFLICT });
+    }
+    // Without the parser's message, which may quote a value.
+    rmp_serde::from_slice(&response.bytes().await.map_err(broken)?).map_err(|_| away("its answer is damaged".to_owned()))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use swell_model::{apply::testing::name, secret::SecretValue};
+
+    fn secrets() -> Secrets {
+        let (values, artifact) = ([("db".to_owned(), SecretValue(b"correct-horse-battery".to_vec()))].into(), Digest::default());
+        let delivery = Delivery { release: name("shop@1"), environment: name("live"), artifact, assigned_by: None, values };
+        Secrets { deliveries: vec![delivery], is_unsaved: false }
+    }
+
+    #[test]
+    fn file_opens_only_on_its_target() {
+        let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        secrets().save(own.path(), own.path()).unwrap();
+        assert_eq!(Secrets::load(own.path(), own.path()).deliveries[0].values, secrets().deliveries[0].values);
+        assert!(Secrets::load(other.path(), own.path()).deliveries.is_empty());
+    }
+
+    #[test]
+    fn answer_to_a_probe_is_masked_also_where_it_was_cut() {
+        let masked = secrets().mask("denied: correct-horse-battery, then correct-horse-b".to_owned());
+        assert!(masked.starts_with("denied: ") && !masked.contains("horse") && !masked.contains("ttery"), "{masked}");
+    }
+}

@@ -1,0 +1,47 @@
+//! Hands a stream to code that reads on a blocking thread. Knows nothing of its bytes.
+
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _};
+use tokio::{
+    sync::mpsc,
+    task::{JoinError, spawn_blocking},
+};
+
+use crate::store::ByteStream;
+
+/// Runs `read` over `content`. When this future is dropped, the reader is at its end.
+pub async fn read_blocking<T: Send + 'static>(
+    content: ByteStream,
+    read: impl FnOnce(ChunkReader) -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let (sender, chunks) = mpsc::channel(4);
+    let reading = spawn_blocking(move || read(ChunkReader { chunks, left: Bytes::new() }));
+    // Fails only when the reader has seen enough: its answer says why.
+    if content.map(Ok).try_for_each(|chunk| sender.send(chunk)).await.is_err() {
+        tracing::debug!("a stream was not read to its end");
+    }
+    drop(sender);
+    reading.await
+}
+
+/// A reader of an async stream, for a blocking thread.
+pub struct ChunkReader {
+    chunks: mpsc::Receiver<io::Result<Bytes>>,
+    left: Bytes,
+}
+
+impl Read for ChunkReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.left.is_empty() {
+            match self.chunks.blocking_recv() {
+                Some(chunk) => self.left = chunk?,
+                None => return Ok(0),
+            }
+        }
+        let count = buffer.len().min(self.left.len());
+        buffer[..count].copy_from_slice(&self.left.split_to(count));
+        Ok(count)
+    }
+}

@@ -1,0 +1,102 @@
+//! The objects of a cache in the content store: chunks that end where their content says, so that caches share what is equal, and an
+//! index of them. Knows nothing of files.
+//!
+//! Each begins with a header that names its pipeline. So a server can tell of any digest whether a runner may have it, and an index
+//! that a runner made up leads to no other content.
+
+use std::{
+    collections::BTreeSet,
+    io::{self, Read},
+};
+
+use fastcdc::v2020::StreamCDC;
+use futures::TryStreamExt as _;
+use serde::{Deserialize, Serialize};
+
+use crate::store::{ContentStore, StoreError, read_small};
+use swell_model::digest::Digest;
+
+/// The first bytes of every object.
+pub const MAGIC: &[u8] = b"swellca1";
+
+/// Least, usual and most bytes of a chunk before compression. Each chunk costs a request and a sync on several servers.
+const CHUNK_BYTES: (usize, usize, usize) = (256 << 10, 1 << 20, 4 << 20);
+
+/// The largest object, in bytes: a chunk that does not compress, or an index of 120,000.
+pub const OBJECT_BYTES_MAX: usize = CHUNK_BYTES.2 + (64 << 10);
+
+/// A build waits while its cache is compressed.
+const COMPRESSION_LEVEL: i32 = 1;
+
+/// The bytes with which all objects of `owner` begin.
+pub fn header(owner: Digest) -> Vec<u8> {
+    [MAGIC, &owner.0[..]].concat()
+}
+
+fn body(object: &[u8]) -> io::Result<&[u8]> {
+    let body = object.strip_prefix(MAGIC).and_then(|rest| rest.get(size_of::<Digest>()..));
+    body.ok_or_else(|| io::Error::other("an object is not part of a cache"))
+}
+
+/// Cuts a stream into chunks, each as its object.
+pub fn chunks(owner: Digest, stream: impl Read) -> impl Iterator<Item = io::Result<Vec<u8>>> {
+    StreamCDC::new(stream, CHUNK_BYTES.0, CHUNK_BYTES.1, CHUNK_BYTES.2)
+        .map(move |chunk| Ok([header(owner), zstd::bulk::compress(&chunk?.data, COMPRESSION_LEVEL)?].concat()))
+}
+
+/// The stream that was cut into these objects.
+pub fn joined(objects: impl Iterator<Item = io::Result<Vec<u8>>>) -> impl Read {
+    Joined { objects, chunk: io::Cursor::default() }
+}
+
+struct Joined<I> {
+    objects: I,
+    chunk: io::Cursor<Vec<u8>>,
+}
+
+impl<I: Iterator<Item = io::Result<Vec<u8>>>> Read for Joined<I> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.chunk.position() == self.chunk.get_ref().len() as u64 {
+            let Some(object) = self.objects.next() else { break };
+            self.chunk = io::Cursor::new(zstd::bulk::decompress(body(&object?)?, CHUNK_BYTES.2)?);
+        }
+        self.chunk.read(buffer)
+    }
+}
+
+/// The object that stands for a whole cache.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CacheIndex {
+    /// Disk space of its files, in bytes.
+    pub disk_bytes: u64,
+    pub chunks: Vec<Digest>,
+}
+
+impl CacheIndex {
+    /// Encodes it behind the header of `owner`.
+    pub fn to_object(&self, owner: Digest) -> io::Result<Vec<u8>> {
+        Ok([header(owner), rmp_serde::to_vec(self).map_err(io::Error::other)?].concat())
+    }
+
+    /// Decodes an object of any owner.
+    pub fn from_object(object: &[u8]) -> io::Result<Self> {
+        rmp_serde::from_slice(body(object)?).map_err(io::Error::other)
+    }
+}
+
+/// The size of an object, if it is stored and begins with `prefix`.
+pub async fn size_if_begins_with(store: &dyn ContentStore, digest: Digest, prefix: &[u8]) -> Result<Option<u64>, StoreError> {
+    let Some(stored) = store.stat(digest).await?.filter(|stored| stored.size >= prefix.len() as u64) else { return Ok(None) };
+    let head: Vec<_> =
+        store.get_range(digest, 0..prefix.len() as u64).await?.try_collect().await.map_err(StoreError::Incoming)?;
+    Ok((head.concat() == prefix).then_some(stored.size))
+}
+
+/// An index with all chunks that it lists. None if it is lost or is no index.
+pub async fn objects_of(store: &dyn ContentStore, index: Digest) -> Result<Option<BTreeSet<Digest>>, StoreError> {
+    match read_small(store, index, OBJECT_BYTES_MAX as u64).await {
+        Ok(object) => Ok(CacheIndex::from_object(&object).ok().map(|read| read.chunks.into_iter().chain([index]).collect())),
+        Err(StoreError::NotFound(_) | StoreError::TooLarge(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}

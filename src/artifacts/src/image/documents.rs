@@ -1,0 +1,137 @@
+//! The JSON of images, in OCI's and Docker's forms: indexes, manifests and configurations. Knows nothing of where they come from.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, de::DeserializeOwned};
+
+use super::{
+    error::{ImageError, invalid},
+    layer::LayerPlan,
+};
+use crate::{
+    blocking_read::read_blocking,
+    store::{ContentStore, Stored, read_small},
+};
+use swell_model::{
+    digest::Digest,
+    image::{ENV_BYTES_MAX, Image, LAYERS_MAX, Layer},
+};
+
+/// The largest document, in bytes, as in the distribution specification.
+const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
+
+/// The most indexes above a manifest.
+const INDEXES_MAX: usize = 3;
+
+/// An index, which lists manifests, or a manifest, which has a configuration and layers.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Document {
+    pub manifests: Vec<Descriptor>,
+    config: Option<Descriptor>,
+    layers: Vec<Descriptor>,
+}
+
+/// A reference from a document to a blob.
+#[derive(Deserialize)]
+pub(super) struct Descriptor {
+    pub digest: Digest,
+    pub size: u64,
+    platform: Option<Platform>,
+    #[serde(default)]
+    pub annotations: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+struct Platform {
+    os: String,
+    architecture: String,
+}
+
+#[derive(Deserialize)]
+struct Configuration {
+    os: String,
+    architecture: String,
+    config: Option<Execution>,
+    rootfs: RootFs,
+}
+
+#[derive(Deserialize)]
+struct Execution {
+    #[serde(rename = "Env")]
+    env: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct RootFs {
+    diff_ids: Vec<Digest>,
+}
+
+impl Document {
+    /// Follows indexes to the manifest for `architecture`. Returns its configuration and then its layers.
+    pub async fn blobs<F: Future<Output = Result<Self, ImageError>>>(
+        mut self,
+        architecture: &str,
+        read: impl Fn(Digest) -> F,
+    ) -> Result<Vec<Descriptor>, ImageError> {
+        for _ in 0..=INDEXES_MAX {
+            if let Some(config) = self.config {
+                check_count(self.layers.len())?;
+                return Ok([config].into_iter().chain(self.layers).collect());
+            }
+            let chosen = self.choose(architecture)?;
+            self = read(chosen).await?;
+        }
+        Err(invalid("its indexes are nested too deeply"))
+    }
+
+    fn choose(&self, architecture: &str) -> Result<Digest, ImageError> {
+        let fits = |platform: &Platform| platform.os == "linux" && platform.architecture == architecture;
+        let chosen = self.manifests.iter().find(|one| one.platform.as_ref().is_none_or(fits));
+        chosen.map(|one| one.digest).ok_or_else(|| invalid(format!("it has no manifest for linux/{architecture}")))
+    }
+}
+
+fn check_count(layers: usize) -> Result<(), ImageError> {
+    if (1..=LAYERS_MAX).contains(&layers) {
+        Ok(())
+    } else {
+        Err(invalid(format!("it has {layers} layers, not 1 to {LAYERS_MAX}")))
+    }
+}
+
+/// Parses a stored document.
+pub(super) async fn read_json<T: DeserializeOwned>(store: &dyn ContentStore, digest: Digest) -> Result<T, ImageError> {
+    serde_json::from_slice(&read_small(store, digest, DOCUMENT_BYTES_MAX).await?).map_err(invalid)
+}
+
+/// Makes an image of a configuration and then its layers. Reads them all, so that no build is the first to find one damaged.
+pub(super) async fn assemble(store: &dyn ContentStore, blobs: &[Stored], wanted: &str) -> Result<Image, ImageError> {
+    let (first, stored) = blobs.split_first().ok_or_else(|| invalid("it has no configuration"))?;
+    check_count(stored.len())?;
+    let Configuration { os, architecture, config, rootfs } = read_json(store, first.digest).await?;
+    if os != "linux" || architecture != wanted {
+        return Err(invalid(format!("it is for {os}/{architecture}, not linux/{wanted}")));
+    }
+    if rootfs.diff_ids.len() != stored.len() {
+        return Err(invalid("its configuration has another number of layers than its manifest"));
+    }
+    let env = environment(&config.and_then(|config| config.env).unwrap_or_default())?;
+    let mut layers = Vec::new();
+    for (&Stored { digest, size }, diff_id) in stored.iter().zip(rootfs.diff_ids) {
+        let checked =
+            read_blocking(store.get_range(digest, 0..size).await?, move |layer| LayerPlan::read(layer, diff_id)).await?;
+        checked.map_err(|error| invalid(format!("layer {}: {error}", digest.short())))?;
+        layers.push(Layer { digest, size, diff_id });
+    }
+    Ok(Image { digest: first.digest, architecture, env, layers })
+}
+
+fn environment(variables: &[String]) -> Result<BTreeMap<String, String>, ImageError> {
+    let all = variables.concat();
+    if all.len() > ENV_BYTES_MAX || all.contains('\0') {
+        return Err(invalid(format!("its environment exceeds {ENV_BYTES_MAX} bytes, or has a zero byte")));
+    }
+    let pairs = variables.iter().filter_map(|variable| variable.split_once('=')).filter(|(name, _)| !name.is_empty());
+    Ok(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+}

@@ -1,0 +1,90 @@
+//! Reads a tar, plain or compressed with gzip or Zstandard, in bounded memory. Blocking. Knows nothing of what is in it.
+
+use std::{
+    cell::Cell,
+    io::{self, BufReader, Read},
+    path::{Component, Path, PathBuf},
+    rc::Rc,
+};
+
+use sha2::{Digest as _, Sha256};
+
+use crate::pieces::CONTENT_BYTES_MAX;
+use swell_model::digest::Digest;
+
+/// The most bytes before an entry, which the library holds in memory, and after the last.
+const HEADER_BYTES_MAX: u64 = 2 << 20;
+
+/// One entry, from which its content is read.
+pub(super) type Entry<'a> = tar::Entry<'a, Metered>;
+
+/// Hashes what is read, and fails beyond what is allowed at the moment.
+pub(super) struct Metered {
+    inner: Box<dyn Read>,
+    allowed: Rc<Cell<u64>>,
+    total: u64,
+    hash: Sha256,
+}
+
+impl Read for Metered {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.inner.read(buffer)?;
+        self.total += count as u64;
+        let left = self.allowed.get().checked_sub(count as u64).filter(|_| self.total <= CONTENT_BYTES_MAX);
+        self.allowed.set(left.ok_or_else(|| io::Error::other("the tar exceeds 64 GiB, or one of its headers 2 MiB"))?);
+        self.hash.update(&buffer[..count]);
+        Ok(count)
+    }
+}
+
+/// Calls `each` with every entry and its path from `/`. Returns the digest of the uncompressed tar.
+pub(super) fn for_each<E: From<io::Error>>(
+    bytes: impl Read + 'static,
+    mut each: impl FnMut(PathBuf, &mut Entry<'_>) -> Result<(), E>,
+) -> Result<Digest, E> {
+    let allowed = Rc::new(Cell::new(HEADER_BYTES_MAX));
+    let mut archive =
+        tar::Archive::new(Metered { inner: decompress(bytes)?, allowed: allowed.clone(), total: 0, hash: Sha256::new() });
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let is_header = entry.header().entry_type().is_pax_global_extensions();
+        if !is_header {
+            allowed.set(entry.size());
+            let path = rooted(&entry.path()?)?;
+            each(path, &mut entry)?;
+            io::copy(&mut entry, &mut io::sink())?;
+        }
+        allowed.set(HEADER_BYTES_MAX);
+    }
+    let mut rest = archive.into_inner();
+    io::copy(&mut rest, &mut io::sink())?;
+    Ok(Digest(rest.hash.finalize().into()))
+}
+
+/// Goes by the first bytes: `docker save` names no media types, and registries have wrong ones.
+fn decompress(mut bytes: impl Read + 'static) -> io::Result<Box<dyn Read>> {
+    let mut magic = [0; 4];
+    bytes.read_exact(&mut magic)?;
+    let whole = BufReader::with_capacity(256 << 10, io::Cursor::new(magic).chain(bytes));
+    Ok(match magic {
+        [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(whole)),
+        [0x28, 0xb5, 0x2f, 0xfd] => Box::new(zstd::Decoder::with_buffer(whole)?),
+        _ => Box::new(whole),
+    })
+}
+
+/// Makes `path` begin at `/`, without `.` and `..`. Fails if it leads above that.
+pub(super) fn rooted(path: &Path) -> io::Result<PathBuf> {
+    if path.as_os_str().len() > 4000 {
+        return Err(io::Error::other("a path exceeds 4000 bytes"));
+    }
+    let mut rooted = PathBuf::from("/");
+    for part in path.components() {
+        if let Component::Normal(name) = part {
+            rooted.push(name);
+        } else if part == Component::ParentDir && !rooted.pop() {
+            return Err(io::Error::other(format!("{path:?} leads out of the archive")));
+        }
+    }
+    Ok(rooted)
+}

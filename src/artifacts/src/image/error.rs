@@ -1,0 +1,33 @@
+//! Failures of importing or pulling an image.
+
+use crate::store::StoreError;
+
+/// Why an image is not in the content store.
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    /// It is no image, or none that builds can run in.
+    #[error("failed to read the image: {0}")]
+    Invalid(String),
+    /// The registry did not deliver it.
+    #[error("failed to pull the image: {0}")]
+    Registry(String),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("failed to finish reading the image: {0}")]
+    Interrupted(#[from] tokio::task::JoinError),
+}
+
+impl From<std::io::Error> for ImageError {
+    fn from(error: std::io::Error) -> Self {
+        invalid(error)
+    }
+}
+
+pub(super) fn invalid(why: impl ToString) -> ImageError {
+    ImageError::Invalid(printable(&why.to_string()))
+}
+
+/// Bounds a message that may quote an archive or a registry.
+pub(super) fn printable(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(600).collect()
+}

@@ -1,0 +1,209 @@
+//! Checks a layer, and applies it to the files of the layers below. Blocking. Knows nothing of how those are mounted.
+//!
+//! A layer is read twice. The first time finds its digest, its size and its whiteouts, before anything is written. Whiteouts go first,
+//! since they hide only what is below, wherever they stand in the tar.
+
+use std::{
+    collections::HashSet,
+    ffi::OsStr,
+    fs::{self, File, Permissions},
+    io::{self, Read},
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{PermissionsExt as _, lchown, symlink},
+    },
+    path::{Path, PathBuf},
+};
+
+use nix::{
+    fcntl::AT_FDCWD,
+    sys::{
+        stat::{UtimensatFlags, utimensat},
+        time::TimeSpec,
+    },
+};
+use tar::EntryType;
+
+use super::entries::{self, Entry, rooted};
+use crate::pieces::CONTENT_BYTES_MAX;
+use swell_model::digest::Digest;
+
+const WHITEOUT: &[u8] = b".wh.";
+/// The rest of the name of the whiteout that hides everything in its folder.
+const OPAQUE: &[u8] = b".wh..opq";
+
+/// Disk space that is counted for each file, folder and link beside its content.
+const INODE_BYTES: u64 = 4096;
+const INODES_MAX: u64 = 2_000_000;
+/// The most bytes of all paths of a layer, of which some are kept in memory.
+const PATH_BYTES_MAX: usize = 256 << 20;
+
+/// The owner of files whose own is not among the 65,536 ids of a container.
+const NOBODY: u32 = 65_534;
+
+/// A layer that was checked.
+#[derive(Debug, Default)]
+pub struct LayerPlan {
+    /// The most disk space that its entries take.
+    pub disk_bytes: u64,
+    whiteouts: Vec<PathBuf>,
+}
+
+impl LayerPlan {
+    /// Reads a layer to its end. Fails unless it is a tar with the digest `diff_id`, and within bounds.
+    pub fn read(layer: impl Read + 'static, diff_id: Digest) -> io::Result<Self> {
+        let (mut plan, mut previous, mut inodes, mut path_bytes) = (Self::default(), PathBuf::from("/"), 0, 0);
+        let found = entries::for_each(layer, |path, entry| {
+            // Folders on the way need no entries of their own.
+            let shared = path.iter().zip(previous.iter()).take_while(|(one, other)| one == other).count();
+            let new = (path.iter().count() - shared).max(1) as u64;
+            inodes += new;
+            path_bytes += path.as_os_str().len();
+            plan.disk_bytes = plan.disk_bytes.saturating_add(entry.size()).saturating_add(new * INODE_BYTES);
+            if plan.disk_bytes > CONTENT_BYTES_MAX || inodes > INODES_MAX || path_bytes > PATH_BYTES_MAX {
+                return Err(io::Error::other(format!("it unpacks to more than 64 GiB or {INODES_MAX} files")));
+            }
+            if let Some(name) = hidden_by(&path) {
+                if [&b""[..], b".", b".."].contains(&name) {
+                    return Err(io::Error::other(format!("the whiteout {path:?} names no file")));
+                }
+                plan.whiteouts.push(path.clone());
+            }
+            previous = path;
+            Ok(())
+        })?;
+        if found != diff_id {
+            return Err(io::Error::other(format!("its tar is {found}, but the image's configuration says {diff_id}")));
+        }
+        Ok(plan)
+    }
+
+    /// Applies the same layer to `/`, following links as the image's own programs would. So the root of this thread must be the
+    /// image's. Returns the disk space that it takes, and fails beyond `bytes_max`.
+    pub fn apply_to_root(self, layer: impl Read + 'static, bytes_max: u64) -> io::Result<u64> {
+        self.whiteouts.iter().try_for_each(|path| hide(path).map_err(at(path)))?;
+        let mut writer = Writer { disk_bytes: self.disk_bytes, bytes_max, written: HashSet::new(), folders: Vec::new() };
+        entries::for_each(layer, |path, entry| writer.write(&path, entry).map_err(at(&path)))?;
+        // Last, since each entry changes the time of its folder.
+        for (path, time) in writer.folders.iter().filter(|(path, _)| path.is_dir()) {
+            set_time(path, time).map_err(at(path))?;
+        }
+        Ok(writer.disk_bytes)
+    }
+}
+
+fn at(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{path:?}: {error}"))
+}
+
+fn hidden_by(path: &Path) -> Option<&[u8]> {
+    path.file_name()?.as_bytes().strip_prefix(WHITEOUT)
+}
+
+fn hide(whiteout: &Path) -> io::Result<()> {
+    // Not through a link: the layer may put a folder in its place, and means that one.
+    let folder = whiteout.parent().filter(|folder| folder.is_dir() && folder.canonicalize().is_ok_and(|real| real == *folder));
+    match folder.zip(hidden_by(whiteout)) {
+        Some((folder, name)) if name == OPAQUE => fs::read_dir(folder)?.try_for_each(|entry| remove(&entry?.path())),
+        Some((folder, name)) => remove(&folder.join(OsStr::from_bytes(name))),
+        None => Ok(()),
+    }
+}
+
+/// Removes whatever is at `path`. It moves no folder, which an overlay refuses for those of lower layers.
+fn remove(path: &Path) -> io::Result<()> {
+    let mut pending = vec![path.to_owned()];
+    while let Some(path) = pending.pop() {
+        match fs::remove_dir(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => fs::remove_file(&path)?,
+            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
+                let inside = fs::read_dir(&path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+                if inside.is_empty() {
+                    return Err(error);
+                }
+                pending.push(path);
+                pending.extend(inside);
+            }
+            removed => removed?,
+        }
+    }
+    Ok(())
+}
+
+struct Writer {
+    disk_bytes: u64,
+    bytes_max: u64,
+    /// Files that this layer has, by their paths without links.
+    written: HashSet<Digest>,
+    folders: Vec<(PathBuf, TimeSpec)>,
+}
+
+impl Writer {
+    fn write(&mut self, path: &Path, entry: &mut Entry<'_>) -> io::Result<()> {
+        let Some(parent) = path.parent().filter(|_| hidden_by(path).is_none()) else { return Ok(()) };
+        fs::create_dir_all(parent)?;
+        let kind = entry.header().entry_type();
+        if !(kind.is_dir() && path.symlink_metadata().is_ok_and(|found| found.is_dir())) {
+            remove(path)?;
+        }
+        let target = entry.link_name()?.unwrap_or_default().into_owned();
+        let time = TimeSpec::new(entry.header().mtime().unwrap_or(0).try_into().unwrap_or(0), 0);
+        match kind {
+            EntryType::Directory => {
+                fs::create_dir_all(path)?;
+                self.folders.push((path.to_owned(), time));
+            }
+            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+                io::copy(entry, &mut File::create_new(path)?)?;
+                self.note_written(path)?;
+            }
+            EntryType::Symlink => symlink(target, path)?,
+            EntryType::Link => return self.link(&rooted(&target)?, path),
+            // Devices and pipes: a container has its own /dev.
+            _ => return Ok(()),
+        }
+        set_attributes(path, entry)?;
+        set_time(path, &time)
+    }
+
+    /// Returns whether the file is new to this layer.
+    fn note_written(&mut self, file: &Path) -> io::Result<bool> {
+        Ok(self.written.insert(Digest::of(file.canonicalize()?.as_os_str().as_bytes())))
+    }
+
+    /// Makes a hard link. One to a file of a lower layer copies that.
+    fn link(&mut self, target: &Path, path: &Path) -> io::Result<()> {
+        let found = target.symlink_metadata()?;
+        if found.is_file() && self.note_written(target)? {
+            self.disk_bytes += found.len();
+        }
+        if self.disk_bytes > self.bytes_max {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        fs::hard_link(target, path)
+    }
+}
+
+/// Sets owner, mode and extended attributes, without those that give privileges or mean something to an overlay.
+fn set_attributes(path: &Path, entry: &mut Entry<'_>) -> io::Result<()> {
+    let header = entry.header();
+    let id = |id: io::Result<u64>| Some(u16::try_from(id.unwrap_or(0)).map_or(NOBODY, u32::from));
+    lchown(path, id(header.uid()), id(header.gid()))?;
+    if header.entry_type().is_symlink() {
+        return Ok(());
+    }
+    let allowed = if header.entry_type().is_dir() { 0o3777 } else { 0o777 };
+    fs::set_permissions(path, Permissions::from_mode(header.mode()? & allowed))?;
+    for extension in entry.pax_extensions()?.into_iter().flatten().flatten() {
+        let name = extension.key_bytes().strip_prefix(b"SCHILY.xattr.");
+        if let Some(name) = name.filter(|name| name.starts_with(b"user.") && !name.starts_with(b"user.overlay.")) {
+            xattr::set(path, OsStr::from_bytes(name), extension.value_bytes())?;
+        }
+    }
+    Ok(())
+}
+
+fn set_time(path: &Path, time: &TimeSpec) -> io::Result<()> {
+    Ok(utimensat(AT_FDCWD, path, time, time, UtimensatFlags::NoFollowSymlink)?)
+}

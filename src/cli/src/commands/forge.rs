@@ -1,0 +1,93 @@
+//! `swell forge`: the forges whose pushes pipelines follow.
+
+use clap::builder::PossibleValuesParser;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::LIST_MAX;
+use crate::{
+    context::Context,
+    failure::{Exit, Result},
+    output::table,
+};
+use swell_model::trigger::Provider;
+
+/// Subcommands of `swell forge`
+#[derive(Debug, clap::Subcommand)]
+pub enum ForgeCommand {
+    /// Registers a forge or replaces all of its settings; pipelines of its repositories then build every branch
+    Set(SetArgs),
+    /// Lists the registered forges
+    Ls,
+    /// Removes a forge, so that its pushes are followed no more
+    Rm {
+        /// Name of the forge
+        name: String,
+    },
+}
+
+/// `swell forge set NAME`
+#[derive(Debug, clap::Args, Serialize)]
+pub struct SetArgs {
+    /// Name of the forge
+    pub name: String,
+    /// Program that it runs
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(Provider::ALL.map(Provider::name)))]
+    pub provider: String,
+    /// Address of its front page, with which the sources of pipelines begin
+    #[arg(long, value_name = "URL")]
+    pub url: String,
+    /// Organization, group or project to which it is limited
+    #[arg(long, value_name = "NAME")]
+    pub owner: Option<String>,
+    /// Host in its addresses for ssh, unless that of --url
+    #[arg(long, value_name = "HOST")]
+    pub ssh_host: Option<String>,
+    /// Address of its API, unless the usual one
+    #[arg(long, value_name = "URL")]
+    pub api_url: Option<String>,
+    /// Name of the secret that signs its webhooks; without one it is only polled
+    #[arg(long, value_name = "NAME")]
+    pub hook_secret: Option<String>,
+    /// Name of the secret with a token, or USER:PASSWORD, that may write commit statuses
+    #[arg(long, value_name = "NAME")]
+    pub token_secret: Option<String>,
+}
+
+/// Runs `swell forge`.
+pub async fn run(context: &Context, command: ForgeCommand) -> Result<Exit> {
+    let client = context.client()?;
+    match command {
+        ForgeCommand::Set(args) => {
+            let forge = client.post(&["v1", "forges"], &json!(args)).await?;
+            context.output.result(&forge, || text(std::slice::from_ref(&forge)))?;
+            context.output.progress("its pipelines now build every branch that has their file, and deploy as that says");
+            if args.hook_secret.is_some() {
+                context.output.progress(format!(
+                    "let it send pushes and pull requests to {}/hooks/{}",
+                    client.addr(),
+                    args.provider
+                ));
+            }
+        }
+        ForgeCommand::Ls => {
+            let forges = client.list(&["v1", "forges"], &[], LIST_MAX).await?;
+            context.output.result(&json!({ "items": forges }), || text(&forges))?;
+        }
+        ForgeCommand::Rm { name } => {
+            client.change(&["v1", "forges", &name], &[], None).await?;
+            context.output.result(&json!({ "removed": name }), || format!("removed forge {name}\n"))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn text(forges: &[Value]) -> String {
+    let fields = ["name", "provider", "url", "owner", "hook_secret", "token_secret"];
+    let rows = forges.iter().map(|forge| fields.map(|field| forge[field].as_str().unwrap_or("-").to_owned()));
+    table(
+        ["FORGE", "PROVIDER", "URL", "OWNER", "HOOK SECRET", "TOKEN SECRET"],
+        rows,
+        "no forges; register one with `swell forge set`",
+    )
+}

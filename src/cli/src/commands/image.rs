@@ -1,0 +1,120 @@
+//! `swell image`: the OCI images in which builds run.
+
+use std::{fs::File, path::PathBuf};
+
+use serde_json::{Value, json};
+
+use super::artifact::{body_of, packed};
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Result, file_error},
+    human,
+    output::table,
+    views::{self, Image},
+};
+use swell_model::image::ImageName;
+
+/// The most images that are listed.
+const IMAGES_MAX: usize = 10_000;
+
+/// Subcommands of `swell image`
+#[derive(Debug, clap::Subcommand)]
+pub enum ImageCommand {
+    /// Uploads an image from a file
+    Import {
+        /// Tar of `docker save`, or an OCI layout as tar or folder; gzip and Zstandard are understood
+        file: PathBuf,
+        #[command(flatten)]
+        choice: ImageChoice,
+    },
+    /// Copies an image from a registry that the servers' files name
+    Pull {
+        /// Image in the registry, as HOST/REPOSITORY:TAG or HOST/REPOSITORY@DIGEST
+        reference: ImageName,
+        #[command(flatten)]
+        choice: ImageChoice,
+    },
+    /// Lists images by name
+    Ls,
+    /// Removes a name, and the image with its last one
+    Rm {
+        /// Name of the image, or its digest to remove all its names
+        image: ImageName,
+    },
+}
+
+/// Flags of `swell image import` and `swell image pull`
+#[derive(Debug, clap::Args)]
+pub struct ImageChoice {
+    /// Name for `image` in swell.toml; it moves from the image that has it [default: the image's own]
+    #[arg(long, value_name = "NAME")]
+    name: Option<ImageName>,
+    /// Kind of CPU of the runners, such as arm64 [default: that of the server]
+    #[arg(long, value_name = "ARCH")]
+    arch: Option<String>,
+}
+
+impl ImageChoice {
+    fn query(self) -> Vec<(&'static str, String)> {
+        self.name
+            .map(|name| ("image", name.to_string()))
+            .into_iter()
+            .chain(self.arch.map(|arch| ("architecture", arch)))
+            .collect()
+    }
+}
+
+/// Runs `swell image`.
+pub async fn run(context: &Context, command: ImageCommand) -> Result<Exit> {
+    let client = context.client()?;
+    match command {
+        ImageCommand::Import { file, choice } => {
+            let (archive, size) = archive(context, file).await?;
+            context.output.progress(format!("sending {}", human::bytes(size)));
+            let image = client.upload(&["v1", "images"], &choice.query(), || body_of(&archive)).await?;
+            show(context, &image, vec![views::read(&image)?])?;
+        }
+        ImageCommand::Pull { reference, choice } => {
+            context.output.progress(format!("pulling {reference}"));
+            // As an upload, which has no time limit.
+            let image = client.upload(&["v1", "image-pulls", reference.as_str()], &choice.query(), || Ok("".into())).await?;
+            show(context, &image, vec![views::read(&image)?])?;
+        }
+        ImageCommand::Ls => {
+            let items = client.list(&["v1", "images"], &[], IMAGES_MAX).await?;
+            show(context, &json!({ "items": items }), views::read_all(&items)?)?;
+        }
+        ImageCommand::Rm { image } => {
+            client.change(&["v1", "images", image.as_str()], &[], None).await?;
+            context.output.result(&json!({ "removed": image }), || format!("removed image {image}\n"))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// Opens a file, or packs a folder. Returns its size in bytes too.
+async fn archive(context: &Context, path: PathBuf) -> Result<(File, u64)> {
+    let found = path.metadata().map_err(|error| file_error("read", &path, &error))?;
+    if found.is_file() {
+        return Ok((File::open(&path).map_err(|error| file_error("read", &path, &error))?, found.len()));
+    }
+    if !path.join("index.json").is_file() {
+        let detail = format!("`{}` is neither a file nor the folder of an OCI layout", path.display());
+        return Err(Failure::usage(detail).hint("write the image to a file, as with `docker save -o FILE IMAGE`"));
+    }
+    let pack = context.hooks.pack;
+    let done = tokio::task::spawn_blocking(move || packed(pack, &path, "", 0)).await;
+    done.map_err(|error| Failure::new(Exit::Failed, "pack", error.to_string()))?
+}
+
+fn show(context: &Context, value: &Value, mut images: Vec<Image>) -> Result<()> {
+    images.sort_by(|one, other| one.names.cmp(&other.names));
+    let row = |image: Image| {
+        let imported = human::ago(image.imported_at, context.now_ms());
+        [image.names.join(", "), image.architecture, human::bytes(image.size_bytes), imported, image.digest]
+    };
+    let header = ["NAMES", "ARCH", "SIZE", "IMPORTED", "DIGEST"];
+    context
+        .output
+        .result(value, || table(header, images.into_iter().map(row), "no images; add one with `swell image import FILE`"))
+}

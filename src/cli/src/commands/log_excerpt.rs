@@ -1,0 +1,71 @@
+//! `swell logs --errors` and `--search`: the lines of a build's log that the server picks.
+
+use serde::Deserialize;
+
+use crate::{
+    client::Client,
+    context::Context,
+    failure::{Exit, Result},
+    human,
+    output::Tone,
+    views,
+};
+
+/// The flags of `swell logs` that ask for an excerpt.
+#[derive(Debug, clap::Args)]
+pub struct ExcerptArgs {
+    /// Fold a build's log: print only the lines around errors, and its end
+    #[arg(long, group = "excerpt", conflicts_with_all = ["follow", "tail"])]
+    pub errors: bool,
+    /// Print only the lines of a build's log that contain this text, in upper or lower case
+    #[arg(long, value_name = "TEXT", group = "excerpt", conflicts_with_all = ["follow", "tail"])]
+    pub search: Option<String>,
+    /// Lines to print before and after each match [default: 5 with --errors, 0 with --search]
+    #[arg(long, short = 'C', value_name = "N", requires = "excerpt")]
+    pub context: Option<u32>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Excerpt {
+    lines: Vec<Line>,
+    line_count: u64,
+    match_count: u64,
+    complete: bool,
+}
+
+#[derive(Deserialize)]
+struct Line {
+    number: u64,
+    text: String,
+    matches: bool,
+}
+
+/// Prints the excerpt with line numbers, as grep does.
+pub async fn print(context: &Context, client: &Client, id: &str, attempt: Option<u32>, args: ExcerptArgs) -> Result<Exit> {
+    let mut query = Vec::from_iter(args.search.map(|text| ("search", text)));
+    query.extend(attempt.map(|number| ("attempt", number.to_string())));
+    query.extend(args.context.map(|lines| ("context", lines.to_string())));
+    let value = client.get(&["v1", "builds", id, "log", "excerpt"], &query).await?;
+    let Excerpt { lines, line_count, match_count, complete } = views::read(&value)?;
+    let (output, shows_folds) = (&context.output, args.errors || args.context.is_some());
+    output.result(&value, || {
+        let (mut out, mut last) = (String::new(), 0);
+        for Line { number, text, matches } in &lines {
+            let folded = number.saturating_sub(std::mem::replace(&mut last, *number) + 1);
+            if shows_folds && folded > 0 {
+                out += &(output.paint(Tone::Faint, &format!("({} folded)", human::count(folded, "line"))) + "\n");
+            }
+            let (tone, sign) = if *matches { (Tone::Bad, ':') } else { (Tone::Faint, '-') };
+            out += &format!("{} {}\n", output.paint(tone, &format!("{number}{sign}")), human::printable(text).replace('\n', " "));
+        }
+        out
+    })?;
+    if !output.json {
+        let shown = lines.iter().filter(|line| line.matches).count() as u64;
+        let shown = if shown < match_count { format!(", {shown} shown") } else { String::new() };
+        let rest = if complete { "" } else { "; the log goes on after them" };
+        output.progress(format!("{match_count} of {} matched{shown}{rest}", human::count(line_count, "line")));
+    }
+    Ok(Exit::Done)
+}

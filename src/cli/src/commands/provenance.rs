@@ -1,0 +1,141 @@
+//! `swell artifact pull`, `key` and `verify`: takes an artifact out of the cluster with its provenance, and checks both anywhere.
+
+use std::{
+    fs::File,
+    io::Read as _,
+    path::{Path, PathBuf},
+};
+
+use reqwest::header::HeaderMap;
+use serde_json::{Value, json};
+
+use crate::{
+    context::Context,
+    failure::{Exit, Failure, Result, file_error},
+    human,
+    new_file::NewFile,
+    output::info,
+    views,
+};
+use swell_model::{build::provenance::Expected, digest::Digest};
+use swell_security::{
+    bundle::digest_of_file,
+    provenance::{ENVELOPE_BYTES_MAX, open_envelope},
+};
+
+/// The ending that in-toto adds to a file's name for its attestations.
+const EXTENSION: &str = "intoto.jsonl";
+
+/// `swell artifact verify FILE`
+#[derive(Debug, clap::Args)]
+pub struct VerifyArgs {
+    /// Archive that `swell artifact pull` wrote
+    file: PathBuf,
+    /// Public key of the cluster, as `swell artifact key` prints it
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
+    /// Signed provenance of the archive [default: FILE.intoto.jsonl]
+    #[arg(long, value_name = "FILE")]
+    provenance: Option<PathBuf>,
+    /// Pipeline that must have built it
+    #[arg(long, value_name = "NAME")]
+    pipeline: Option<String>,
+    /// Commit that it must be built from, in full
+    #[arg(long, value_name = "SHA")]
+    commit: Option<String>,
+    /// Bill of materials that the same build must have made
+    #[arg(long, value_name = "FILE")]
+    sbom: Option<PathBuf>,
+}
+
+/// Runs `swell artifact key`.
+pub async fn key(context: &Context) -> Result<Exit> {
+    let value = context.client()?.get(&["v1", "cluster", "signing-key"], &[]).await?;
+    let pem: String = views::read(&value["public_key"])?;
+    context.output.result(&value, || pem)?;
+    Ok(Exit::Done)
+}
+
+/// Runs `swell artifact pull`.
+pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit> {
+    let (client, beside) = (context.client()?, file.with_added_extension(EXTENSION));
+    let (mut archive, mut provenance) = (NewFile::create(file)?, NewFile::create(&beside)?);
+    let views::Release { artifact, .. } = views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
+    let size = archive
+        .receive(client.stream(&["v1", "artifacts", &artifact, "content"], &[], HeaderMap::new()).await?, "artifact")
+        .await?;
+    let written = match client.get(&["v1", "releases", release, "provenance"], &[]).await {
+        Err(failure) if failure.code() == "no_provenance" => {
+            context.output.progress(failure.detail());
+            None
+        }
+        envelope => {
+            provenance.write(format!("{}\n", envelope?).as_bytes())?;
+            provenance.finish()?;
+            Some(beside.display().to_string())
+        }
+    };
+    archive.finish()?;
+    context.output.result(&json!({ "file": file.to_string_lossy(), "digest": artifact, "provenance": written }), || {
+        info([("artifact", format!("{} ({})", file.display(), human::bytes(size))), ("provenance", written.unwrap_or_default())])
+    })?;
+    Ok(Exit::Done)
+}
+
+/// Runs `swell artifact verify`, which asks no server.
+pub async fn verify(context: &Context, args: VerifyArgs) -> Result<Exit> {
+    let statement = tokio::task::spawn_blocking(move || checked_statement(args)).await.map_err(not_verified)??;
+    if statement["predicate"]["runDetails"]["builder"]["id"].as_str().is_some_and(|id| id.ends_with(":unisolated")) {
+        context
+            .output
+            .error_line("warning: the build was NOT ISOLATED, so other builds of its runner may have changed the artifact");
+    }
+    context.output.result(&json!({ "verified": true, "statement": statement }), || describe(&statement))?;
+    Ok(Exit::Done)
+}
+
+fn checked_statement(VerifyArgs { file, key, provenance, pipeline, commit, sbom }: VerifyArgs) -> Result<Value> {
+    let envelope = read_small(&provenance.unwrap_or_else(|| file.with_added_extension(EXTENSION)))?;
+    let statement = open_envelope(&envelope, &read_small(&key)?).map_err(not_verified)?;
+    let statement: Value = serde_json::from_slice(&statement).map_err(not_verified)?;
+    let expected = Expected { artifact: hash(&file)?, sbom: sbom.as_deref().map(hash).transpose()?, pipeline, commit };
+    expected.check(&statement).map_err(not_verified)?;
+    Ok(statement)
+}
+
+fn describe(statement: &Value) -> String {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let (definition, run) = (&statement["predicate"]["buildDefinition"], &statement["predicate"]["runDetails"]);
+    let (asked, internal) = (&definition["externalParameters"], &definition["internalParameters"]);
+    let ledger = internal["findings"]["egress"]["entries"].as_array().into_iter().flatten();
+    let reached =
+        ledger.filter(|entry| entry["outcome"] == "reached").map(|entry| format!("{}:{}", text(&entry["host"]), entry["port"]));
+    let details = info([
+        ("artifact", format!("sha256:{}", text(&statement["subject"][0]["digest"]["sha256"]))),
+        ("pipeline", text(&asked["pipeline"])),
+        ("repository", text(&asked["repository"])),
+        ("commit", text(&asked["commit"])),
+        ("attempt", format!("{} on {}", text(&run["metadata"]["invocationId"]), text(&internal["runner"]))),
+        ("finished", text(&run["metadata"]["finishedOn"])),
+        ("builder", text(&run["builder"]["id"])),
+        ("image", internal["findings"]["image"].as_str().unwrap_or("host").to_owned()),
+        ("reached", reached.collect::<Vec<_>>().join(", ")),
+        ("sbom", text(&internal["findings"]["sbom"])),
+    ]);
+    format!("{details}the cluster of this key built the artifact\n")
+}
+
+fn hash(path: &Path) -> Result<Digest> {
+    digest_of_file(path).map_err(|error| file_error("read", path, &error))
+}
+
+fn read_small(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(ENVELOPE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map(|_| bytes).map_err(|error| file_error("read", path, &error))
+}
+
+fn not_verified(why: impl std::fmt::Display) -> Failure {
+    Failure::new(Exit::Failed, "not_verified", format!("failed to verify the artifact: {why}"))
+        .hint("do not use it; `swell artifact pull` fetches it again, and `swell artifact key` prints the cluster's key")
+}

@@ -1,0 +1,57 @@
+//! The flags of `swell pipeline edit` that say when and where builds run.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::body;
+use crate::{context::Context, flag_values::key_value, human, views::Scheduling};
+
+/// The order, runners and times of builds; what is not named stays as it is.
+#[derive(Debug, clap::Args)]
+pub struct SchedulingArgs {
+    /// Branches that are built before all others, such as 'hotfix/*,release'; without a value, none
+    #[arg(long, group = "edits", value_name = "BRANCHES", num_args = 0..=1, value_delimiter = ',')]
+    pub hotfix: Option<Vec<String>>,
+    /// Branches that are built after all others, until they have waited for 10 minutes; without a value, none
+    #[arg(long, group = "edits", value_name = "BRANCHES", num_args = 0..=1, value_delimiter = ',')]
+    pub background: Option<Vec<String>>,
+    /// Labels that a runner must have, such as arch=aarch64,pool=large; without a value, none
+    #[arg(long, group = "edits", value_name = "LABELS", num_args = 0..=1, value_delimiter = ',', value_parser = key_value)]
+    pub runner_labels: Option<Vec<(String, String)>>,
+    /// Times at which to build without a push, such as '30 2 * * MON-FRI' or @daily; without a value, never
+    #[arg(long, group = "edits", value_name = "EXPRESSION", num_args = 0..=1, default_missing_value = "")]
+    pub cron: Option<String>,
+    /// Time zone of --cron, such as Europe/Berlin [default: UTC]
+    #[arg(long, requires = "cron", value_name = "ZONE")]
+    pub cron_zone: Option<String>,
+    /// Branch or tag that --cron builds [default: the default branch]
+    #[arg(long, requires = "cron", value_name = "REF")]
+    pub cron_ref: Option<String>,
+}
+
+impl SchedulingArgs {
+    /// Their part of the request. None without any of them.
+    pub fn request(self) -> Option<Value> {
+        let cron =
+            |expression: String| json!({ "expression": expression, "time_zone": self.cron_zone, "git_ref": self.cron_ref });
+        let request = body([
+            ("hotfix", self.hotfix.map(Into::into)),
+            ("background", self.background.map(Into::into)),
+            ("runner_labels", self.runner_labels.map(|labels| json!(BTreeMap::from_iter(labels)))),
+            ("cron", self.cron.map(cron)),
+        ]);
+        (request != json!({})).then_some(request)
+    }
+}
+
+/// The scheduled builds of a pipeline in a line; empty if it has none.
+pub fn cron_text(context: &Context, scheduling: &Scheduling) -> String {
+    let Some(cron) = &scheduling.cron else { return String::new() };
+    let next = match scheduling.next_scheduled_at {
+        Some(at) if at >= context.now_ms() => format!("next in {}", human::duration(at - context.now_ms())),
+        Some(at) => format!("was due {}; check that the ref exists, and the leader's log", human::ago(at, context.now_ms())),
+        None => "this server does not know the time zone; install tzdata".to_owned(),
+    };
+    format!("{} at {} ({}); {next}", cron.git_ref.as_deref().unwrap_or("the default branch"), cron.expression, cron.time_zone)
+}

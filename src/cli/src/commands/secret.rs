@@ -1,0 +1,322 @@
+//! `swell secret`: secrets for builds, services and logins. A value is never an argument, which other users and the shell's history see.
+
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io::{self, IsTerminal as _, Read},
+    path::{Path, PathBuf},
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+
+use super::LIST_MAX;
+use crate::{
+    client::Client,
+    context::Context,
+    failure::{Exit, Failure, Result, file_error},
+    follow::{FollowArgs, FollowedResource, ResourceKind, follow},
+    human,
+    output::table,
+    views::{self, Secret},
+};
+use swell_model::secret::VALUE_BYTES_MAX;
+
+/// Subcommands of `swell secret`
+#[derive(Debug, clap::Subcommand)]
+pub enum SecretCommand {
+    /// Sets a value, from standard input or a file, and what may use it
+    Set {
+        #[command(flatten)]
+        value: ValueArgs,
+        #[command(flatten)]
+        scope: ScopeArgs,
+    },
+    /// Lists secrets, without their values
+    Ls {
+        /// Number of secrets to list
+        #[arg(long, short = 'n', default_value_t = LIST_MAX, value_name = "N")]
+        limit: usize,
+    },
+    /// Prints a value, and records who asked
+    Reveal {
+        /// Name of the secret
+        name: String,
+        /// Number of the version [default: the current one]
+        #[arg(value_name = "VERSION")]
+        number: Option<u32>,
+        /// Print the current value for this environment
+        #[arg(long, short = 'e', value_name = "NAME", conflicts_with = "number")]
+        env: Option<String>,
+        /// Reason, recorded in the event log
+        #[arg(long, value_name = "TEXT")]
+        why: Option<String>,
+    },
+    /// Lists the versions of a secret and the releases that run with them
+    History {
+        /// Name of the secret
+        name: String,
+    },
+    /// Sets a new value and rolls it out, as a new release wherever an older one runs
+    Rotate {
+        #[command(flatten)]
+        value: ValueArgs,
+        #[command(flatten)]
+        follow: FollowArgs,
+    },
+    /// Destroys a former version, so that not even a rollback brings it back
+    Revoke {
+        /// Name of the secret
+        name: String,
+        /// Number of the version
+        #[arg(value_name = "VERSION")]
+        number: u32,
+        /// Reason, recorded in the event log
+        #[arg(long, value_name = "TEXT")]
+        why: Option<String>,
+    },
+    /// Destroys all versions of a secret
+    Rm {
+        /// Name of the secret
+        name: String,
+        /// Remove only the value of this environment
+        #[arg(long, short = 'e', value_name = "NAME")]
+        env: Option<String>,
+        /// Remove it although releases run with it
+        #[arg(long)]
+        force: bool,
+        /// Confirm that the values are lost for good
+        #[arg(long, short = 'y')]
+        yes: bool,
+    },
+}
+
+/// A secret and the source of its value.
+#[derive(Debug, clap::Args)]
+pub struct ValueArgs {
+    /// Name of the secret
+    pub name: String,
+    /// Environment whose services get this value in the place of the general one
+    #[arg(long, short = 'e', value_name = "NAME")]
+    pub env: Option<String>,
+    /// File with the value; a single line loses its line ending [default: standard input]
+    #[arg(long, value_name = "FILE", group = "source")]
+    pub file: Option<PathBuf>,
+    /// Refer to the present version of a field in Vault, such as secret/data/shop#password
+    #[arg(long, value_name = "PATH#FIELD", group = "source")]
+    pub vault: Option<String>,
+    /// Keep the current value
+    #[arg(long, group = "source")]
+    pub keep_value: bool,
+    /// Reason, recorded in the event log
+    #[arg(long, value_name = "TEXT")]
+    pub why: Option<String>,
+}
+
+/// The allowed uses of a value.
+#[derive(Debug, clap::Args)]
+pub struct ScopeArgs {
+    /// Pipeline that may use it; repeat it for each. Replaces all uses that were allowed before
+    #[arg(long = "pipeline", value_name = "NAME")]
+    pub pipelines: Vec<String>,
+    /// Allow it for their builds
+    #[arg(long, requires = "pipelines")]
+    pub builds: bool,
+    /// Allow it for their services; --env implies this
+    #[arg(long, requires = "pipelines")]
+    pub services: bool,
+    /// Allow it for checking their webhooks
+    #[arg(long, requires = "pipelines")]
+    pub webhooks: bool,
+    /// Allow it for logging in at this host; repeat it for each
+    #[arg(long = "host", value_name = "HOST[:PORT]", requires = "pipelines")]
+    pub hosts: Vec<String>,
+    /// Branch that builds and services must be from, such as main, release/* or refs/tags/v*; repeat it for each [default: any]
+    #[arg(long = "branch", value_name = "PATTERN", requires = "pipelines")]
+    pub branches: Vec<String>,
+}
+
+/// Runs `swell secret`.
+pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
+    let (client, output) = (context.client()?, &context.output);
+    match command {
+        SecretCommand::Set { value, scope: ScopeArgs { pipelines, builds, services, webhooks, hosts, branches } } => {
+            let scope = json!({
+                "pipelines": pipelines, "builds": builds, "services": services || value.env.is_some(), "webhooks": webhooks,
+                "hosts": hosts, "branches": branches,
+            });
+            let answer = set(&client, &value, (!pipelines.is_empty()).then_some(scope)).await?;
+            show(context, &answer, |secret| overview(context, std::slice::from_ref(secret)))?;
+        }
+        SecretCommand::Ls { limit } => {
+            let items = client.list(&["v1", "secrets"], &[], limit).await?;
+            let secrets: Vec<Secret> = views::read_all(&items)?;
+            output.result(&json!({ "items": items }), || overview(context, &secrets))?;
+        }
+        SecretCommand::Reveal { name, number, env, why } => {
+            let request = json!({ "version": number, "environment": env, "why": why });
+            let answer = client.post(&["v1", "secrets", &name, "reveal"], &request).await?;
+            let bytes = STANDARD.decode(views::read::<String>(&answer["value_base64"])?).map_err(io::Error::other)?;
+            output.bytes(&answer, &bytes)?;
+        }
+        SecretCommand::History { name } => {
+            show(context, &client.get(&["v1", "secrets", &name], &[]).await?, |secret| history(context, secret))?;
+            output.progress(format!("`swell audit --subject secret/{name}` lists who read it"));
+        }
+        SecretCommand::Rotate { value, follow } => return rotate(context, &client, &value, &follow).await,
+        SecretCommand::Revoke { name, number, why } => {
+            let answer = client.post(&["v1", "secrets", &name, "revoke"], &json!({ "version": number, "why": why })).await?;
+            show(context, &answer, |secret| history(context, secret))?;
+        }
+        SecretCommand::Rm { name, env, force, yes } => {
+            let what = env.as_ref().map_or_else(|| format!("secret {name}"), |env| format!("secret {name} in {env}"));
+            if !yes {
+                return Err(Failure::usage(format!("this destroys every version of {what}")).hint("confirm it with --yes"));
+            }
+            let query: Vec<_> = env.map(|env| ("environment", env)).into_iter().chain([("force", force.to_string())]).collect();
+            client.change(&["v1", "secrets", &name], &query, None).await?;
+            output.result(&json!({ "name": name, "removed": true }), || format!("removed {what}\n"))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn set(client: &Client, args: &ValueArgs, scope: Option<Value>) -> Result<Value> {
+    let is_given = !args.keep_value && args.vault.is_none();
+    let value = if is_given { Some(STANDARD.encode(read_value(args.file.as_deref())?)) } else { None };
+    let request = json!({
+        "name": args.name, "environment": args.env, "value_base64": value, "vault": args.vault, "scope": scope, "why": args.why,
+    });
+    client.post(&["v1", "secrets"], &request).await
+}
+
+fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
+    let hint = "pipe it in, or give --file, --vault or --keep-value";
+    let failed = |error: io::Error| file_error("read", file.unwrap_or(Path::new("standard input")), &error);
+    let source: Box<dyn Read> = match file {
+        Some(file) => Box::new(File::open(file).map_err(failed)?),
+        None if io::stdin().is_terminal() => return Err(Failure::usage("a value that is typed would be shown").hint(hint)),
+        None => Box::new(io::stdin()),
+    };
+    let mut bytes = Vec::new();
+    // Enough for the server to refuse one that is too long.
+    source.take(2 * VALUE_BYTES_MAX as u64).read_to_end(&mut bytes).map_err(failed)?;
+    let value = without_line_ending(&bytes);
+    if value.is_empty() && file.is_none() {
+        return Err(Failure::usage("standard input has no value").hint(hint));
+    }
+    Ok(value.to_vec())
+}
+
+/// Drops what `echo` and editors add to one line. Keys of several lines need theirs.
+fn without_line_ending(bytes: &[u8]) -> &[u8] {
+    let mut lines = std::str::from_utf8(bytes).unwrap_or_default().lines();
+    lines.next().filter(|_| lines.next().is_none()).map_or(bytes, str::as_bytes)
+}
+
+/// Rolls out one deployment after the other, and stops at the first that fails: the value may be wrong.
+async fn rotate(context: &Context, client: &Client, args: &ValueArgs, following: &FollowArgs) -> Result<Exit> {
+    // A mistyped name, or a forgotten environment, must not make a new value that nothing uses.
+    let mut answer = client.get(&["v1", "secrets", &args.name], &[]).await?;
+    if !args.keep_value {
+        if args.env.is_none() && views::read::<Secret>(&answer)?.entries.iter().all(|entry| entry.environment.is_some()) {
+            return Err(
+                Failure::usage(format!("secret {} has a value for each environment", args.name)).hint("name one with --env")
+            );
+        }
+        answer = set(client, args, None).await?;
+    }
+    let secret: Secret = views::read(&answer)?;
+    let has_own = |environment: &str| secret.entries.iter().any(|entry| entry.environment.as_deref() == Some(environment));
+    let is_meant =
+        |environment: &str| args.env.as_deref().map_or(args.keep_value || !has_own(environment), |env| env == environment);
+    let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {}", args.name));
+    let (mut rollouts, mut text, mut exit) = (Vec::new(), String::new(), Exit::Done);
+    for (pipeline, environment) in outdated(&secret).into_iter().filter(|(_, environment)| is_meant(environment)) {
+        let request = json!({ "pipeline": pipeline, "environment": environment, "why": why });
+        let started = client.post(&["v1", "reconfigurations"], &request).await;
+        let mut rollout = started.inspect_err(|_| context.output.progress(how_to_roll_out(&secret)))?;
+        if !following.detach {
+            let followed = follow(context, client, ResourceKind::Rollout, rollout, following.timeout, false).await?;
+            (rollout, exit) = (followed.value, followed.exit);
+        }
+        text += &(FollowedResource::read(ResourceKind::Rollout, &rollout)?.sentence() + "\n");
+        rollouts.push(rollout);
+        if exit != Exit::Done {
+            context
+                .output
+                .progress("the new value stays the current one, which the next release gets; if it is wrong, set another");
+            break;
+        }
+    }
+    let text = if rollouts.is_empty() { format!("no release runs with an older version of {}\n", args.name) } else { text };
+    context.output.result(&json!({ "secret": answer, "rollouts": rollouts }), || text)?;
+    Ok(exit)
+}
+
+/// The pipelines and environments that run with an older version.
+fn outdated(secret: &Secret) -> BTreeSet<(&str, &str)> {
+    let usages = secret.usages.iter().flatten().filter(|usage| usage.outdated);
+    usages.map(|usage| (usage.pipeline.as_str(), usage.environment.as_str())).collect()
+}
+
+fn how_to_roll_out(secret: &Secret) -> String {
+    format!(
+        "releases still run with an older version; `swell secret rotate {} --keep-value` rolls the current one out",
+        secret.name
+    )
+}
+
+fn show(context: &Context, answer: &Value, text: impl FnOnce(&Secret) -> String) -> Result<()> {
+    let secret: Secret = views::read(answer)?;
+    context.output.result(answer, || text(&secret))?;
+    if !outdated(&secret).is_empty() {
+        context.output.progress(how_to_roll_out(&secret));
+    }
+    Ok(())
+}
+
+fn overview(context: &Context, secrets: &[Secret]) -> String {
+    let entries = secrets.iter().flat_map(|secret| secret.entries.iter().map(move |entry| (secret, entry)));
+    let rows = entries.filter_map(|(secret, entry)| {
+        let (current, environment) = (entry.versions.first()?, entry.environment.clone().unwrap_or_else(|| "-".to_owned()));
+        let age = human::ago(current.created_at, context.now_ms());
+        Some([secret.name.clone(), environment, current.number.to_string(), age, entry.scope.to_string()])
+    });
+    table(["NAME", "ENVIRONMENT", "VERSION", "SET", "FOR"], rows, "no secrets; `swell secret set` makes one")
+}
+
+fn history(context: &Context, secret: &Secret) -> String {
+    let mut rows = Vec::new();
+    for entry in &secret.entries {
+        for (place, version) in entry.versions.iter().enumerate() {
+            let state = match (place, version.revoked_at) {
+                (0, _) => "current",
+                (_, None) => "former",
+                (_, Some(_)) => "revoked",
+            };
+            let usages = secret.usages.iter().flatten().filter(|usage| usage.version == version.number);
+            rows.push([
+                version.number.to_string(),
+                entry.environment.clone().unwrap_or_else(|| "-".to_owned()),
+                state.to_owned(),
+                human::date_time(version.created_at, &context.zone),
+                version.by.clone(),
+                version.vault.clone().unwrap_or_else(|| "cluster".to_owned()),
+                usages.map(|usage| format!("{} in {}", usage.release, usage.environment)).collect::<Vec<_>>().join(", "),
+            ]);
+        }
+    }
+    table(["VERSION", "ENVIRONMENT", "STATE", "SET", "BY", "KEPT IN", "PINNED BY"], rows, "no versions")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_line_of_text_loses_its_ending() {
+        assert!([&b"a "[..], b"a \n", b"a \r\n"].iter().all(|line| without_line_ending(line) == b"a "));
+        assert!([&b"a\nb\n"[..], b"a\n\n", b"\xff\n", b""].iter().all(|other| without_line_ending(other) == *other));
+    }
+}

@@ -1,0 +1,77 @@
+//! `swell trigger`: how a pipeline follows a repository elsewhere.
+
+use serde_json::{Value, json};
+
+use crate::{
+    context::Context,
+    failure::{Exit, Result},
+    follow::short_ref,
+    human,
+    output::info,
+};
+use swell_model::units::Millis;
+
+/// Subcommands of `swell trigger`
+#[derive(Debug, clap::Subcommand)]
+pub enum TriggerCommand {
+    /// Replaces all settings of a pipeline's trigger; without any, only a registered forge makes it build pushes
+    Set {
+        /// Name of the pipeline
+        pipeline: String,
+        /// Time between two comparisons with the repository, from 5s to 1d; 10m unless set
+        #[arg(long, value_name = "TIME")]
+        poll: Option<Millis>,
+        /// Name of the secret that signs webhooks to /hooks/PROVIDER/PIPELINE
+        #[arg(long, value_name = "NAME")]
+        hook_secret: Option<String>,
+        /// Build pull requests of forks, without secrets, cache writes or release; takes an admin
+        #[arg(long)]
+        forks: bool,
+    },
+    /// Shows the trigger of a pipeline, and why it fails if it does
+    Show {
+        /// Name of the pipeline
+        pipeline: String,
+    },
+}
+
+/// Runs `swell trigger`.
+pub async fn run(context: &Context, command: TriggerCommand) -> Result<Exit> {
+    let (TriggerCommand::Set { pipeline, .. } | TriggerCommand::Show { pipeline }) = &command;
+    let (client, path) = (context.client()?, ["v1", "pipelines", pipeline.as_str(), "trigger"]);
+    let trigger = match &command {
+        TriggerCommand::Set { poll, hook_secret, forks, .. } => {
+            client.post(&path, &json!({ "poll": poll, "hook_secret": hook_secret, "forks": forks })).await?
+        }
+        TriggerCommand::Show { .. } => client.get(&path, &[]).await?,
+    };
+    context.output.result(&trigger, || text(context, client.addr(), pipeline, &trigger))?;
+    Ok(Exit::Done)
+}
+
+fn text(context: &Context, server: &str, pipeline: &str, trigger: &Value) -> String {
+    let poll = match trigger["poll_ms"].as_u64() {
+        Some(poll) => poll,
+        None if trigger["builds_pushes"] == true => return format!("{pipeline} builds every push to its hosted repository\n"),
+        None => {
+            return format!("{pipeline} builds no pushes; run `swell trigger set {pipeline} --poll 1m`, or `swell forge set`\n");
+        }
+    };
+    let field = |name: &str| trigger[name].as_str().unwrap_or_default().to_owned();
+    let hook =
+        trigger["hook_secret"].as_str().map(|secret| format!("{server}/hooks/PROVIDER/{pipeline}, with the secret {secret}"));
+    info([
+        ("pipeline", pipeline.to_owned()),
+        ("forge", field("forge")),
+        ("own hook", hook.unwrap_or_default()),
+        ("polls every", human::setting(poll)),
+        ("forks", if trigger["forks"] == true { "built" } else { "not built" }.to_owned()),
+        ("default branch", short_ref(&field("default_ref")).to_owned()),
+        (
+            "last delivery",
+            trigger["delivered_at"].as_u64().map_or_else(|| "none".to_owned(), |at| human::ago(at, context.now_ms())),
+        ),
+        ("polling fails", field("poll_failure")),
+        ("statuses fail", field("status_failure")),
+    ])
+}

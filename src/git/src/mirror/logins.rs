@@ -1,0 +1,34 @@
+//! The mirrors as one pipeline sees them: with its deploy keys and tokens. Knows nothing of how secrets are kept.
+
+use std::sync::Arc;
+
+use super::Mirrors;
+use crate::error::GitError;
+use swell_model::{
+    interfaces::SecretSource,
+    pipeline::{OpenLogins, Pipeline},
+};
+
+impl Mirrors {
+    /// Lets [`Self::for_pipeline`] open secrets, on a server.
+    pub fn with_secrets(self, secrets: Arc<dyn SecretSource>) -> Self {
+        Self { secrets: Some(secrets), ..self }
+    }
+
+    /// The same mirrors with the login for the source of `pipeline`, as its secret is now. Errors: `Login`.
+    pub async fn for_pipeline(&self, pipeline: &Pipeline) -> Result<Self, GitError> {
+        let (Some(login), Some(secrets)) = (pipeline.source_login(), &self.secrets) else { return Ok(self.clone()) };
+        let value = secrets.open(&login.secret, login.purpose(&pipeline.name)).await;
+        self.with_logins(vec![(login.clone(), value.map_err(|error| GitError::Login(Box::new(error)))?)])
+    }
+
+    /// The same mirrors with `logins`, which come before the operator's credentials. Errors: `Address`.
+    pub fn with_logins(&self, logins: OpenLogins) -> Result<Self, GitError> {
+        Ok(Self { sources: Arc::new(self.sources.with_logins(logins)?), ..self.clone() })
+    }
+
+    /// The same mirrors without any login or credential.
+    pub fn anonymous(&self) -> Self {
+        Self { sources: Arc::new(self.sources.anonymous()), ..self.clone() }
+    }
+}

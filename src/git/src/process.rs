@@ -1,0 +1,157 @@
+//! A command's processes from their start to their end, of which none is left behind. Knows nothing of git.
+
+use std::{
+    io,
+    os::{
+        fd::{FromRawFd as _, OwnedFd, RawFd},
+        unix::process::ExitStatusExt as _,
+    },
+    process::{Command, ExitStatus},
+    thread,
+    time::Duration,
+};
+
+use nix::{
+    errno::Errno,
+    libc,
+    sys::{
+        signal::{Signal, killpg},
+        wait::waitpid,
+    },
+    unistd::Pid,
+};
+use tokio::{
+    io::unix::AsyncFd,
+    net::unix::pipe::{Receiver, Sender},
+};
+
+use crate::{
+    error::GitError,
+    vfork::{self, BeforeExec},
+};
+
+/// Time for a command to remove its locks after it was asked to end.
+pub(crate) const GRACE: Duration = Duration::from_secs(5);
+
+/// A command that is ready to start.
+pub struct Prepared {
+    /// Only its program's path, its arguments and the variables that were set on it count.
+    pub command: Command,
+    /// Its descriptors 0 to 3. A standard stream that is not given is a pipe.
+    pub files: [Option<OwnedFd>; 4],
+    pub(crate) confine: Option<BeforeExec>,
+}
+
+/// A running command. The pipe of a stream that was given as a file is closed at its other end.
+pub struct Child {
+    pub group: ProcessGroup,
+    pub stdin: Sender,
+    pub stdout: Receiver,
+    pub stderr: Receiver,
+}
+
+impl From<Command> for Prepared {
+    fn from(command: Command) -> Self {
+        Self { command, files: Default::default(), confine: None }
+    }
+}
+
+impl Prepared {
+    /// Starts it and closes this process's copies of its files. On a blocking thread: confining takes a millisecond or more.
+    pub async fn spawn(self) -> Result<Child, GitError> {
+        tokio::task::spawn_blocking(|| self.start()).await.map_err(io::Error::other).flatten().map_err(GitError::Start)
+    }
+
+    fn start(self) -> io::Result<Child> {
+        let ((input, stdin), (stdout, output), (stderr, errors)) = (io::pipe()?, io::pipe()?, io::pipe()?);
+        let pipes = [Some(input.into()), Some(output.into()), Some(errors.into()), None];
+        let files: Vec<OwnedFd> = self.files.into_iter().zip(pipes).filter_map(|(given, pipe)| given.or(pipe)).collect();
+        let leader = Leader { pid: vfork::start(&self.command, &files, self.confine.as_ref())?, status: None };
+        // SAFETY: only numbers go in, and the descriptor that comes out is new.
+        let ended =
+            unsafe { OwnedFd::from_raw_fd(Errno::result(libc::syscall(libc::SYS_pidfd_open, leader.pid.as_raw(), 0))? as RawFd) };
+        // SAFETY: it owns the descriptor, and nothing replaces that.
+        let ended = unsafe { AsyncFd::register(ended) }?;
+        Ok(Child {
+            group: ProcessGroup { ended, leader: Some(leader) },
+            stdin: Sender::from_owned_fd(stdin.into())?,
+            stdout: Receiver::from_owned_fd(stdout.into())?,
+            stderr: Receiver::from_owned_fd(stderr.into())?,
+        })
+    }
+}
+
+/// A command and all its processes. When dropped before [`Self::wait`] has returned, they are asked to end, and killed five seconds
+/// later: a git that is killed at once leaves its locks.
+pub struct ProcessGroup {
+    /// Readable once the command has ended.
+    ended: AsyncFd<OwnedFd>,
+    /// Taken only when this is dropped.
+    leader: Option<Leader>,
+}
+
+/// The first process. Until it is reaped its id, which is the group's, is not reused; dropped before that, it kills the group.
+struct Leader {
+    pid: Pid,
+    status: Option<ExitStatus>,
+}
+
+impl ProcessGroup {
+    /// Waits until the command has ended.
+    pub async fn wait(&mut self) -> io::Result<ExitStatus> {
+        let leader = self.leader.as_mut().ok_or(Errno::ECHILD)?;
+        loop {
+            let mut ready = self.ended.readable().await?;
+            match leader.try_wait()? {
+                Some(status) => return Ok(status),
+                None => ready.clear_ready(),
+            }
+        }
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        let Some(leader) = self.leader.take().filter(|leader| leader.status.is_none()) else { return };
+        leader.signal_group(Signal::SIGTERM);
+        // Without a runtime nothing can wait, so it is killed at once.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move {
+                tokio::time::sleep(GRACE).await;
+                drop(leader);
+            });
+        }
+    }
+}
+
+impl Leader {
+    fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
+        let mut status = 0;
+        // SAFETY: `status` outlives the call.
+        if self.status.is_none() && Errno::result(unsafe { libc::waitpid(self.pid.as_raw(), &mut status, libc::WNOHANG) })? != 0 {
+            self.status = Some(ExitStatus::from_raw(status));
+        }
+        Ok(self.status)
+    }
+
+    fn signal_group(&self, signal: Signal) {
+        if let Err(error) = killpg(self.pid, signal) {
+            tracing::debug!(%error, %signal, group = %self.pid, "failed to signal a git command");
+        }
+    }
+}
+
+impl Drop for Leader {
+    fn drop(&mut self) {
+        if self.status.is_none() {
+            self.signal_group(Signal::SIGKILL);
+        }
+        let pid = self.pid;
+        // A process that waits for a disk may take long to die.
+        if matches!(self.try_wait(), Ok(None))
+            && let Err(error) = thread::Builder::new().name("reap-git".to_owned()).spawn(move || waitpid(pid, None))
+        {
+            tracing::warn!(%error, %pid, "failed to reap a git command");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Sends commit statuses in the dialect of each forge. Knows nothing of which is sent when.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use reqwest::{Client, redirect};
+use serde_json::{Value, json};
+use tokio::sync::OnceCell;
+
+use swell_model::{
+    digest::Digest,
+    interfaces::SecretSource,
+    secret::Purpose,
+    trigger::{
+        Forge, Provider,
+        status::{CommitState, PendingStatus, StatusFailure, StatusSender},
+    },
+};
+use swell_system::error_chain;
+
+/// How long a forge may take to answer. Only the head of its answer is read.
+const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+
+/// The client of the forges' APIs.
+pub struct CommitStatuses {
+    secrets: Arc<dyn SecretSource>,
+    /// For http and for https. The system's authorities are read only where they are needed: a machine may have none.
+    clients: [OnceCell<Client>; 2],
+}
+
+impl CommitStatuses {
+    /// Takes the tokens of forges from `secrets`.
+    pub fn new(secrets: Arc<dyn SecretSource>) -> Self {
+        Self { secrets, clients: Default::default() }
+    }
+
+    async fn post(&self, forge: &Forge, repository: &str, status: &PendingStatus) -> Result<(), StatusFailure> {
+        let passing = |why: String| StatusFailure { why, is_final: false };
+        let failed = |error: reqwest::Error| passing(error_chain::chain(&error));
+        let Some(secret) = &forge.token_secret else { return Ok(()) };
+        let token = self.secrets.open(secret, Purpose::Administration).await.map_err(|error| passing(error.to_string()))?;
+        let token = String::from_utf8_lossy(token.0.trim_ascii());
+        let (path, body) = request(forge, repository, status);
+        let url = format!("{}/{path}", forge.api());
+        let is_https = url.starts_with("https:");
+        let client =
+            self.clients[usize::from(is_https)].get_or_try_init(|| async move { client(is_https) }).await.map_err(failed)?;
+        let request = client.post(&url).json(&body);
+        let request = match token.split_once(':') {
+            Some((user, password)) => request.basic_auth(user, Some(password)),
+            None => request.bearer_auth(&token),
+        };
+        let answer = request.send().await.map_err(failed)?.status();
+        let (is_final, hint) = match answer.as_u16() {
+            200..300 => return Ok(()),
+            300..=399 => (true, "the repository may have moved; correct the pipeline's source"),
+            401 | 403 => (false, "check that the token is valid and may write commit statuses"),
+            408 | 409 | 429 | 500.. => (false, "it is tried again"),
+            _ => (true, "check that the commit is there, and that the token may see the repository"),
+        };
+        Err(StatusFailure { why: format!("{url} answered {answer}; {hint}"), is_final })
+    }
+}
+
+impl StatusSender for CommitStatuses {
+    fn send<'s>(
+        &'s self,
+        forge: &'s Forge,
+        repository: &'s str,
+        status: &'s PendingStatus,
+    ) -> BoxFuture<'s, Result<(), StatusFailure>> {
+        Box::pin(self.post(forge, repository, status))
+    }
+}
+
+/// Neither a redirect nor a proxy gets the token. No connection is kept: it would end with the threads of its leadership.
+fn client(is_https: bool) -> reqwest::Result<Client> {
+    let client = Client::builder().redirect(redirect::Policy::none()).pool_max_idle_per_host(0);
+    let client = if is_https { client } else { client.tls_certs_only([]).no_proxy() };
+    client.timeout(ANSWER_WITHIN).user_agent(concat!("swell/", env!("CARGO_PKG_VERSION"))).build()
+}
+
+/// The path below the forge's API, and the body.
+fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, Value) {
+    let PendingStatus { pipeline, commit, git_ref, build, state, .. } = status;
+    let (name, description) = (format!("swell/{pipeline}"), format!("{state}: swell status {build}"));
+    // Data Center knows stopped builds only from version 8.
+    let (github, gitlab, cloud, center) = match CommitState::from(*state) {
+        CommitState::Pending => ("pending", "pending", "INPROGRESS", "INPROGRESS"),
+        CommitState::Running => ("pending", "running", "INPROGRESS", "INPROGRESS"),
+        CommitState::Success => ("success", "success", "SUCCESSFUL", "SUCCESSFUL"),
+        CommitState::Failure => ("failure", "failed", "FAILED", "FAILED"),
+        CommitState::Stopped => ("error", "canceled", "STOPPED", "FAILED"),
+    };
+    // Both demand a link.
+    let bitbucket = |state: &str, key: &str| json!({ "state": state, "key": key, "name": name, "description": description, "url": forge.url });
+    match forge.provider {
+        Provider::Gitlab => {
+            let mut body = json!({ "state": gitlab, "name": name, "description": description });
+            // Without one it looks for a branch with the commit, which a fork's has not.
+            if git_ref != "HEAD" {
+                body["ref"] =
+                    json!(git_ref.strip_prefix("refs/heads/").or(git_ref.strip_prefix("refs/tags/")).unwrap_or(git_ref));
+            }
+            (format!("projects/{}/statuses/{commit}", repository.replace('/', "%2F")), body)
+        }
+        Provider::BitbucketCloud => {
+            // Its keys have at most 40 characters.
+            let key = Digest::of(name.as_bytes()).hex();
+            (format!("repositories/{repository}/commit/{commit}/statuses/build"), bitbucket(cloud, &key[..40]))
+        }
+        Provider::BitbucketDc => {
+            (format!("projects/{}/commits/{commit}/builds", repository.replace('/', "/repos/")), bitbucket(center, &name))
+        }
+        _ => (
+            format!("repos/{repository}/statuses/{commit}"),
+            json!({ "state": github, "context": name, "description": description }),
+        ),
+    }
+}

@@ -1,0 +1,30 @@
+//! `/v1/attempts/{build}/{attempt}/logins`: the deploy keys and tokens with which a runner checks out. Knows nothing of git.
+
+use axum::extract::State;
+
+use super::attempts::{runner_of, stale};
+use crate::{app::App, caller::Caller, input::At, problem::Problem};
+use swell_model::{
+    build::assignment::{AttemptKey, assigned_build},
+    interfaces::SecretSource as _,
+    pipeline::{OpenLogins, Pipeline},
+    tables::{ReadTables as _, key},
+};
+
+/// Returns [`OpenLogins`] in MessagePack. For a fork's pull request it has only the login of the pipeline's own source.
+pub async fn open(State(app): State<App>, caller: Caller, At(attempt): At<AttemptKey>) -> Result<Vec<u8>, Problem> {
+    let runner = runner_of(&caller.0)?;
+    let read = app.read_latest(move |view| {
+        let build = assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;
+        let pipeline = view.get::<Pipeline>(&key(build.pipeline.as_str()))?.ok_or_else(|| stale(attempt))?;
+        let logins = if build.is_of_fork() { Vec::from_iter(pipeline.source_login().cloned()) } else { pipeline.access.logins };
+        Ok((build.pipeline, logins))
+    });
+    let (pipeline, logins) = read.await?;
+    let mut opened = OpenLogins::new();
+    for login in logins {
+        let value = app.secrets.open(&login.secret, login.purpose(&pipeline)).await?;
+        opened.push((login, value));
+    }
+    rmp_serde::to_vec_named(&opened).map_err(Problem::internal)
+}

@@ -1,0 +1,115 @@
+//! `/v1/forges`: the forges whose pushes pipelines follow, and which get commit statuses.
+
+use axum::{Json, extract::State};
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{
+    app::{Answer, App},
+    caller::Caller,
+    input::{At, Body, Guards, Params},
+    page::{self, Listing, Page},
+    problem::Problem,
+};
+use swell_model::{
+    apply,
+    ids::{ForgeName, SecretName},
+    interfaces::SecretSource as _,
+    secret::Purpose,
+    tables::{Key, key},
+    trigger::{Forge, Provider, TriggerAction},
+};
+
+/// A forge, or the part of one that belongs to an owner. It delivers to `/hooks/PROVIDER`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ForgeView {
+    /// Name of the forge.
+    #[schema(value_type = String)]
+    name: ForgeName,
+    /// Program that it runs.
+    #[schema(value_type = String)]
+    #[serde(deserialize_with = "provider")]
+    provider: Provider,
+    /// Address of its front page, such as `https://github.com`.
+    url: String,
+    /// Organization, group or project to which it is limited.
+    owner: Option<String>,
+    /// Host in its addresses for ssh. Default: that of `url`.
+    ssh_host: Option<String>,
+    /// Address of its API. Default: the provider's usual one.
+    api_url: Option<String>,
+    /// Name of the secret that signs its deliveries. Without one they are refused.
+    #[schema(value_type = Option<String>)]
+    hook_secret: Option<SecretName>,
+    /// Name of the secret with which commit statuses are sent: a token, or `USER:PASSWORD`.
+    #[schema(value_type = Option<String>)]
+    token_secret: Option<SecretName>,
+}
+
+/// Only from a string: serde would take `{"gitea": null}` as well.
+fn provider<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Provider, D::Error> {
+    Provider::deserialize(serde::de::value::StringDeserializer::new(String::deserialize(from)?))
+}
+
+impl From<Forge> for ForgeView {
+    fn from(Forge { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret }: Forge) -> Self {
+        Self { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret }
+    }
+}
+
+/// Lists forges by name.
+#[utoipa::path(
+    get, path = "/v1/forges", operation_id = "listForges", tag = "triggers",
+    params(Listing), responses((status = OK, body = Page<ForgeView>)),
+)]
+pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<ForgeView>>, Problem> {
+    let limit = page::limit(query.limit)?;
+    let after: Option<ForgeName> = page::cursor(&query.cursor)?;
+    app.read_here(|view| {
+        let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
+        let (forges, last) = page::collect::<_, Forge>(view, scan, limit, |_| true)?;
+        let items = forges.into_iter().map(ForgeView::from).collect();
+        Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
+    })
+}
+
+/// Registers a forge, or replaces all of its settings. The pipelines of its repositories build their branches from now on.
+#[utoipa::path(
+    post, path = "/v1/forges", operation_id = "setForge", tag = "triggers",
+    request_body = ForgeView, responses((status = OK, body = ForgeView)),
+)]
+pub async fn set(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Body(wanted): Body<ForgeView>,
+) -> Result<Answer<ForgeView>, Problem> {
+    let ForgeView { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret } = wanted;
+    let forge = Forge { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret };
+    let action = TriggerAction::SetForge(forge.clone().into());
+    // The log keeps what the rules refuse, too, and an address may hold a password.
+    let (tried, principal) = (action.clone(), caller.0.clone());
+    app.read_latest(move |view| Ok(apply::dry_run(view, tried.into(), principal, None)?)).await?;
+    for secret in forge.hook_secret.iter().chain(&forge.token_secret) {
+        app.secrets.open(secret, Purpose::Administration).await?;
+    }
+    let outcome = app.propose(caller, guards, action).await?;
+    Ok(Answer::read(&app.node.view(), ForgeView::from(forge), None).after(&outcome))
+}
+
+/// Removes a forge. Its pipelines follow their repositories no more, unless they have a trigger of their own.
+#[utoipa::path(
+    delete, path = "/v1/forges/{name}", operation_id = "removeForge", tag = "triggers",
+    params(("name" = String, Path)), responses((status = NO_CONTENT)),
+)]
+pub async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<ForgeName>,
+) -> Result<StatusCode, Problem> {
+    app.propose(caller, guards, TriggerAction::RemoveForge { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,240 @@
+//! `/hooks`: deliveries of forges, to a whole forge or to one pipeline. Anybody can send here, so nothing is parsed or proposed before the
+//! signature holds. Asks git nothing.
+
+use std::{
+    borrow::Cow,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use axum::{
+    Json,
+    body::Body,
+    extract::{Request, State},
+    response::{IntoResponse as _, Response},
+};
+use futures::{StreamExt as _, future::join_all};
+use hyper::{HeaderMap, StatusCode, http::request::Parts};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
+
+use crate::{
+    app::App, authentication::line, denials::anonymous, input::At, peer::Peer, problem::Problem, request_classes::RequestClass,
+};
+use swell_model::{
+    ids::{ForgeName, PipelineName, SecretName},
+    interfaces::{Proposal, ProposeError, SecretSource as _},
+    principal::{Origin, Principal},
+    secret::{Purpose, SecretError, SecretValue},
+    tables::{ReadTables, Scan, TablesError, key},
+    token::Denial,
+    trigger::{
+        FORGES_MAX, Forge, Provider, Trigger, TriggerAction, TriggerByRepository,
+        delivery::{self, Delivery, ForgeEvent},
+    },
+    units::Timestamp,
+};
+use swell_security::hook_signatures::verify;
+use swell_system::clock::unix_ms;
+
+/// The largest body: that of GitHub.
+const BODY_BYTES_MAX: usize = 25 << 20;
+/// A larger body needs one of a few places, so that strangers cannot fill the memory.
+const SMALL_BYTES_MAX: usize = 512 << 10;
+/// Forges wait ten seconds for an answer.
+const BODY_WITHIN: Duration = Duration::from_secs(10);
+const LEADER_WITHIN: Duration = Duration::from_secs(8);
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// The most pipelines in one command.
+const PIPELINES_AT_ONCE: usize = 250;
+
+/// The parameters in the path of a hook.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Hook {
+    provider: Provider,
+    pipeline: Option<PipelineName>,
+}
+
+/// The pipelines for which the holder of a secret may deliver.
+#[derive(Clone)]
+enum Reach {
+    Forge(ForgeName),
+    Pipeline(PipelineName),
+}
+
+/// Takes a delivery. The answer, which forges show, says how it was understood and which pipelines now ask their repository.
+pub async fn deliver(State(app): State<App>, At(hook): At<Hook>, request: Request) -> Result<Response, Problem> {
+    let (head, body) = request.into_parts();
+    let too_slow = |_| Problem::new(StatusCode::REQUEST_TIMEOUT, "timed_out", "the body took too long", "deliver it again");
+    let (body, place) = timeout(BODY_WITHIN, receive(body, &app.large_deliveries)).await.map_err(too_slow)??;
+    let (mut secrets, mut is_incomplete) = open_secrets(&app, &hook).await?;
+    if secrets.is_empty() && !is_incomplete {
+        // The hook may have been set at another server just now.
+        app.catch_up.wait(&app.node).await?;
+        (secrets, is_incomplete) = open_secrets(&app, &hook).await?;
+    }
+    let headers = head.headers.clone();
+    let reading = tokio::task::spawn_blocking(move || {
+        let _place = place;
+        read(hook.provider, &headers, &body, secrets)
+    });
+    let Some((reaches, delivery)) = reading.await.map_err(Problem::internal)?? else {
+        return Err(if is_incomplete { unavailable() } else { refuse(&app, &head) });
+    };
+    let sender = Principal::system(&match &reaches[0] {
+        Reach::Forge(name) => format!("forge-{name}"),
+        Reach::Pipeline(name) => format!("hook-{name}"),
+    });
+    if let Err(exceeded) = app.quotas.admit(Some(&sender), RequestClass::Hook, Instant::now()) {
+        return Ok(exceeded.answer(Some(&sender)));
+    }
+    let passing = async {
+        loop {
+            match pass_on(&app, &sender, reaches.clone(), delivery.clone()).await {
+                Err(problem) if problem.retryable => tokio::time::sleep(RETRY_AFTER).await,
+                passed => return passed,
+            }
+        }
+    };
+    let pipelines = timeout(LEADER_WITHIN, passing).await.map_err(|_| ProposeError::NoLeader)??;
+    let status = if pipelines.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED };
+    Ok((status, Json(json!({ "repository": delivery.repository, "event": delivery.event, "pipelines": pipelines })))
+        .into_response())
+}
+
+async fn receive(body: Body, large: &Arc<Semaphore>) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), Problem> {
+    let (mut chunks, mut bytes, mut place) = (body.into_data_stream(), Vec::new(), None);
+    while let Some(chunk) = chunks.next().await {
+        bytes.extend_from_slice(&chunk.map_err(|_| Problem::invalid("the body was cut off", "deliver it again"))?);
+        if bytes.len() > BODY_BYTES_MAX {
+            let detail = format!("the body exceeds {BODY_BYTES_MAX} bytes");
+            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail, "the next poll finds the push"));
+        }
+        if bytes.len() > SMALL_BYTES_MAX && place.is_none() {
+            place = Arc::clone(large).acquire_owned().await.ok();
+        }
+    }
+    Ok((bytes, place))
+}
+
+/// The secrets with which a delivery to `hook` may be signed. A pipeline without one of its own has that of its forge.
+fn secrets_of(tables: &impl ReadTables, hook: &Hook) -> Result<Vec<(Reach, SecretName, Purpose)>, TablesError> {
+    let mut forges: Vec<Forge> = tables.scan(&Scan::all(), FORGES_MAX)?;
+    if let Some(pipeline) = &hook.pipeline {
+        let Some(trigger) = tables.get::<Trigger>(&key(pipeline.as_str()))? else { return Ok(Vec::new()) };
+        if let Some(secret) = trigger.settings.hook_secret {
+            return Ok(vec![(Reach::Pipeline(pipeline.clone()), secret, Purpose::Webhook { pipeline: pipeline.clone() })]);
+        }
+        forges.retain(|forge| trigger.forge.as_ref().is_some_and(|(name, _)| *name == forge.name));
+    }
+    let secret = |forge: Forge| {
+        Some((
+            hook.pipeline.clone().map_or(Reach::Forge(forge.name), Reach::Pipeline),
+            forge.hook_secret?,
+            Purpose::Administration,
+        ))
+    };
+    Ok(forges.into_iter().filter(|forge| forge.provider == hook.provider).filter_map(secret).collect())
+}
+
+/// Returns their values, and whether one is missing for a reason that may pass.
+async fn open_secrets(app: &App, hook: &Hook) -> Result<(Vec<(Reach, SecretValue)>, bool), Problem> {
+    let named = app.read_here(|view| Ok(secrets_of(view, hook)?))?;
+    let (mut secrets, mut is_incomplete) = (Vec::new(), false);
+    let opening = named.into_iter().map(|(reach, name, purpose)| async move { (reach, app.secrets.open(&name, purpose).await) });
+    for (reach, opened) in timeout(LEADER_WITHIN, join_all(opening)).await.map_err(|_| unavailable())? {
+        match opened {
+            Ok(value) => secrets.push((reach, value)),
+            Err(error) => {
+                tracing::debug!(%error, "failed to open the secret of a hook");
+                is_incomplete |= matches!(error, SecretError::Unavailable { .. });
+            }
+        }
+    }
+    Ok((secrets, is_incomplete))
+}
+
+/// Verifies and parses a delivery. None unless one of `secrets` signed it. Blocking.
+fn read(
+    provider: Provider,
+    headers: &HeaderMap,
+    body: &[u8],
+    mut secrets: Vec<(Reach, SecretValue)>,
+) -> Result<Option<(Vec<Reach>, Delivery)>, Problem> {
+    let header = |name: &str| std::str::from_utf8(headers.get(name)?.as_bytes()).ok();
+    let (payload, now) = (payload(body), Timestamp(unix_ms()));
+    // Of a form, GitHub signs the whole, and the others the payload in it.
+    let signed = if provider == Provider::Github { body } else { &*payload };
+    secrets.retain(|(_, secret)| verify(provider, header, signed, &secret.0, now));
+    if secrets.is_empty() {
+        return Ok(None);
+    }
+    let event = delivery::event_headers(provider).iter().copied().find_map(header).unwrap_or_default();
+    let not_json = || Problem::invalid("the payload is not JSON", "set the hook's content type to `application/json`");
+    let delivery = delivery::parse(provider, event, &payload).ok_or_else(not_json)?;
+    Ok(Some((secrets.into_iter().map(|(reach, _)| reach).collect(), delivery)))
+}
+
+/// The JSON in a body, which may be a form: that is GitHub's default.
+fn payload(body: &[u8]) -> Cow<'_, [u8]> {
+    let Some(encoded) = body.strip_prefix(b"payload=") else { return body.into() };
+    let spaced: Vec<u8> = encoded.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
+    Cow::Owned(percent_encoding::percent_decode(&spaced).collect())
+}
+
+/// The same for a hook that does not exist, so that strangers learn no names.
+fn refuse(app: &App, head: &Parts) -> Problem {
+    let origin = head.extensions.get::<Arc<Peer>>().map(|peer| Origin { token: None, address: peer.address });
+    let sender = origin.into_iter().fold(anonymous(), Principal::with_origin);
+    app.denials.record(sender, Denial::BadSignature, &line(&head.method, &head.uri));
+    let hint = "give the forge the value of the secret that `swell forge ls` or `swell trigger show PIPELINE` names, and check its scope";
+    Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", "the delivery is not signed with a secret of this hook", hint)
+}
+
+fn unavailable() -> Problem {
+    let detail = "a secret of this hook cannot be read now";
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail, "deliver it again, or wait for the next poll")
+        .retryable()
+}
+
+/// Proposes the delivery for the pipelines to which it is news, and returns them.
+async fn pass_on(app: &App, sender: &Principal, reaches: Vec<Reach>, delivery: Delivery) -> Result<Vec<PipelineName>, Problem> {
+    let pull_request = match delivery.event {
+        ForgeEvent::Ignored => return Ok(Vec::new()),
+        ForgeEvent::PullRequest(pull_request) => Some(pull_request),
+        _ => None,
+    };
+    let pipelines = app.read_latest(move |view| Ok(concerned(view, reaches, &delivery)?)).await?;
+    for some in pipelines.chunks(PIPELINES_AT_ONCE) {
+        app.proposer
+            .propose(Proposal::new(TriggerAction::Deliver { pipelines: some.to_vec(), pull_request }, sender.clone()))
+            .await?;
+    }
+    Ok(pipelines)
+}
+
+fn concerned(tables: &impl ReadTables, reaches: Vec<Reach>, delivery: &Delivery) -> Result<Vec<PipelineName>, TablesError> {
+    let (mut reached, mut concerned) = (Vec::new(), Vec::new());
+    for reach in reaches {
+        match (reach, &delivery.repository) {
+            (Reach::Pipeline(name), _) => reached.push(name),
+            (Reach::Forge(forge), Some(repository)) => {
+                let of_repository = Scan::prefix(key(forge.as_str()).then(repository.as_str()));
+                tables.for_each(of_repository, |entry: TriggerByRepository| reached.push(entry.pipeline))?;
+            }
+            (Reach::Forge(_), None) => {}
+        }
+    }
+    for name in reached {
+        if let Some(trigger) = tables.get::<Trigger>(&key(name.as_str()))?
+            && delivery.event.is_news(tables, &trigger)?
+        {
+            concerned.push(name);
+        }
+    }
+    Ok(concerned)
+}

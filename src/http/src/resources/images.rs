@@ -1,0 +1,219 @@
+//! `/v1/images`: the images in which builds run, and their layers for runners with a live attempt.
+
+use std::sync::Arc;
+
+use axum::{Json, extract::State};
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::{
+    artifact_imports::incoming,
+    attempts::{runner_of, stale},
+};
+use crate::{
+    app::App,
+    caller::Caller,
+    input::{At, Guards, Params},
+    page::{self, Listing, Page},
+    problem::Problem,
+};
+use swell_artifacts::image::{self as transfer, ImageError};
+use swell_model::{
+    build::assignment::{AttemptKey, assigned_build},
+    digest::Digest,
+    event::Subject,
+    ids::BuildId,
+    image::{Image, ImageAction, ImageName, StoredImage, architecture, find, find_stored},
+    interfaces::SecretSource as _,
+    rejection::Rejection,
+    secret::Purpose,
+    tables::{Key, key},
+};
+
+/// An OCI image in which builds can run.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ImageView {
+    /// Digest of its configuration: the image id.
+    digest: String,
+    /// Names that stand for it now.
+    names: Vec<String>,
+    /// Kind of CPU, such as `amd64`.
+    architecture: String,
+    /// Number of its layers.
+    layers: usize,
+    /// Size of its layers as they are stored. Images may share some.
+    size_bytes: u64,
+    /// Time of its last import.
+    imported_at: u64,
+}
+
+impl From<StoredImage> for ImageView {
+    fn from(StoredImage { image, names, imported_at }: StoredImage) -> Self {
+        Self {
+            digest: image.digest.to_string(),
+            names: names.iter().map(ToString::to_string).collect(),
+            architecture: image.architecture,
+            layers: image.layers.len(),
+            size_bytes: image.layers.iter().map(|layer| layer.size).sum(),
+            imported_at: imported_at.0,
+        }
+    }
+}
+
+/// The choice of an image, and its name in the cluster.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ImageQuery {
+    /// Name for `[build].image`. Default: the one that it has in the archive or the registry.
+    #[param(value_type = Option<String>)]
+    image: Option<ImageName>,
+    /// Kind of CPU, such as `arm64`. Default: that of the server.
+    architecture: Option<String>,
+}
+
+impl ImageQuery {
+    fn architecture(&self) -> &str {
+        architecture(self.architecture.as_deref().unwrap_or(std::env::consts::ARCH))
+    }
+}
+
+/// Lists images by digest.
+#[utoipa::path(
+    get, path = "/v1/images", operation_id = "listImages", tag = "images",
+    params(Listing), responses((status = OK, body = Page<ImageView>)),
+)]
+pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<ImageView>>, Problem> {
+    let limit = page::limit(query.limit)?;
+    let after: Option<Digest> = page::cursor(&query.cursor)?;
+    app.read(move |view| {
+        let scan = page::scan(Key::all(), after.map(|digest| key(digest.hex().as_str())));
+        let (images, last) = page::collect::<_, StoredImage>(view, scan, limit, |_| true)?;
+        let items = images.into_iter().map(ImageView::from).collect();
+        Ok(Json(Page { items, next: last.map(|last| last.image.digest.to_string()), as_of: view.applied() }))
+    })
+    .await
+}
+
+/// Imports the tar of an OCI layout or of `docker save`, plain or compressed with gzip or Zstandard. The name moves to the new image.
+#[utoipa::path(
+    post, path = "/v1/images", operation_id = "importImage", tag = "images", params(ImageQuery),
+    request_body(content = String, content_type = "application/octet-stream"),
+    responses((status = OK, body = ImageView)),
+)]
+pub async fn import(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Params(query): Params<ImageQuery>,
+    body: axum::body::Body,
+) -> Result<Json<ImageView>, Problem> {
+    let imported = transfer::import(Arc::clone(&app.content), incoming(&app, body), query.image.clone(), query.architecture());
+    let (name, image) = imported.await?;
+    record(&app, caller, guards, name, image).await
+}
+
+/// Pulls an image from a registry that the server's file names. The name moves to the new image.
+#[utoipa::path(
+    post, path = "/v1/image-pulls/{reference}", operation_id = "pullImage", tag = "images",
+    params(("reference" = String, Path, description = "`HOST/REPOSITORY` with `:TAG` or `@DIGEST`"), ImageQuery),
+    responses((status = OK, body = ImageView)),
+)]
+pub async fn pull(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(reference): At<ImageName>,
+    Params(query): Params<ImageQuery>,
+) -> Result<Json<ImageView>, Problem> {
+    let host = reference.as_str().split('/').next().unwrap_or_default();
+    let Some(registry) = app.options.registries.iter().find(|registry| registry.host == host) else {
+        let hint = "write HOST/REPOSITORY:TAG, with a host that has a `[[registry]]` in the file of each server";
+        return Err(Problem::new(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "no_registry",
+            format!("`{host}` is no registry of this server"),
+            hint,
+        ));
+    };
+    let login = match &registry.login {
+        Some(secret) => Some(app.secrets.open(secret, Purpose::Administration).await?),
+        None => None,
+    };
+    let image = transfer::pull(&*app.content, registry, login, &reference, query.architecture()).await?;
+    record(&app, caller, guards, query.image.unwrap_or(reference), image).await
+}
+
+async fn record(app: &App, caller: Caller, guards: Guards, name: ImageName, image: Image) -> Result<Json<ImageView>, Problem> {
+    let digest = image.digest;
+    app.propose(caller, guards.and(digest), ImageAction::Import { name, image: Box::new(image) }).await?;
+    let stored = app.read_here(|view| Ok(find_stored(view, &digest.hex())?))?;
+    Ok(Json(stored.ok_or_else(|| not_found(digest))?.into()))
+}
+
+/// Removes a name, and the image with its last one; or, by digest, an image with all its names.
+#[utoipa::path(
+    delete, path = "/v1/images/{image}", operation_id = "removeImage", tag = "images",
+    params(("image" = String, Path)), responses((status = NO_CONTENT)),
+)]
+pub async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<ImageName>,
+) -> Result<StatusCode, Problem> {
+    app.propose(caller, guards, ImageAction::Remove { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Returns an image to a runner, or null. Any commit may name any image.
+pub async fn of_attempt(
+    State(app): State<App>,
+    caller: Caller,
+    At((build, number, name)): At<(BuildId, u32, ImageName)>,
+) -> Result<Json<Option<Image>>, Problem> {
+    find_for(&app, caller, (build, number), name.to_string()).await.map(Json)
+}
+
+/// Sends a runner a layer of an image, from a byte on.
+pub async fn layer(
+    State(app): State<App>,
+    caller: Caller,
+    At((build, number, image, digest, offset)): At<(BuildId, u32, Digest, Digest, u64)>,
+) -> Result<axum::body::Body, Problem> {
+    let layers = find_for(&app, caller, (build, number), image.hex()).await?.map(|image| image.layers).unwrap_or_default();
+    let layer = layers.into_iter().find(|layer| layer.digest == digest).ok_or_else(|| not_found(image))?;
+    Ok(axum::body::Body::from_stream(app.content.get_range(digest, offset.min(layer.size)..layer.size).await?))
+}
+
+async fn find_for(app: &App, caller: Caller, attempt: AttemptKey, name: String) -> Result<Option<Image>, Problem> {
+    let runner = runner_of(&caller.0)?;
+    app.read_latest(move |view| {
+        assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;
+        Ok(find(view, &name)?)
+    })
+    .await
+}
+
+fn not_found(image: Digest) -> Problem {
+    Rejection::NotFound(Subject::Image(image.to_string())).into()
+}
+
+impl From<ImageError> for Problem {
+    fn from(error: ImageError) -> Self {
+        let detail = error.to_string();
+        match error {
+            ImageError::Invalid(_) => {
+                let hint = "use a whole OCI layout or tar of `docker save`; --name and --arch choose among its images";
+                Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "not_an_image", detail, hint)
+            }
+            ImageError::Registry(_) => {
+                let hint = "check the image's name, and `login` and `ca_file` of the server's `[[registry]]`";
+                Problem::new(StatusCode::FAILED_DEPENDENCY, "pull_failed", detail, hint)
+            }
+            ImageError::Store(error) => error.into(),
+            ImageError::Interrupted(_) => Problem::internal(detail),
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! `/v1/builds/{id}/log/excerpt`: a log searched or folded on the server, so that a client need not fetch it.
+
+use std::time::Duration;
+
+use axum::{Json, extract::State};
+use futures::{StreamExt as _, stream::BoxStream};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::Semaphore,
+    task::spawn_blocking,
+    time::{Instant, timeout_at},
+};
+use utoipa::{IntoParams, ToSchema};
+
+use super::logs;
+use crate::{
+    app::App,
+    input::{At, Params},
+    problem::Problem,
+};
+use swell_model::{
+    build::excerpt::{CONTEXT_LINES_MAX, Excerpt, ExcerptLine, LineFilter, SEARCH_CHARS_MAX},
+    ids::BuildId,
+    interfaces::LogChunk,
+};
+
+/// Time for reading one log: less than a client waits for an answer.
+const READ_WITHIN: Duration = Duration::from_secs(20);
+
+/// Chunks that are searched at once: at most a megabyte from an honest runner.
+const BATCH_CHUNKS: usize = 64;
+
+/// Threads that search at a time. Requests take turns by the batch, so a long log keeps no short one waiting.
+static SEARCHING: Semaphore = Semaphore::const_new(2);
+
+/// Lines around an error, unless the request says.
+const ERROR_CONTEXT: u32 = 5;
+
+/// Lines of a log to return.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ExcerptQuery {
+    /// Number of the attempt. Default: the last.
+    attempt: Option<u32>,
+    /// Text to find, in upper or lower case. Default: lines that look like errors, and the end of the log.
+    #[param(max_length = 200)]
+    search: Option<String>,
+    /// Lines before and after each match. Default: 5 around errors, none in a search.
+    #[param(maximum = 50)]
+    context: Option<u32>,
+}
+
+/// Some lines of a log.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ExcerptView {
+    /// The first matches with their neighbors, up to about 1,000 lines.
+    pub lines: Vec<ExcerptLineView>,
+    /// Number of lines that were read.
+    pub line_count: u64,
+    /// Number of those that match, returned or not.
+    pub match_count: u64,
+    /// False if the attempt still runs, or reading took too long.
+    pub complete: bool,
+}
+
+/// A line of a log, with its place.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ExcerptLineView {
+    /// Number of the line, from 1.
+    pub number: u64,
+    /// Time of the output, in milliseconds since 1970.
+    pub at: u64,
+    /// About 2 KiB of the line at most, without colors. Remove control characters before it reaches a terminal.
+    pub text: String,
+    /// False for a line that only stands near a match.
+    pub matches: bool,
+}
+
+/// Searches the log of an attempt, or folds it around its errors.
+#[utoipa::path(
+    get, path = "/v1/builds/{id}/log/excerpt", operation_id = "getBuildLogExcerpt", tag = "builds",
+    params(("id" = String, Path), ExcerptQuery),
+    responses((status = OK, body = ExcerptView)),
+)]
+pub async fn get(
+    State(app): State<App>,
+    At(id): At<BuildId>,
+    Params(query): Params<ExcerptQuery>,
+) -> Result<Json<ExcerptView>, Problem> {
+    let context = query.context.unwrap_or(if query.search.is_some() { 0 } else { ERROR_CONTEXT });
+    let filter = LineFilter::new(query.search.as_deref(), context).ok_or_else(|| {
+        let hint = format!("search for up to {SEARCH_CHARS_MAX} characters, with up to {CONTEXT_LINES_MAX} lines of context");
+        Problem::invalid("`search` is too long or `context` too high", hint)
+    })?;
+    let attempt = logs::attempt(&app, id, query.attempt).await?;
+    let (Excerpt { lines, line_count, match_count }, was_read) = read(filter, logs::so_far(&app, id, &attempt).await?).await?;
+    let view = |ExcerptLine { number, at, text, is_match }| ExcerptLineView { number, at: at.0, text, matches: is_match };
+    let complete = was_read && attempt.log.is_some();
+    Ok(Json(ExcerptView { lines: lines.into_iter().map(view).collect(), line_count, match_count, complete }))
+}
+
+/// The excerpt, and whether all chunks were read in time.
+async fn read(mut filter: LineFilter, chunks: BoxStream<'static, Result<LogChunk, Problem>>) -> Result<(Excerpt, bool), Problem> {
+    let (deadline, mut batches) = (Instant::now() + READ_WITHIN, chunks.ready_chunks(BATCH_CHUNKS));
+    while Instant::now() < deadline {
+        let Ok(batch) = timeout_at(deadline, batches.next()).await else { break };
+        let Some(batch) = batch else { return Ok((filter.finish(), true)) };
+        let batch = batch.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let Ok(turn) = timeout_at(deadline, SEARCHING.acquire()).await else { break };
+        let searched = spawn_blocking(move || {
+            let _turn = turn;
+            batch.into_iter().for_each(|chunk| filter.push(chunk));
+            filter
+        });
+        filter = searched.await.map_err(Problem::internal)?;
+    }
+    Ok((filter.finish(), false))
+}

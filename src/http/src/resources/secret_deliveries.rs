@@ -1,0 +1,75 @@
+//! Values for machines, by name in MessagePack: a runner gets those of its live attempt, an agent those of a release that its environment
+//! runs.
+
+use axum::{body::Bytes, extract::State};
+use futures::future::try_join_all;
+use hyper::StatusCode;
+
+use super::attempts::{runner_of, stale};
+use crate::{app::App, caller::Caller, input::At, problem::Problem};
+use swell_model::{
+    build::assignment::{AttemptKey, assigned_build},
+    event::Subject,
+    ids::{EnvironmentName, ReleaseId, SecretName},
+    principal::Role,
+    secret::{
+        AttemptSecrets, SecretValue,
+        access::{self, Granted},
+    },
+};
+
+/// More names than the phases of a pipeline file can have.
+const NAMES_MAX: usize = 256;
+
+/// Answers a list of names with their values. Each is an event.
+pub async fn to_runner(
+    State(app): State<App>,
+    Caller(by): Caller,
+    At(attempt): At<AttemptKey>,
+    body: Bytes,
+) -> Result<Vec<u8>, Problem> {
+    let runner = runner_of(&by)?;
+    let names = rmp_serde::from_slice::<Vec<SecretName>>(&body).ok().filter(|names| names.len() <= NAMES_MAX);
+    let names = names
+        .ok_or_else(|| Problem::invalid("failed to parse the names of secrets", "upgrade the older of runner and server"))?;
+    let granted = app
+        .read_latest(move |view| {
+            let build = assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;
+            Ok(access::for_build(view, &build, &names)?)
+        })
+        .await?;
+    let reads: Vec<_> = granted.iter().map(|one| app.secrets.read(one, by.clone(), Subject::Build(attempt.0))).collect();
+    encode(&granted, try_join_all(reads).await?)
+}
+
+/// Answers with the values of a release. Writes nothing: the event of the rollout stands for all of its targets.
+pub async fn to_agent(
+    State(app): State<App>,
+    Caller(by): Caller,
+    At((environment, release)): At<(EnvironmentName, ReleaseId)>,
+) -> Result<Vec<u8>, Problem> {
+    // The latest state, since the agent keeps what it gets, and a version may just have been revoked.
+    let granted = app
+        .read_latest(move |view| {
+            let granted = if by.role == Role::Agent { access::for_target(view, &by.name, &environment, &release)? } else { None };
+            let Some(granted) = granted else {
+                let detail = format!("{by} is not a target that runs {release} in {environment}");
+                return Err(Problem::new(
+                    StatusCode::FORBIDDEN,
+                    "forbidden",
+                    detail,
+                    "`swell fleet show` says what it should run",
+                ));
+            };
+            tracing::info!(agent = by.name, %release, %environment, "giving secrets");
+            Ok(granted)
+        })
+        .await?;
+    let reads: Vec<_> = granted.iter().map(|one| app.secrets.value(one)).collect();
+    encode(&granted, try_join_all(reads).await?)
+}
+
+fn encode(granted: &[Granted], values: Vec<SecretValue>) -> Result<Vec<u8>, Problem> {
+    let by_name: AttemptSecrets = granted.iter().map(|one| one.name.to_string()).zip(values).collect();
+    rmp_serde::to_vec(&by_name).map_err(Problem::internal)
+}

@@ -1,0 +1,227 @@
+//! `/v1/secrets`: setting, listing, revealing and removing secrets. A value is sealed before it is proposed.
+
+use axum::{Json, extract::State};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::{
+    app::{Answer, App},
+    caller::Caller,
+    input::{At, Body, Guards, Params},
+    page::{self, Listing, Page},
+    problem::Problem,
+    vault::VaultError,
+    views::secret::{SecretScope, SecretView},
+};
+use swell_model::{
+    ids::{EnvironmentName, SecretName},
+    secret::{NewVersion, Scope, Secret, SecretAction, SecretError, SecretValue, VALUE_BYTES_MAX, access},
+    tables::{Key, key},
+};
+
+/// Lists secrets by name, without their values.
+#[utoipa::path(
+    get, path = "/v1/secrets", operation_id = "listSecrets", tag = "secrets",
+    params(Listing), responses((status = OK, body = Page<SecretView>)),
+)]
+pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<SecretView>>, Problem> {
+    let limit = page::limit(query.limit)?;
+    let after: Option<SecretName> = page::cursor(&query.cursor)?;
+    app.read(move |view| {
+        let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
+        let (secrets, last) = page::collect(view, scan, limit, |secret: &Secret| !secret.entries.is_empty())?;
+        let items = secrets.into_iter().map(|secret| SecretView::new(secret, None)).collect();
+        Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
+    })
+    .await
+}
+
+/// Shows the versions of a secret and the releases that run with them.
+#[utoipa::path(
+    get, path = "/v1/secrets/{name}", operation_id = "getSecret", tag = "secrets",
+    params(("name" = String, Path)), responses((status = OK, body = SecretView)),
+)]
+pub async fn get(State(app): State<App>, At(name): At<SecretName>) -> Result<Answer<SecretView>, Problem> {
+    shown(&app, name).await
+}
+
+async fn shown(app: &App, name: SecretName) -> Result<Answer<SecretView>, Problem> {
+    app.read(move |view| {
+        let secret = access::existing(view, &name)?;
+        let (usages, revision) = (access::usages(view, &secret)?, secret.revision);
+        Ok(Answer::read(view, SecretView::new(secret, Some(usages)), Some(revision)))
+    })
+    .await
+}
+
+/// A new version, a new scope, or both. At most one of `value`, `value_base64` and `vault` is given.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetSecret {
+    /// Name of the secret.
+    #[schema(value_type = String)]
+    name: SecretName,
+    /// Environment whose services get this value in the place of the general one.
+    #[schema(value_type = Option<String>)]
+    environment: Option<EnvironmentName>,
+    /// Text of at most 64 KiB.
+    value: Option<String>,
+    /// Any bytes, at most 64 KiB, in base64.
+    value_base64: Option<String>,
+    /// Place in Vault, such as `secret/data/shop#password`. Its present version is referred to.
+    vault: Option<String>,
+    /// Replaces the whole scope. Default: it stays.
+    // A map first, since serde would take a list for a struct.
+    #[schema(value_type = Option<SecretScope>)]
+    scope: Option<Map<String, Value>>,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Creates a secret or changes it. Releases that run keep their versions.
+#[utoipa::path(
+    post, path = "/v1/secrets", operation_id = "setSecret", tag = "secrets",
+    request_body = SetSecret, responses((status = CREATED, body = SecretView)),
+)]
+pub async fn set(
+    State(app): State<App>,
+    caller: Caller,
+    mut guards: Guards,
+    Body(mut wanted): Body<SetSecret>,
+) -> Result<Answer<SecretView>, Problem> {
+    guards.fingerprint = guards.fingerprint.map(|digest| app.secrets.blind(digest));
+    let scope = wanted.scope.take().map(|scope| serde_json::from_value::<SecretScope>(scope.into())).transpose();
+    let scope =
+        scope.map_err(|error| Problem::invalid(format!("failed to parse `scope`: {error}"), "`/openapi.json` describes it"))?;
+    let (scope, version) = (scope.map(Scope::from).map(Box::new), new_version(&app, &wanted).await?);
+    let SetSecret { name, environment, why, .. } = wanted;
+    let outcome = app.propose(caller, guards, SecretAction::Set { name: name.clone(), environment, version, scope, why }).await?;
+    let location = format!("/v1/secrets/{name}");
+    Ok(shown(&app, name).await?.after(&outcome).created(location))
+}
+
+async fn new_version(app: &App, wanted: &SetSecret) -> Result<Option<NewVersion>, Problem> {
+    let bytes = match (&wanted.value, &wanted.value_base64, &wanted.vault) {
+        (None, None, None) => return Ok(None),
+        (Some(text), None, None) => text.clone().into_bytes(),
+        (None, Some(encoded), None) => STANDARD
+            .decode(encoded)
+            .map_err(|_| Problem::unprocessable("`value_base64` is not base64", "send text as `value`"))?,
+        (None, None, Some(place)) => {
+            return app.secrets.refer(place).await.map(Some).map_err(|error| match error {
+                VaultError::Away(_) => SecretError::Unavailable { name: wanted.name.clone(), why: error.to_string() }.into(),
+                _ => Problem::unprocessable(error.to_string(), "correct that, or give the value itself"),
+            });
+        }
+        _ => {
+            return Err(Problem::unprocessable(
+                "more than one value is given",
+                "send one of `value`, `value_base64` and `vault`",
+            ));
+        }
+    };
+    if bytes.len() > VALUE_BYTES_MAX {
+        let hint = "encrypt a larger file, and keep only its key as a secret";
+        return Err(Problem::unprocessable(format!("the value exceeds {VALUE_BYTES_MAX} bytes"), hint));
+    }
+    app.secrets.seal(&wanted.name, &SecretValue(bytes)).map(Some).map_err(Problem::internal)
+}
+
+/// Version to reveal.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevealSecret {
+    /// Environment whose current version is meant.
+    #[schema(value_type = Option<String>)]
+    environment: Option<EnvironmentName>,
+    /// Number of the version. Default: the current one.
+    version: Option<u32>,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Value of a secret.
+#[derive(Serialize, ToSchema)]
+pub struct RevealedSecretView {
+    /// Number of the version.
+    version: u32,
+    /// Bytes of the value, in base64.
+    value_base64: String,
+}
+
+/// Reveals a value, after recording who asked.
+#[utoipa::path(
+    post, path = "/v1/secrets/{name}/reveal", operation_id = "revealSecret", tag = "secrets",
+    params(("name" = String, Path)), request_body = RevealSecret, responses((status = OK, body = RevealedSecretView)),
+)]
+pub async fn reveal(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<SecretName>,
+    Body(RevealSecret { environment, version, why }): Body<RevealSecret>,
+) -> Result<Json<RevealedSecretView>, Problem> {
+    let granted = app.read_latest(move |view| Ok(access::for_administrator(view, &name, environment.as_ref(), version)?)).await?;
+    let (value, version) = (app.secrets.value(&granted).await?, granted.version.number);
+    // With its key, a repeated request would read without an event.
+    let guards = Guards { idempotency_key: None, fingerprint: None, ..guards };
+    app.propose(caller, guards, SecretAction::RecordRead { name: granted.name, version, user: None, why }).await?;
+    Ok(Json(RevealedSecretView { version, value_base64: STANDARD.encode(value.0) }))
+}
+
+/// Version to revoke.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevokeSecretVersion {
+    /// Number of the version.
+    version: u32,
+    /// Reason, recorded in the event log.
+    why: Option<String>,
+}
+
+/// Destroys a former version. Releases that pin it get the current one in later rollouts, rollbacks and restarts.
+#[utoipa::path(
+    post, path = "/v1/secrets/{name}/revoke", operation_id = "revokeSecretVersion", tag = "secrets",
+    params(("name" = String, Path)), request_body = RevokeSecretVersion, responses((status = OK, body = SecretView)),
+)]
+pub async fn revoke(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<SecretName>,
+    Body(RevokeSecretVersion { version, why }): Body<RevokeSecretVersion>,
+) -> Result<Answer<SecretView>, Problem> {
+    let outcome = app.propose(caller, guards, SecretAction::Revoke { name: name.clone(), version, why }).await?;
+    Ok(shown(&app, name).await?.after(&outcome))
+}
+
+/// Extent of a removal.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct RemoveSecret {
+    /// Removes only the value of this environment.
+    #[param(value_type = Option<String>)]
+    environment: Option<EnvironmentName>,
+    /// Removes it although releases run with it.
+    force: Option<bool>,
+}
+
+/// Destroys all versions of a secret.
+#[utoipa::path(
+    delete, path = "/v1/secrets/{name}", operation_id = "removeSecret", tag = "secrets",
+    params(("name" = String, Path), RemoveSecret), responses((status = NO_CONTENT)),
+)]
+pub async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<SecretName>,
+    Params(RemoveSecret { environment, force }): Params<RemoveSecret>,
+) -> Result<StatusCode, Problem> {
+    app.propose(caller, guards, SecretAction::Remove { name, environment, force: force.unwrap_or_default() }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,42 @@
+//! `/v1/builds/{id}/tests`: the results in the JUnit reports of a build.
+
+use axum::{Json, extract::State};
+use hyper::StatusCode;
+
+use super::builds;
+use crate::{app::App, input::At, problem::Problem, views::test_results::TestResultsView};
+use swell_artifacts::store::{StoreError, read_small};
+use swell_model::{
+    build::test_results::{FAILED_TESTS_BYTES_MAX, FAILED_TESTS_MAX, FailedTest},
+    digest::Digest,
+    ids::BuildId,
+};
+
+/// Returns the test results of a build's last attempt, once that has ended.
+#[utoipa::path(
+    get, path = "/v1/builds/{id}/tests", operation_id = "getBuildTests", tag = "builds",
+    params(("id" = String, Path)),
+    responses((status = OK, body = TestResultsView)),
+)]
+pub async fn get(State(app): State<App>, At(id): At<BuildId>) -> Result<Json<TestResultsView>, Problem> {
+    let build = builds::live_or_archived(&app, id).await?;
+    let summary = build.attempts.last().and_then(|attempt| attempt.facts.tests).ok_or_else(|| {
+        let hint = "a build has them at its end, if it ran [test] and `reports` there names its JUnit files";
+        Problem::new(StatusCode::NOT_FOUND, "no_tests", format!("{id} has no test results"), hint)
+    })?;
+    let failures = match summary.failures {
+        Some(digest) => failures(&app, digest).await?,
+        None => Vec::new(),
+    };
+    let failures = failures.into_iter().take(FAILED_TESTS_MAX).map(Into::into).collect();
+    Ok(Json(TestResultsView { counts: summary.into(), failures }))
+}
+
+/// The stored list. Empty where it was deleted, or where a runner named something else.
+async fn failures(app: &App, digest: Digest) -> Result<Vec<FailedTest>, Problem> {
+    match read_small(&*app.content, digest, FAILED_TESTS_BYTES_MAX).await {
+        Ok(bytes) => Ok(rmp_serde::from_slice(&bytes).unwrap_or_default()),
+        Err(StoreError::NotFound(_) | StoreError::TooLarge(_)) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}

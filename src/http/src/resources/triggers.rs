@@ -1,0 +1,118 @@
+//! `/v1/pipelines/{name}/trigger`: how a pipeline follows a repository elsewhere.
+
+use axum::extract::State;
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{
+    app::{Answer, App, existing},
+    caller::Caller,
+    input::{At, Body, Guards},
+    problem::Problem,
+};
+use swell_model::{
+    event::Subject,
+    ids::{PipelineName, SecretName},
+    interfaces::SecretSource as _,
+    pipeline::{Pipeline, Source},
+    principal::Role,
+    secret::Purpose,
+    tables::{ReadTables as _, key},
+    trigger::{Trigger, TriggerAction, TriggerSettings},
+    units::Millis,
+};
+
+/// The way in which a pipeline learns of pushes.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct TriggerView {
+    /// Whether pushes are built. Always true for a hosted repository.
+    builds_pushes: bool,
+    /// Name of the forge that has its repository.
+    forge: Option<String>,
+    /// Longest time between two comparisons with the repository.
+    poll_ms: Option<u64>,
+    /// Name of the secret that signs deliveries to `/hooks/PROVIDER/PIPELINE`.
+    hook_secret: Option<String>,
+    /// Whether pull requests of forks are built.
+    forks: bool,
+    /// Full name of the repository's default branch, once it is known.
+    default_ref: Option<String>,
+    /// Time of the last delivery that had news.
+    delivered_at: Option<u64>,
+    /// Reason why the repository could not be read last time.
+    poll_failure: Option<String>,
+    /// Reason why the last commit status was not taken.
+    status_failure: Option<String>,
+}
+
+impl From<Trigger> for TriggerView {
+    fn from(trigger: Trigger) -> Self {
+        Self {
+            builds_pushes: true,
+            poll_ms: Some(trigger.poll().0),
+            forge: trigger.forge.map(|(name, _)| name.to_string()),
+            hook_secret: trigger.settings.hook_secret.map(|name| name.to_string()),
+            forks: trigger.settings.forks,
+            default_ref: trigger.default_ref,
+            delivered_at: trigger.delivered_at.map(|at| at.0),
+            poll_failure: trigger.poll_failure,
+            status_failure: trigger.status_failure,
+        }
+    }
+}
+
+/// Shows the trigger of a pipeline, and why it fails if it does.
+#[utoipa::path(
+    get, path = "/v1/pipelines/{name}/trigger", operation_id = "getTrigger", tag = "triggers",
+    params(("name" = String, Path)), responses((status = OK, body = TriggerView)),
+)]
+pub async fn get(State(app): State<App>, At(name): At<PipelineName>) -> Result<Answer<TriggerView>, Problem> {
+    app.read_here(|view| {
+        let pipeline: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
+        let without = TriggerView { builds_pushes: matches!(pipeline.source, Source::Hosted(_)), ..TriggerView::default() };
+        Ok(Answer::read(view, view.get::<Trigger>(&key(name.as_str()))?.map_or(without, TriggerView::from), None))
+    })
+}
+
+/// All settings of a trigger. Without any, a pipeline follows its repository only where a forge has that.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetTrigger {
+    /// Time between two comparisons with the repository, from `5s` to `1d`. Default: `10m`.
+    #[schema(value_type = Option<String>)]
+    poll: Option<Millis>,
+    /// Name of the secret that signs deliveries to `/hooks/PROVIDER/PIPELINE`.
+    #[schema(value_type = Option<String>)]
+    hook_secret: Option<SecretName>,
+    /// Whether pull requests of forks are built, without secrets, cache writes or release. Only an admin turns it on.
+    #[serde(default)]
+    forks: bool,
+}
+
+/// Replaces the settings of a pipeline's trigger, and has the pipeline compared with its repository.
+#[utoipa::path(
+    post, path = "/v1/pipelines/{name}/trigger", operation_id = "setTrigger", tag = "triggers",
+    params(("name" = String, Path)), request_body = SetTrigger, responses((status = OK, body = TriggerView)),
+)]
+pub async fn set(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<PipelineName>,
+    Body(wanted): Body<SetTrigger>,
+) -> Result<Answer<TriggerView>, Problem> {
+    let SetTrigger { poll, hook_secret, forks } = wanted;
+    let by_name = key(name.as_str());
+    let before: Option<Trigger> = app.read_latest(move |view| Ok(view.get(&by_name)?)).await?;
+    if forks && caller.0.role != Role::Admin && !before.is_some_and(|before| before.settings.forks) {
+        let detail = "only an admin may let the code of strangers onto the runners";
+        return Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "ask an admin to turn on forks"));
+    }
+    if let Some(secret) = &hook_secret {
+        app.secrets.open(secret, Purpose::Webhook { pipeline: name.clone() }).await?;
+    }
+    let action = TriggerAction::Set { pipeline: name.clone(), settings: TriggerSettings { poll, hook_secret, forks } };
+    let outcome = app.propose(caller, guards, action).await?;
+    Ok(get(State(app), At(name)).await?.after(&outcome))
+}

@@ -1,0 +1,134 @@
+//! The one place where a server seals and opens secrets. The rules say who gets which; knows nothing of requests.
+
+use std::{
+    collections::BTreeSet,
+    fmt::Display,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use futures::future::BoxFuture;
+
+use crate::vault::{Vault, VaultError};
+use swell_model::{
+    digest::Digest,
+    event::Subject,
+    ids::SecretName,
+    interfaces::{Proposal, Proposer, SecretSource},
+    principal::Principal,
+    rejection::RuleError,
+    secret::{
+        Content, NewVersion, Purpose, SecretAction, SecretError, SecretValue,
+        access::{self, Granted},
+    },
+};
+use swell_raft::Node;
+use swell_security::{IdentityError, SealKey};
+use swell_system::clock::unix_ms;
+
+/// Reads of one version for one user are one event within this time: a repository is polled every minute, and anybody can call a webhook.
+const READ_PERIOD_MS: u64 = 3_600_000;
+/// The most reads that are remembered as recorded.
+const RECORDED_MAX: usize = 100_000;
+
+/// The secrets of the cluster, on one server.
+pub struct Secrets {
+    node: Node,
+    seal_key: SealKey,
+    vault: Option<Arc<Vault>>,
+    recorded: Mutex<BTreeSet<Digest>>,
+}
+
+impl Secrets {
+    /// Without `vault`, this server cannot open references to it.
+    pub fn new(node: Node, seal_key: SealKey, vault: Option<Arc<Vault>>) -> Self {
+        Self { node, seal_key, vault, recorded: Mutex::default() }
+    }
+
+    pub(crate) fn seal(&self, name: &SecretName, value: &SecretValue) -> Result<NewVersion, IdentityError> {
+        let sealed = self.seal_key.seal_envelope(&sealed_for(name), &value.0)?;
+        Ok(NewVersion { content: Content::Sealed(sealed), is_text: value.as_text().is_some() })
+    }
+
+    /// Refers to the version that `place` in Vault has now.
+    pub(crate) async fn refer(&self, place: &str) -> Result<NewVersion, VaultError> {
+        let (reference, value) = self.vault()?.newest(place).await?;
+        Ok(NewVersion { content: Content::Vault(reference), is_text: value.as_text().is_some() })
+    }
+
+    /// Makes the digest of a request with a value fit for the log.
+    pub(crate) fn blind(&self, digest: Digest) -> Digest {
+        self.seal_key.blind(digest)
+    }
+
+    /// Opens a version, without an event.
+    pub(crate) async fn value(&self, granted: &Granted) -> Result<SecretValue, SecretError> {
+        let name = &granted.name;
+        let content = granted.content(&self.node.view()).map_err(unavailable(name))?;
+        match content {
+            Content::Sealed(sealed) => {
+                Ok(SecretValue(self.seal_key.open_envelope(&sealed_for(name), &sealed).map_err(unavailable(name))?.to_vec()))
+            }
+            Content::Vault(reference) => {
+                self.vault().map_err(unavailable(name))?.read(&reference).await.map_err(unavailable(name))
+            }
+        }
+    }
+
+    /// Opens a version for `user`, once an event says so.
+    pub(crate) async fn read(&self, granted: &Granted, by: Principal, user: Subject) -> Result<SecretValue, SecretError> {
+        let (name, version, value) = (&granted.name, granted.version.number, self.value(granted).await?);
+        let read = Digest::of(format!("{name} {version} {by} {user} {}", unix_ms() / READ_PERIOD_MS).as_bytes());
+        let is_recorded = self.recorded().contains(&read);
+        if !is_recorded {
+            let action = SecretAction::RecordRead { name: name.clone(), version, user: Some(user), why: None };
+            let proposal = Proposal { idempotency_key: Some(format!("secret:{}", read.hex())), ..Proposal::new(action, by) };
+            Proposer::propose(&self.node, proposal).await.map_err(unavailable(name))?;
+            let mut recorded = self.recorded();
+            if recorded.len() >= RECORDED_MAX {
+                recorded.clear();
+            }
+            recorded.insert(read);
+        }
+        Ok(value)
+    }
+
+    fn recorded(&self) -> MutexGuard<'_, BTreeSet<Digest>> {
+        self.recorded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn vault(&self) -> Result<&Arc<Vault>, VaultError> {
+        self.vault.as_ref().ok_or_else(|| VaultError::Settings("every server needs `address` and `token_file`".to_owned()))
+    }
+}
+
+impl SecretSource for Secrets {
+    fn open<'s>(&'s self, name: &'s SecretName, purpose: Purpose) -> BoxFuture<'s, Result<SecretValue, SecretError>> {
+        Box::pin(async move {
+            let mut decided = access::for_server(&self.node.view(), name, &purpose);
+            // Strangers call webhooks. The leader is asked only about a secret that may have been set just now, or that a developer sends.
+            if decided.is_err() || matches!(purpose, Purpose::Login { .. }) {
+                decided = access::for_server(&self.node.linearizable_view().await.map_err(unavailable(name))?, name, &purpose);
+            }
+            let granted = match decided {
+                Ok(granted) => granted,
+                Err(RuleError::Rejected(rejection)) => return Err(SecretError::Refused(rejection)),
+                Err(error) => return Err(unavailable(name)(error)),
+            };
+            let (by, user) = match purpose {
+                Purpose::Administration => ("server", Subject::Cluster),
+                Purpose::Webhook { pipeline } => ("webhook", Subject::Pipeline(pipeline)),
+                Purpose::Login { pipeline, .. } => ("login", Subject::Pipeline(pipeline)),
+            };
+            self.read(&granted, Principal::system(by), user).await
+        })
+    }
+}
+
+/// Binds a ciphertext to its secret, so that it opens as no other.
+fn sealed_for(name: &SecretName) -> String {
+    format!("secret {name}")
+}
+
+fn unavailable<E: Display>(name: &SecretName) -> impl FnOnce(E) -> SecretError {
+    move |error| SecretError::Unavailable { name: name.clone(), why: error.to_string() }
+}

@@ -1,0 +1,184 @@
+//! Reads fields of Vault's key-value store of version 2, and renews the server's token. Values stay in memory, and no message quotes an
+//! answer. Knows nothing of who gets them.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Shared},
+};
+use reqwest::{Certificate, Client, Method, StatusCode, Url, redirect};
+use serde::Deserialize;
+use serde_json::Value;
+
+use swell_model::secret::{SecretValue, VALUE_BYTES_MAX, VaultReference};
+use swell_security::tokens;
+use swell_system::{error_chain::chain, sockets::is_loopback};
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+const REFERENCE_BYTES_MAX: usize = 512;
+/// All who ask for a value within this time share one request, whatever its result.
+const SHARED_FOR: Duration = Duration::from_secs(10);
+/// The most values in memory.
+const READS_MAX: usize = 1024;
+/// Pauses between renewals: after a failure, and the longest.
+const RENEW_AGAIN_SECS: u64 = 30;
+const RENEW_SECS_MAX: u64 = 3600;
+
+/// `[vault]` of the server's file.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct VaultSettings {
+    address: String,
+    /// Read for each request, so that another program may replace it.
+    token_file: PathBuf,
+    namespace: Option<String>,
+    ca_file: Option<PathBuf>,
+}
+
+/// Failure to use Vault.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum VaultError {
+    #[error("`[vault]` in the server's file is missing or wrong: {0}")]
+    Settings(String),
+    #[error("a place in Vault is written MOUNT/data/PATH#FIELD, such as secret/data/shop#password")]
+    Reference,
+    #[error("failed to reach Vault: {0}")]
+    Away(String),
+    #[error("failed to use {0} in Vault: {1}; check the path, and the policy of the server's token")]
+    Refused(String, StatusCode),
+    #[error("{0} in Vault has no field `{1}` with a text of at most {VALUE_BYTES_MAX} bytes")]
+    NoField(String, String),
+}
+
+type Read = Shared<BoxFuture<'static, Result<SecretValue, VaultError>>>;
+
+/// A client of one Vault.
+pub struct Vault {
+    settings: VaultSettings,
+    client: Client,
+    /// The last read of each value, with its beginning.
+    reads: Mutex<BTreeMap<VaultReference, (Instant, Read)>>,
+}
+
+impl Vault {
+    /// Checks the settings, without a request. Blocking.
+    ///
+    /// # Errors
+    /// The first mistake in them.
+    pub fn open(settings: VaultSettings) -> Result<Self, VaultError> {
+        let wrong = |key: &str, error: &dyn std::fmt::Display| VaultError::Settings(format!("`{key}`: {error}"));
+        let url = Url::parse(&settings.address).map_err(|error| wrong("address", &error))?;
+        let client = Client::builder().redirect(redirect::Policy::none()).no_proxy().pool_max_idle_per_host(0);
+        let client = match (url.scheme(), &settings.ca_file) {
+            ("https", None) => client,
+            ("https", Some(file)) => {
+                let pem = fs::read(file).map_err(|error| wrong("ca_file", &error))?;
+                client.tls_certs_only(Certificate::from_pem_bundle(&pem).map_err(|error| wrong("ca_file", &error))?)
+            }
+            ("http", _) if url.host_str().is_some_and(is_loopback) => client.tls_certs_only([]),
+            _ => return Err(wrong("address", &"write https://HOST:PORT; plain HTTP is only for loopback")),
+        };
+        let client = client.timeout(ANSWER_WITHIN).build().map_err(|error| wrong("ca_file", &chain(&error)))?;
+        Ok(Self { settings, client, reads: Mutex::default() })
+    }
+
+    /// Renews the token whenever a third of its lease has passed. Never ends.
+    pub async fn keep_token(self: Arc<Self>) {
+        loop {
+            let pause_secs = match self.call(Method::POST, "auth/token/renew-self").await {
+                Ok(answer) => {
+                    answer["auth"]["lease_duration"].as_u64().filter(|secs| *secs > 0).map_or(RENEW_SECS_MAX, |secs| secs / 3)
+                }
+                // The token is not of a kind that is renewed.
+                Err(VaultError::Refused(_, StatusCode::BAD_REQUEST)) => RENEW_SECS_MAX,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to renew the token for Vault");
+                    RENEW_AGAIN_SECS
+                }
+            };
+            tokio::time::sleep(Duration::from_secs(pause_secs.clamp(1, RENEW_SECS_MAX))).await;
+        }
+    }
+
+    /// Finds the newest version of `PATH#FIELD`.
+    pub(crate) async fn newest(&self, place: &str) -> Result<(VaultReference, SecretValue), VaultError> {
+        let (path, field) = place.split_once('#').filter(|_| place.len() <= REFERENCE_BYTES_MAX).ok_or(VaultError::Reference)?;
+        let is_plain =
+            |part: &str| !matches!(part, "" | "." | "..") && part.chars().all(|c| c.is_alphanumeric() || "-_.@".contains(c));
+        if !path.contains("/data/") || !path.split('/').all(is_plain) {
+            return Err(VaultError::Reference);
+        }
+        let answer = self.call(Method::GET, path).await?;
+        let version = answer["data"]["metadata"]["version"].as_u64().ok_or(VaultError::Reference)?;
+        let reference = VaultReference { path: path.to_owned(), field: field.to_owned(), version };
+        field_of(&answer, &reference).map(|value| (reference, value))
+    }
+
+    /// Reads a value. While Vault is away, returns what it gave last: a rollback should not wait for it.
+    pub(crate) fn read(self: &Arc<Self>, reference: &VaultReference) -> Read {
+        let mut reads = self.reads.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = match reads.get(reference) {
+            Some((began, read)) if began.elapsed() < SHARED_FOR || read.peek().is_none() => return read.clone(),
+            Some((_, read)) => read.peek().cloned().and_then(Result::ok),
+            None => None,
+        };
+        let (vault, wanted) = (Arc::clone(self), reference.clone());
+        let read = async move {
+            match (vault.call(Method::GET, &format!("{}?version={}", wanted.path, wanted.version)).await, last) {
+                (Err(VaultError::Away(_)), Some(last)) => Ok(last),
+                (answer, _) => field_of(&answer?, &wanted),
+            }
+        };
+        let read = read.boxed().shared();
+        // It ends also when all who asked have left.
+        tokio::spawn(read.clone());
+        reads.insert(reference.clone(), (Instant::now(), read.clone()));
+        if reads.len() > READS_MAX {
+            let oldest = reads.values().map(|(began, _)| *began).min();
+            reads.retain(|_, (began, _)| Some(*began) != oldest);
+        }
+        read
+    }
+
+    async fn call(&self, method: Method, path: &str) -> Result<Value, VaultError> {
+        let file = self.settings.token_file.clone();
+        let token = match tokio::task::spawn_blocking(move || tokens::read(&file)).await {
+            Ok(Ok(Some(token))) => token,
+            Ok(Err(error)) => return Err(VaultError::Settings(error.to_string())),
+            _ => return Err(VaultError::Settings("`token_file` does not exist".to_owned())),
+        };
+        let url = format!("{}/v1/{path}", self.settings.address.trim_end_matches('/'));
+        let mut request = self.client.request(method, url).header("x-vault-token", token).header("x-vault-request", "true");
+        if let Some(namespace) = &self.settings.namespace {
+            request = request.header("x-vault-namespace", namespace);
+        }
+        let away = |error: reqwest::Error| VaultError::Away(chain(&error.without_url()));
+        let mut response = request.send().await.map_err(away)?;
+        let status = response.status();
+        match status.as_u16() {
+            200 => {}
+            400..=405 => return Err(VaultError::Refused(path.to_owned(), status)),
+            _ => return Err(VaultError::Away(format!("it answered {status}"))),
+        }
+        let mut bytes = Vec::new();
+        while bytes.len() <= ANSWER_BYTES_MAX
+            && let Some(chunk) = response.chunk().await.map_err(away)?
+        {
+            bytes.extend(chunk);
+        }
+        serde_json::from_slice(&bytes).map_err(|_| VaultError::Away("its answer is not JSON, or too long".to_owned()))
+    }
+}
+
+fn field_of(answer: &Value, VaultReference { path, field, .. }: &VaultReference) -> Result<SecretValue, VaultError> {
+    let text = answer["data"]["data"][field].as_str().filter(|text| text.len() <= VALUE_BYTES_MAX);
+    text.map(|text| SecretValue(text.into())).ok_or_else(|| VaultError::NoField(path.clone(), field.clone()))
+}

@@ -1,0 +1,138 @@
+//! Applies commands on caches, and ends a build with the artifact of the same inputs.
+
+use super::{
+    messages::{CacheAction, Lookup, NewCache, Offer, OfferedCache},
+    offer::{Scopes, Unchanged},
+    state::{CacheByUse, CacheTotals, FAMILY_MAX, SavedCache},
+};
+use crate::{
+    apply::context::{Context, invalid},
+    build::{
+        AttemptEnd, Build, BuildState,
+        release::create_release,
+        transition::{close_attempt, live, pass_states, save},
+    },
+    command::StoredArtifact,
+    digest::Digest,
+    event::Subject,
+    ids::BuildId,
+    pipeline_file::CACHES_MAX,
+    rejection::RuleError,
+    release::Artifact,
+    tables::{Scan, Tables},
+    units::ByteSize,
+};
+
+/// The most caches of a cluster, however small they are.
+const COUNT_MAX: u64 = 10_000;
+
+/// The most caches that one command forgets. If that is not enough, the new one is not recorded, and the next build goes on there.
+const EVICTED_AT_ONCE_MAX: usize = 200;
+
+pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &CacheAction) -> Result<Subject, RuleError> {
+    match action {
+        CacheAction::Offer { build, attempt, lookup, intact } => {
+            let build = live(context, *build, *attempt)?;
+            make_offer(context, build, lookup, *intact)
+        }
+        CacheAction::Save { build, attempt, cache, bytes, total_bytes_max } => {
+            let of_attempt = live(context, *build, *attempt)?;
+            save_cache(context.tables, of_attempt, *cache, *bytes, *total_bytes_max)?;
+            Ok(Subject::Build(*build))
+        }
+    }
+}
+
+fn make_offer<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut build: Build,
+    lookup: &Lookup,
+    intact: Option<BuildId>,
+) -> Result<Subject, RuleError> {
+    if lookup.caches.len() > CACHES_MAX {
+        return Err(invalid("lookup", format!("a build has at most {CACHES_MAX} caches")));
+    }
+    // It must not rely on what it verifies.
+    if build.verification().is_some() {
+        return Ok(Subject::Build(build.id));
+    }
+    let scopes = Scopes::of(&*context.tables, &build)?;
+    let mut offer = Offer { owner: scopes.owner, scope: scopes.written.clone(), ..Offer::default() };
+    let unchanged = scopes.unchanged(&*context.tables, lookup.inputs)?.filter(|_| !build.reuse.is_forced && !build.is_of_fork());
+    // Also a cache that the default branch lacks makes a difference: only a build of its own can save one for it.
+    let mut is_as_on_default = true;
+    if let Some((found, is_of_default)) = unchanged.filter(|(found, _)| intact == Some(found.build)) {
+        (offer.unchanged_since, is_as_on_default) = (Some(found.build), is_of_default);
+    }
+    for key in lookup.caches.iter().filter(|_| offer.unchanged_since.is_none()) {
+        let found = scopes.cache(&*context.tables, &build, *key)?;
+        let is_exact = found.as_ref().is_some_and(|saved| saved.cache.key == *key);
+        is_as_on_default &= is_exact && found.as_ref().map(|saved| &saved.scope) == scopes.default.as_ref();
+        offer.caches.push(found.as_ref().map(|saved| OfferedCache {
+            index: saved.cache.index,
+            is_exact,
+            saved_by: saved.saved_by,
+        }));
+        if let Some(saved) = found {
+            saved.put_as_used(context.tables)?;
+        }
+    }
+    build.reuse.is_bound_to_ref |= scopes.own.is_some() && !is_as_on_default;
+    build.reuse.inputs = scopes.written.as_ref().map(|scope| scopes.name_of(scope, lookup.inputs));
+    build.reuse.offer = Some(Box::new(offer));
+    save(context, build)
+}
+
+fn save_cache<T: Tables>(
+    tables: &mut T,
+    build: Build,
+    cache: NewCache,
+    bytes: u64,
+    total_bytes_max: u64,
+) -> Result<(), RuleError> {
+    let Offer { owner, scope, .. } = *build.reuse.offer.unwrap_or_default();
+    let scope = scope.ok_or_else(|| invalid("cache", "this build saves none"))?;
+    if bytes > total_bytes_max / 2 {
+        return Err(invalid("cache", format!("{} is more than half of the servers' `cache_size`", ByteSize(bytes))));
+    }
+    let family = SavedCache::family(&*tables, &build.pipeline, &scope, cache.key.family)?;
+    // With the same key: two builds ran side by side, or the objects of the first are lost.
+    let same = family.iter().find(|saved| saved.cache.key == cache.key);
+    if let Some(replaced) = same.or(family.first().filter(|_| family.len() >= FAMILY_MAX)) {
+        replaced.remove(tables)?;
+    }
+    CacheTotals::change(tables, |totals| totals.saved_bytes = totals.saved_bytes.saturating_add(bytes))?;
+    for _ in 0..EVICTED_AT_ONCE_MAX {
+        let totals = CacheTotals::load(&*tables)?;
+        if totals.count < COUNT_MAX && totals.bytes <= total_bytes_max - bytes {
+            let saved = SavedCache { pipeline: build.pipeline, owner, scope, cache, bytes, saved_by: build.id, last_use: 0 };
+            return Ok(saved.put_as_used(tables)?);
+        }
+        if let Some(oldest) = tables.scan::<CacheByUse>(&Scan::all(), 1)?.pop()
+            && let Some(saved) = tables.get::<SavedCache>(&oldest.cache_key())?
+        {
+            saved.remove(tables)?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends the live attempt with the artifact that it was offered, and makes the release as if it had built that.
+pub(crate) fn take_unchanged<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut build: Build,
+    log: Option<Digest>,
+) -> Result<Subject, RuleError> {
+    let offered = build.reuse.offer.as_ref().and_then(|offer| offer.unchanged_since);
+    let found = offered.map(|id| Unchanged::of(&*context.tables, id)).transpose()?.flatten();
+    let found = found.ok_or_else(|| invalid("end", "an attempt that succeeded ends with its artifact"))?;
+    // Later builds name the one that ran.
+    (build.reuse.unchanged_since, build.reuse.inputs) = (offered, None);
+    CacheTotals::change(context.tables, |totals| totals.unchanged_builds += 1)?;
+    close_attempt(context, &mut build, AttemptEnd::Succeeded, log)?;
+    pass_states(context, &mut build, BuildState::ReadyToDeploy)?;
+    let Artifact { digest, size, unpacked_size, manifest, .. } = found.artifact;
+    let stored =
+        StoredArtifact { digest, size, unpacked_size, manifest, lost_manifest: None, provenance: found.release.provenance };
+    create_release(context, &mut build, &stored, &found.release.file)
+}

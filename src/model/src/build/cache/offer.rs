@@ -1,0 +1,119 @@
+//! Decides whose work a build may take, and for whom it may leave its own. A runner has no say in either: all follows from the build's
+//! record.
+
+use super::{
+    keys::{digest_of, secrets_of},
+    messages::CacheKey,
+    state::{BuildByInputs, SavedCache},
+};
+use crate::{
+    build::{Build, Cause, is_fork_ref},
+    digest::Digest,
+    ids::BuildId,
+    pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline, Source, considered_key, push::default_ref},
+    release::{Artifact, Release, release_key},
+    tables::{ReadTables, Scan, TablesError, key},
+};
+
+/// The most refs at one commit that are read.
+const REFS_READ_MAX: usize = 8;
+
+/// The scopes of one build. A scope is a ref, whose builds trust each other.
+#[derive(Debug, Default)]
+pub struct Scopes {
+    /// Stands for the pipeline with its present source, and for no other that had or will have its name.
+    pub(super) owner: Digest,
+    /// The default branch, which all builds read.
+    pub(super) default: Option<String>,
+    /// Its own ref, if it may read that beside the default branch.
+    pub(super) own: Option<String>,
+    pub(super) written: Option<String>,
+}
+
+/// A build whose artifact stands in for that of another.
+#[derive(Debug)]
+pub struct Unchanged {
+    pub build: BuildId,
+    pub artifact: Artifact,
+    pub(super) release: Release,
+}
+
+impl Unchanged {
+    /// Reads what `build` made, unless that is deleted or depends on secrets.
+    pub(super) fn of(tables: &impl ReadTables, build: BuildId) -> Result<Option<Self>, TablesError> {
+        let Some(id) = tables.get::<Build>(&key(build.0))?.and_then(|build| build.release) else { return Ok(None) };
+        let Some(release) = tables.get::<Release>(&release_key(&id))? else { return Ok(None) };
+        let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
+        let artifact = artifact.filter(|artifact| artifact.deleted_at.is_none() && secrets_of(&release.file).is_empty());
+        Ok(artifact.map(|artifact| Self { build, artifact, release }))
+    }
+}
+
+impl Scopes {
+    /// Reads the scopes that `build` has now.
+    pub fn of(tables: &impl ReadTables, build: &Build) -> Result<Self, TablesError> {
+        let pipeline: Option<Pipeline> = tables.get(&key(build.pipeline.as_str()))?;
+        // A cache may hold what was made of private submodules.
+        let Some(pipeline) = pipeline.filter(|pipeline| !build.is_of_fork() || pipeline.access == Default::default()) else {
+            return Ok(Self::default());
+        };
+        let head: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
+        // Whoever asks for a build by hand may name any commit with any ref.
+        let (scope, is_writer) = match head {
+            _ if build.is_of_fork() => (build.git_ref.clone(), false),
+            _ if build.cause == Cause::Push => (build.git_ref.clone(), true),
+            Some(head) => (build.git_ref.clone(), head.commit == build.commit),
+            None => (format!("by hand {}", build.git_ref), true),
+        };
+        // The release will be deployed for every ref that stands at the commit.
+        let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
+        let here: Vec<ConsideredRefByCommit> = tables.scan(&of_commit, REFS_READ_MAX)?;
+        let is_other = |here: &ConsideredRefByCommit| here.git_ref != build.git_ref && !is_fork_ref(&here.git_ref);
+        let is_shared = here.len() == REFS_READ_MAX || here.iter().any(is_other);
+        let source = match &pipeline.source {
+            Source::Hosted(name) => name.as_str(),
+            Source::Remote(url) => url.as_str(),
+        };
+        let default = default_ref(tables, &pipeline)?;
+        Ok(Self {
+            owner: digest_of([pipeline.name.as_str(), source, pipeline.created_at.0.to_string().as_str()]),
+            own: (!is_shared && default.as_ref() != Some(&scope)).then(|| scope.clone()),
+            // A tag is built once.
+            written: (is_writer && !build.git_ref.starts_with("refs/tags/")).then_some(scope),
+            default,
+        })
+    }
+
+    /// The name of `inputs` within a scope.
+    pub(super) fn name_of(&self, scope: &str, inputs: Digest) -> Digest {
+        digest_of([&self.owner.0[..], scope.as_bytes(), &inputs.0[..]])
+    }
+
+    /// Finds a build of the same inputs, and whether it is one of the default branch.
+    pub fn unchanged(&self, tables: &impl ReadTables, inputs: Digest) -> Result<Option<(Unchanged, bool)>, TablesError> {
+        for scope in self.default.iter().chain(&self.own) {
+            if let Some(found) = tables.get::<BuildByInputs>(&key(self.name_of(scope, inputs).hex().as_str()))?
+                && let Some(unchanged) = Unchanged::of(tables, found.build)?
+            {
+                return Ok(Some((unchanged, self.default.as_ref() == Some(scope))));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Finds the cache with this key, else the newest of the build's own ref, else that of the default branch.
+    pub(super) fn cache(
+        &self,
+        tables: &impl ReadTables,
+        build: &Build,
+        key: CacheKey,
+    ) -> Result<Option<SavedCache>, TablesError> {
+        let mut all = Vec::new();
+        for scope in self.default.iter().chain(&self.own) {
+            all.extend(SavedCache::family(tables, &build.pipeline, scope, key.family)?);
+        }
+        all.retain(|saved| saved.owner == self.owner && !(build.is_of_fork() && saved.cache.key.has_secrets));
+        // Of two with this key the branch's own: it may stand in for one whose objects are lost.
+        Ok(all.into_iter().max_by_key(|saved| (saved.cache.key == key, self.own.as_ref() == Some(&saved.scope), saved.saved_by)))
+    }
+}

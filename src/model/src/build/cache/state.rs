@@ -1,0 +1,172 @@
+//! Records of caches, and the index of builds by their inputs. Knows nothing of who may use them.
+
+use serde::{Deserialize, Serialize};
+
+use super::messages::{CacheKey, NewCache};
+use crate::{
+    build::Build,
+    digest::Digest,
+    ids::{BuildId, PipelineName},
+    tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError, key},
+};
+
+/// The most caches of one family in one scope. Older ones serve only a revert.
+pub(super) const FAMILY_MAX: usize = 4;
+
+/// A cache in the content store. Its objects never change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedCache {
+    pub pipeline: PipelineName,
+    /// The digest at the head of its objects.
+    pub owner: Digest,
+    /// The ref whose builds wrote it.
+    pub scope: String,
+    pub cache: NewCache,
+    /// Size of its objects, also of those that it shares with other caches.
+    pub bytes: u64,
+    pub saved_by: BuildId,
+    /// Its place in [`CacheByUse`].
+    pub last_use: u64,
+}
+
+impl Record for SavedCache {
+    const TABLE: Table = Table::Caches;
+
+    fn key(&self) -> Key {
+        self.listed().cache_key()
+    }
+}
+
+fn family_key(pipeline: &PipelineName, scope: &str, family: Digest) -> Key {
+    key(pipeline.as_str()).then(scope).then(family.hex().as_str())
+}
+
+impl SavedCache {
+    /// Reads the caches of a family in one scope, the least recently used first.
+    pub(super) fn family(
+        tables: &impl ReadTables,
+        pipeline: &PipelineName,
+        scope: &str,
+        family: Digest,
+    ) -> Result<Vec<Self>, TablesError> {
+        let mut all: Vec<Self> = tables.scan(&Scan::prefix(family_key(pipeline, scope, family)), FAMILY_MAX)?;
+        all.sort_by_key(|saved| saved.last_use);
+        Ok(all)
+    }
+
+    fn listed(&self) -> CacheByUse {
+        CacheByUse { number: self.last_use, pipeline: self.pipeline.clone(), scope: self.scope.clone(), key: self.cache.key }
+    }
+
+    /// Writes it as the most recently used cache, in the place of one with its key.
+    pub(super) fn put_as_used(mut self, tables: &mut impl Tables) -> Result<(), TablesError> {
+        if let Some(before) = tables.get::<Self>(&self.key())? {
+            before.remove(tables)?;
+        }
+        CacheTotals::change(tables, |totals| {
+            (totals.count, totals.bytes, totals.uses) = (totals.count + 1, totals.bytes + self.bytes, totals.uses + 1);
+            self.last_use = totals.uses;
+        })?;
+        tables.put(&self.listed())?;
+        tables.put(&self)
+    }
+
+    /// Forgets it, and leaves its objects to the sweep.
+    pub(crate) fn remove(&self, tables: &mut impl Tables) -> Result<(), TablesError> {
+        tables.delete::<Self>(&self.key())?;
+        tables.delete::<CacheByUse>(&key(self.last_use))?;
+        CacheTotals::change(tables, |totals| (totals.count, totals.bytes) = (totals.count - 1, totals.bytes - self.bytes))
+    }
+}
+
+/// Index of caches, the least recently used first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CacheByUse {
+    number: u64,
+    pipeline: PipelineName,
+    scope: String,
+    key: CacheKey,
+}
+
+impl CacheByUse {
+    pub(super) fn cache_key(&self) -> Key {
+        family_key(&self.pipeline, &self.scope, self.key.family).then(self.key.files.hex().as_str())
+    }
+}
+
+impl Record for CacheByUse {
+    const TABLE: Table = Table::CachesByUse;
+
+    fn key(&self) -> Key {
+        key(self.number)
+    }
+}
+
+/// Sums over all caches, and counters since the cluster was created.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CacheTotals {
+    pub count: u64,
+    pub bytes: u64,
+    /// Bytes of all caches that were ever saved.
+    pub saved_bytes: u64,
+    /// The number of the latest use.
+    pub uses: u64,
+    /// Caches of ended attempts, by their `CacheResult`.
+    pub results: [u64; 3],
+    /// Builds that took the artifact of the same inputs.
+    pub unchanged_builds: u64,
+}
+
+impl CacheTotals {
+    /// Reads the one record; all is zero before it is first written.
+    pub fn load(tables: &impl ReadTables) -> Result<Self, TablesError> {
+        Ok(tables.get(&Self::default().key())?.unwrap_or_default())
+    }
+
+    pub(super) fn change(tables: &mut impl Tables, change: impl FnOnce(&mut Self)) -> Result<(), TablesError> {
+        let mut totals = Self::load(&*tables)?;
+        change(&mut totals);
+        tables.put(&totals)
+    }
+}
+
+impl Record for CacheTotals {
+    const TABLE: Table = Table::CacheTotals;
+
+    fn key(&self) -> Key {
+        key(0_u64)
+    }
+}
+
+/// The newest build that made a release of some inputs, in one pipeline and scope.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildByInputs {
+    pub inputs: Digest,
+    pub build: BuildId,
+}
+
+impl Record for BuildByInputs {
+    const TABLE: Table = Table::BuildsByInputs;
+
+    fn key(&self) -> Key {
+        key(self.inputs.hex().as_str())
+    }
+}
+
+/// Updates index and counters for a build that changed from `before` to `after`, which is none when it leaves state.
+pub(crate) fn follow_build(tables: &mut impl Tables, before: &Build, after: Option<&Build>) -> Result<(), TablesError> {
+    let listed =
+        |build: &Build| build.release.as_ref().and(build.reuse.inputs).map(|inputs| BuildByInputs { inputs, build: build.id });
+    match (listed(before), after.and_then(listed)) {
+        (None, Some(new)) => tables.put(&new)?,
+        (Some(old), None) if tables.get::<BuildByInputs>(&old.key())?.as_ref() == Some(&old) => {
+            tables.delete::<BuildByInputs>(&old.key())?;
+        }
+        _ => {}
+    }
+    let ended = after.filter(|after| before.live_attempt().is_some() && after.live_attempt().is_none());
+    let Some(attempt) = ended.and_then(|build| build.attempts.last()).filter(|last| !last.facts.caches.is_empty()) else {
+        return Ok(());
+    };
+    CacheTotals::change(tables, |totals| attempt.facts.caches.iter().for_each(|cache| totals.results[cache.result as usize] += 1))
+}

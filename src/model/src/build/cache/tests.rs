@@ -1,0 +1,189 @@
+//! Keys, fallbacks, the separation of branches, eviction, and builds of unchanged inputs.
+
+#![allow(clippy::unwrap_used)]
+
+use super::{keys::cache_key, offer::Scopes, *};
+use crate::{
+    apply::testing::{FILE, World, artifact, commit, name, phase_record},
+    build::{AttemptEnd, Build, BuildState, Cause, Phase, Resources},
+    command::{BuildAction, PipelineAction, RepositoryAction},
+    digest::Digest,
+    event::Subject,
+    ids::BuildId,
+    pipeline::{Pipeline, Source},
+    pipeline_file::PipelineFile,
+    release::Artifact,
+    tables::{ReadTables, Scan, key},
+};
+
+const MAIN: &str = "refs/heads/main";
+const TOPIC: &str = "refs/heads/topic";
+
+fn world() -> World {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    world.ok(RepositoryAction::Create { name: name("shop"), default_branch: "main".into() });
+    let pipeline: Pipeline = world.get(key("shop"));
+    world.put(&Pipeline { source: Source::Hosted(name("shop")), concurrency: 4, ..pipeline });
+    world
+}
+
+fn request(world: &mut World, git_ref: &str, number: u8, cause: Cause) -> BuildId {
+    let (pipeline, commit, again, resources) = (name("shop"), commit(number), cause != Cause::Push, Resources::default());
+    let applied = world.ok(BuildAction::Request { pipeline, commit, git_ref: git_ref.into(), cause, again, resources });
+    let Subject::Build(build) = applied.outcome.subject else { panic!("no build") };
+    build
+}
+
+fn key_of(lock: u8) -> CacheKey {
+    CacheKey { family: Digest::default(), files: Digest([lock; 32]), has_secrets: false }
+}
+
+/// Starts a build of this tree and lock file.
+fn start(world: &mut World, build: BuildId, tree: u8, lock: u8) -> Offer {
+    world.ok(BuildAction::Assign { build, runner: name("r1") });
+    world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
+    let lookup = Lookup { inputs: Digest([tree; 32]), caches: vec![key_of(lock)] };
+    let scopes = Scopes::of(&world.tables, &world.get(key(build.0))).unwrap();
+    let intact = scopes.unchanged(&world.tables, lookup.inputs).unwrap().map(|(found, _)| found.build);
+    world.ok(CacheAction::Offer { build, attempt: 1, lookup, intact });
+    *world.get::<Build>(key(build.0)).reuse.offer.unwrap_or_default()
+}
+
+fn save(build: BuildId, lock: u8, bytes: u64) -> CacheAction {
+    let cache = NewCache { key: key_of(lock), index: Digest::default() };
+    CacheAction::Save { build, attempt: 1, cache, bytes, total_bytes_max: 60 }
+}
+
+fn succeed(world: &mut World, build: BuildId, build_table: &str) {
+    for phase in Phase::ALL {
+        world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
+    }
+    let file = Box::new(PipelineFile::parse(&format!("[build]\n{build_table}\n[package]\nrun = 'true'")).unwrap());
+    world.ok(BuildAction::Succeed { build, attempt: 1, artifact: artifact(build.0 as u8), file, log: None });
+}
+
+/// Pushes and builds a commit. Returns the number of the build whose cache it got, and whether that has its key.
+fn push(world: &mut World, git_ref: &str, number: u8, lock: u8) -> Option<(u64, bool)> {
+    let build = request(world, git_ref, number, Cause::Push);
+    let offered = start(world, build, number, lock).caches[0];
+    if !offered.is_some_and(|offered| offered.is_exact) {
+        world.ok(save(build, lock, 10));
+    }
+    succeed(world, build, "");
+    offered.map(|offered| (offered.saved_by.0, offered.is_exact))
+}
+
+#[test]
+fn key_follows_the_files_that_it_names_and_the_family_the_image() {
+    let file = PipelineFile::parse("[[cache]]\nkey = ['**/*.lock', './patches/']\npaths = ['deps']").unwrap();
+    let of = |system, ids: [&str; 3]| {
+        let files: Vec<_> =
+            ["a/b.lock", "patches/1", "main.c"].map(String::from).into_iter().zip(ids.map(String::from)).collect();
+        cache_key(&file, &file.cache[0], system, &files).0
+    };
+    let first = of("host", ["1", "1", "1"]);
+    assert_eq!(first, of("host", ["1", "1", "2"]));
+    for other in [of("host", ["2", "1", "1"]), of("host", ["1", "2", "1"])] {
+        assert!(other.family == first.family && other.files != first.files);
+    }
+    assert_ne!(first.family, of("debian", ["1", "1", "1"]).family);
+    for path in [".", "a/*/deps"] {
+        assert!(PipelineFile::parse(&format!("[[cache]]\nkey = ['a']\npaths = ['{path}']")).is_err(), "{path}");
+    }
+}
+
+#[test]
+fn build_falls_back_to_its_branch_then_the_default_one_and_never_to_another() {
+    let world = &mut world();
+    assert_eq!(push(world, MAIN, 1, 1), None);
+    assert_eq!(push(world, TOPIC, 2, 2), Some((1, false)));
+    assert_eq!(push(world, MAIN, 3, 2), Some((1, false)));
+    assert_eq!(push(world, TOPIC, 4, 3), Some((2, false)));
+    assert_eq!(push(world, TOPIC, 5, 1), Some((1, true)));
+    assert_eq!(push(world, "refs/heads/other", 6, 3), Some((3, false)));
+}
+
+#[test]
+fn fork_tag_and_commit_that_only_claims_a_branch_save_nothing() {
+    let world = &mut world();
+    push(world, MAIN, 1, 1);
+    let cases = [("refs/pull/7/head", 2, Cause::Push), ("refs/tags/main", 3, Cause::Push), (MAIN, 4, Cause::Manual)];
+    for (git_ref, number, cause) in cases {
+        let build = request(world, git_ref, number, cause);
+        assert_eq!(start(world, build, 9, 1).caches.iter().flatten().count(), 1, "{git_ref}");
+        assert_eq!(world.refused(save(build, 1, 10)), "invalid", "{git_ref}");
+        succeed(world, build, "");
+    }
+    assert_eq!(push(world, MAIN, 9, 1), Some((1, true)), "nor do they stand in for a build of their tree");
+    let mut saved: SavedCache = world.tables.scan(&Scan::all(), 1).unwrap().remove(0);
+    saved.cache.key.has_secrets = true;
+    world.put(&saved);
+    let fork = request(world, "refs/pull/7/head", 10, Cause::Push);
+    assert_eq!(start(world, fork, 1, 1).caches, [None], "it was made with secrets");
+}
+
+#[test]
+fn fast_forward_takes_no_build_that_had_the_cache_of_its_branch() {
+    let world = &mut world();
+    push(world, MAIN, 1, 1);
+    push(world, TOPIC, 2, 1);
+    assert_eq!(request(world, MAIN, 2, Cause::Push), BuildId(2), "it had the cache of main");
+    push(world, TOPIC, 3, 2);
+    let running = request(world, TOPIC, 4, Cause::Push);
+    start(world, running, 4, 2);
+    let own = request(world, MAIN, 4, Cause::Push);
+    succeed(world, running, "");
+    assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(2));
+    assert_eq!(start(world, own, 4, 2).caches[0].unwrap().saved_by, BuildId(1));
+    let queued = request(world, TOPIC, 5, Cause::Push);
+    assert_eq!(request(world, MAIN, 5, Cause::Push), queued);
+    assert_eq!(start(world, queued, 5, 2).caches[0].unwrap().saved_by, BuildId(1));
+}
+
+#[test]
+fn least_recently_used_caches_go_at_the_limit_and_all_with_their_pipeline() {
+    let world = &mut world();
+    for (number, lock) in (1..).zip([1, 2, 3, 4, 1, 5]) {
+        push(world, MAIN, number, lock);
+    }
+    let locks = |world: &World| -> Vec<u8> {
+        world.tables.scan::<SavedCache>(&Scan::all(), 99).unwrap().iter().map(|saved| saved.cache.key.files.0[0]).collect()
+    };
+    assert_eq!(locks(world), [1, 3, 4, 5]);
+    let build = request(world, TOPIC, 7, Cause::Push);
+    start(world, build, 7, 3);
+    assert_eq!(world.refused(save(build, 6, 31)), "invalid");
+    world.ok(save(build, 6, 30));
+    world.ok(save(build, 6, 30));
+    assert_eq!((locks(world), CacheTotals::load(&world.tables).unwrap().bytes), (vec![3, 4, 5, 6], 60));
+    succeed(world, build, "");
+    world.ok(PipelineAction::Remove { name: name("shop") });
+    world.clean_up();
+    assert_eq!((locks(world), CacheTotals::load(&world.tables).unwrap().bytes), (vec![], 0));
+    assert_eq!(world.tables.scan::<CacheByUse>(&Scan::all(), 1).unwrap(), []);
+    assert_eq!(world.tables.scan::<BuildByInputs>(&Scan::all(), 1).unwrap(), []);
+}
+
+#[test]
+fn unchanged_inputs_take_the_artifact_unless_forced_deleted_or_built_with_secrets() {
+    let world = &mut world();
+    let take = |build| BuildAction::EndAttempt { build, attempt: 1, end: AttemptEnd::Succeeded, log: None };
+    push(world, MAIN, 1, 1);
+    let build = request(world, TOPIC, 2, Cause::Push);
+    assert_eq!(start(world, build, 1, 1).unchanged_since, Some(BuildId(1)));
+    world.ok(take(build));
+    let ended: Build = world.get(key(build.0));
+    assert_eq!((ended.state, ended.artifact), (BuildState::ReadyToDeploy, Some(artifact(1).digest)));
+    assert_eq!(ended.reuse, Reuse { unchanged_since: Some(BuildId(1)), ..Reuse::default() });
+    let runs = |world: &mut World, number, cause, build_table| {
+        let build = request(world, MAIN, number, cause);
+        assert_eq!(start(world, build, 1, 1).unchanged_since, None);
+        assert_eq!(world.refused(take(build)), "invalid");
+        succeed(world, build, build_table);
+    };
+    runs(world, 1, Cause::Manual, "");
+    let newest: Artifact = world.get(key(artifact(3).digest.hex().as_str()));
+    world.put(&Artifact { deleted_at: Some(newest.created_at), ..newest });
+    runs(world, 4, Cause::Push, "run = 'true'\nsecrets = ['token']");
+    runs(world, 5, Cause::Push, "");
+}

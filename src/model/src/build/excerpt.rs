@@ -1,0 +1,186 @@
+//! Picks the lines of a log that match, with their neighbors: a search, or the log folded around its errors. Takes the same memory
+//! whatever the log. Knows nothing of where logs are kept.
+
+use std::collections::VecDeque;
+
+use regex::Regex;
+
+use crate::{build::messages::LogChunk, scrub::without_colors, units::Timestamp};
+
+/// The longest text to search for, in characters.
+pub const SEARCH_CHARS_MAX: usize = 200;
+
+/// The most lines before and after each match.
+pub const CONTEXT_LINES_MAX: u32 = 50;
+
+/// Matches after so many lines are only counted.
+const LINES_MAX: usize = 1000;
+
+/// The most that is kept of a line: its match with the surroundings, or its end.
+const LINE_BYTES_MAX: usize = 2 << 10;
+
+/// The last lines, which a folded log always has: not every failure says that it is one.
+const END_LINES: usize = 10;
+
+/// Words of compilers, test runners, package managers and shells. Neither `-Werror`, `error.c` nor `0 failed` is among them.
+const ERRORS: &str = concat!(
+    r"(?-u)\b(?i:error|fatal|panic)(?:\[\w+\]| [A-Z]+\d+)?:(?: |$)|\w(?:Error|Exception)(?:: |$)|\b(?:ERROR|FATAL|FAIL|FAILED|FAILURE)\b",
+    r"|npm (?:ERR!|error)|panicked at|^Traceback |^not ok |: \*\*\* |undefined reference|Segmentation fault|: (?:command )?not found",
+    r"|Permission denied|No such file or directory|No space left on device",
+);
+
+/// One line of an excerpt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExcerptLine {
+    /// Number in the whole log, from 1.
+    pub number: u64,
+    pub at: Timestamp,
+    /// Without colors and line break. `…` stands for what was cut off a long line.
+    pub text: String,
+    pub is_match: bool,
+}
+
+/// The lines that were picked, and figures of all that were read.
+#[derive(Debug, Default)]
+pub struct Excerpt {
+    pub lines: Vec<ExcerptLine>,
+    pub line_count: u64,
+    pub match_count: u64,
+}
+
+/// Makes an [`Excerpt`] of the chunks that it is given in order.
+pub struct LineFilter {
+    pattern: Regex,
+    context: usize,
+    end_lines: usize,
+    excerpt: Excerpt,
+    /// The line whose end has not come, and the stream and phase of the last chunk.
+    open: Option<ExcerptLine>,
+    origin: (bool, String),
+    /// The last lines since one was picked.
+    passed: VecDeque<ExcerptLine>,
+    /// Lines that are still to be picked after the last match.
+    following: usize,
+}
+
+impl LineFilter {
+    /// A filter for lines that contain `search` in any case, or without it for errors. None if an argument is beyond its bound.
+    pub fn new(search: Option<&str>, context: u32) -> Option<Self> {
+        if context > CONTEXT_LINES_MAX || search.is_some_and(|text| text.chars().count() > SEARCH_CHARS_MAX) {
+            return None;
+        }
+        let pattern = search.map_or_else(|| ERRORS.to_owned(), |text| format!("(?i){}", regex::escape(text)));
+        Some(Self {
+            pattern: Regex::new(&pattern).ok()?,
+            context: context as usize,
+            end_lines: if search.is_none() { END_LINES } else { 0 },
+            excerpt: Excerpt::default(),
+            open: None,
+            origin: (false, String::new()),
+            passed: VecDeque::new(),
+            following: 0,
+        })
+    }
+
+    /// Reads the next chunk of the log.
+    pub fn push(&mut self, chunk: LogChunk) {
+        if std::mem::replace(&mut self.origin, (chunk.stderr, chunk.phase)) != self.origin {
+            self.end_line();
+        }
+        for part in without_colors(&chunk.text).split_inclusive('\n') {
+            let number = self.excerpt.line_count + 1;
+            let line = self.open.get_or_insert(ExcerptLine { number, at: chunk.at, text: String::new(), is_match: false });
+            if !line.is_match || line.text.len() <= LINE_BYTES_MAX {
+                line.text.push_str(part.trim_end_matches(['\r', '\n']));
+                let found = self.pattern.find(&line.text).map(|found| found.start());
+                line.is_match = found.is_some();
+                shorten(&mut line.text, found);
+            }
+            if part.ends_with('\n') {
+                self.end_line();
+            }
+        }
+    }
+
+    /// Ends the log and returns what was picked.
+    pub fn finish(mut self) -> Excerpt {
+        self.end_line();
+        self.pick_passed(self.end_lines);
+        self.excerpt
+    }
+
+    fn end_line(&mut self) {
+        let Some(line) = self.open.take() else { return };
+        self.excerpt.line_count += 1;
+        self.excerpt.match_count += u64::from(line.is_match);
+        if line.is_match && self.excerpt.lines.len() < LINES_MAX {
+            self.pick_passed(self.context);
+            self.following = self.context + 1;
+        }
+        if self.following > 0 {
+            self.following -= 1;
+            self.excerpt.lines.push(line);
+        } else {
+            self.passed.push_back(line);
+            if self.passed.len() > self.context.max(self.end_lines) {
+                self.passed.pop_front();
+            }
+        }
+    }
+
+    fn pick_passed(&mut self, count: usize) {
+        let earlier = self.passed.len().saturating_sub(count);
+        self.excerpt.lines.extend(self.passed.drain(..).skip(earlier));
+    }
+}
+
+/// Cuts a long line to the part around a match, or to its end, where one may have begun.
+fn shorten(text: &mut String, found: Option<usize>) {
+    let Some(last @ 1..) = text.len().checked_sub(LINE_BYTES_MAX) else { return };
+    let start = text.floor_char_boundary(found.map_or(last, |at| at.saturating_sub(LINE_BYTES_MAX / 4).min(last)));
+    let end = if found.is_some() { text.ceil_char_boundary(start + LINE_BYTES_MAX) } else { text.len() };
+    let dots = |is_cut: bool| if is_cut { "…" } else { "" };
+    *text = [dots(start > 0), &text[start..end], dots(end < text.len())].concat();
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn excerpt(search: Option<&str>, context: u32, chunks: &[&str]) -> Excerpt {
+        let mut filter = LineFilter::new(search, context).unwrap();
+        for text in chunks {
+            filter.push(LogChunk {
+                start: 0,
+                end: 0,
+                at: Timestamp(1),
+                stderr: false,
+                phase: "test".into(),
+                text: (*text).into(),
+            });
+        }
+        filter.finish()
+    }
+
+    #[test]
+    fn folded_log_has_errors_with_their_neighbors_and_its_end() {
+        let quiet = "cc -Werror error.c: 0 failed, 0 errors in std::error::Error\n".repeat(20);
+        let found = excerpt(None, 1, &[&quiet, "a.c:1: \x1b[31merror\x1b[0m: no\nKeyError: 1\n", &quiet]);
+        let numbers: Vec<_> = found.lines.iter().map(|line| line.number).collect();
+        assert_eq!(numbers, (20..=23).chain(33..=42).collect::<Vec<u64>>());
+        assert_eq!((found.line_count, found.match_count, found.lines[1].text.as_str()), (42, 2, "a.c:1: error: no"));
+        let errors = "error[E0308]: x\nmake: *** [all] Error 2\n[ERROR] x\nnpm error x\n--- FAIL: TestA\nsh: 1: x: not found";
+        assert_eq!(excerpt(None, 0, &[errors]).match_count, 6);
+    }
+
+    #[test]
+    fn search_finds_text_across_chunks_of_a_long_line_and_keeps_little() {
+        let long = "€".repeat(5000);
+        let found = excerpt(Some("nee.dle"), 0, &["neexdle\n", &long, &format!("{long}NEE"), &format!(".dle{long}"), &long]);
+        let [ExcerptLine { number: 2, text, is_match: true, .. }] = &found.lines[..] else { panic!("{found:?}") };
+        assert!(text.contains("€NEE.dle€") && text.ends_with('…') && text.len() < LINE_BYTES_MAX + 12);
+        let many = excerpt(Some("y"), 2, &[&"y\n".repeat(5000)]);
+        assert_eq!((many.lines.len(), many.match_count), (LINES_MAX + 2, 5000));
+    }
+}

@@ -1,0 +1,144 @@
+//! Makes the release of a build that has its artifact, and deploys it where that is automatic.
+
+use std::collections::BTreeSet;
+
+use super::transition::{move_to, save};
+use crate::{
+    apply::context::Context,
+    build::{Build, BuildState, Cause},
+    command::StoredArtifact,
+    digest::Digest,
+    event::{DataKey, EventKind, Subject},
+    pipeline::{ConsideredRef, ConsideredRefByCommit, Retention, considered_key},
+    pipeline_file::PipelineFile,
+    rejection::RuleError,
+    release::{Artifact, ArtifactExpiry, REF_MOVED, Release, default, put_artifact, uses},
+    rollout::apply as rollout_apply,
+    secret::pins::record_refs,
+    tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, key},
+};
+
+/// Deploys the release of a commit that was built before, where `git_ref` is deployed automatically: after a fast-forward merge, say. An event
+/// says why where it does not, such as when a branch was reset to a commit before the one that is deployed.
+pub(super) fn deploy_known<T: Tables>(context: &mut Context<'_, T>, build: &Build, git_ref: &str) -> Result<(), RuleError> {
+    let Some(id) = &build.release else { return Ok(()) };
+    let release = context.release(id)?;
+    record_refs(context, build, &release)?;
+    let Some(branch) = git_ref.strip_prefix("refs/heads/") else { return Ok(()) };
+    let (mut pipeline, branches) = (context.pipeline(&build.pipeline)?, [branch.to_owned()]);
+    if default::has_default_branch(context.tables, &pipeline, &branches)? {
+        pipeline.default_release = Some(id.number);
+        context.tables.put(&pipeline)?;
+    }
+    let by = context.principal.clone();
+    rollout_apply::create_automatic_rollouts(context, &release, &branches, &by)
+}
+
+/// Records the artifact of a build and creates its release, with rollouts to the environments that deploy the branch automatically.
+pub(super) fn create_release<T: Tables>(
+    context: &mut Context<'_, T>,
+    build: &mut Build,
+    stored: &StoredArtifact,
+    file: &PipelineFile,
+) -> Result<Subject, RuleError> {
+    if let Some(first) = build.verification().cloned() {
+        build.artifact = Some(stored.digest);
+        let end = if stored.digest == first.artifact { BuildState::Passed } else { BuildState::BuildFailed };
+        move_to(context, build, end)?.data(DataKey::Build, first.build).data(DataKey::Artifact, stored.digest);
+        return save(context, build.clone());
+    }
+    if build.is_of_fork() {
+        move_to(context, build, BuildState::Passed)?;
+        return save(context, build.clone());
+    }
+    let mut pipeline = context.pipeline(&build.pipeline)?;
+    let manifest = store_artifact(context, build, stored, pipeline.retention)?;
+    let id = pipeline.release(pipeline.next_release);
+    pipeline.next_release += 1;
+    context.tables.put(&pipeline)?;
+    let release = Release {
+        id: id.clone(),
+        artifact: stored.digest,
+        manifest,
+        provenance: stored.provenance,
+        build: build.id,
+        commit: build.commit.clone(),
+        git_ref: build.git_ref.clone(),
+        file: file.clone(),
+        by: build.by.clone(),
+        created_at: context.at,
+    };
+    context.tables.put(&release)?;
+    record_refs(context, build, &release)?;
+    uses::add_release(context.tables, stored.digest)?;
+    build.artifact = Some(stored.digest);
+    build.release = Some(id.clone());
+    move_to(context, build, BuildState::ReadyToDeploy)?;
+    let event = context.event(Subject::Release(id.clone()), EventKind::ReleaseCreated);
+    event.data(DataKey::Build, build.id).data(DataKey::Artifact, stored.digest).data(DataKey::Commit, &build.commit);
+    context.created.push(Subject::Release(id));
+    if build.cause.is_repetition() {
+        // A commit that somebody rolled back must not return by itself in the night.
+        return save(context, build.clone());
+    }
+    // Other branches may have moved to the commit while it was built.
+    let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
+    let mut here: Vec<ConsideredRefByCommit> = context.tables.scan(&of_commit, SCAN_RECORDS_MAX)?;
+    here.retain(|_| !build.reuse.is_bound_to_ref);
+    // A manual build of an older commit does not replace what the branch has now.
+    let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
+    let is_manual = build.cause == Cause::Manual;
+    let moved_to = considered.map(|considered| considered.commit).filter(|commit| *commit != build.commit);
+    let head = moved_to.as_ref().filter(|_| is_manual);
+    let refs = here.iter().map(|here| here.git_ref.as_str()).chain(head.is_none().then_some(build.git_ref.as_str()));
+    let branches: BTreeSet<String> = refs.filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect();
+    if let Some(head) = &head {
+        let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
+        event.data(DataKey::Reason, REF_MOVED).data(DataKey::Ref, &build.git_ref).data(DataKey::Commit, head);
+    }
+    let branches = Vec::from_iter(branches);
+    // Whoever imports artifacts without naming branches has only one line of releases.
+    let is_plain_import = build.cause == Cause::Import && build.git_ref == "HEAD";
+    if is_plain_import || default::has_default_branch(context.tables, &pipeline, &branches)? {
+        default::offer(context.tables, pipeline, &release, moved_to.as_ref().filter(|_| build.cause == Cause::Push))?;
+    }
+    let subject = save(context, build.clone())?;
+    rollout_apply::create_automatic_rollouts(context, &release, &branches, &release.by)?;
+    Ok(subject)
+}
+
+/// Records the artifact and returns its manifest. An artifact that is stored already keeps its first manifest, which targets may be
+/// using, unless that is lost, and the longest retention of all pipelines that built it.
+fn store_artifact<T: Tables>(
+    context: &mut Context<'_, T>,
+    build: &Build,
+    stored: &StoredArtifact,
+    retention: Retention,
+) -> Result<Digest, RuleError> {
+    let expires_at = context.at.plus(retention.age);
+    let kept: Option<Artifact> = context.tables.get(&key(stored.digest.hex().as_str()))?;
+    let before = kept.clone();
+    let artifact = match kept {
+        Some(kept) if kept.deleted_at.is_none() => {
+            // The new release needs the artifact, which therefore does not expire for now.
+            let entry = ArtifactExpiry { expires_at: kept.expires_at, digest: kept.digest };
+            context.tables.delete::<ArtifactExpiry>(&entry.key())?;
+            let is_lost = stored.lost_manifest == Some(kept.manifest);
+            let manifest = if is_lost { stored.manifest } else { kept.manifest };
+            Artifact { expires_at: kept.expires_at.max(expires_at), manifest, ..kept }
+        }
+        kept => Artifact {
+            digest: stored.digest,
+            size: stored.size,
+            unpacked_size: stored.unpacked_size,
+            manifest: stored.manifest,
+            pipeline: build.pipeline.clone(),
+            commit: build.commit.clone(),
+            created_at: kept.map_or(context.at, |kept| kept.created_at),
+            expires_at,
+            deleted_at: None,
+        },
+    };
+    put_artifact(context.tables, before.as_ref(), &artifact)?;
+    Ok(artifact.manifest)
+}

@@ -1,0 +1,131 @@
+//! Applies commands on runners. Labels decide whose code and secrets a runner gets, so an admin gives them: a runner claims none.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    apply::context::{Context, invalid},
+    build::{Resources, Runner, RunnerLoad, messages::RunnerInfo},
+    event::{EventKind, Subject},
+    fleet::{environment_apply::check_labels, join_apply::check_property},
+    ids::RunnerName,
+    pipeline::Pipeline,
+    rejection::{Rejection, RuleError},
+    tables::{Tables, key},
+    token::{JoinTerms, grant::joined_labels},
+    units::Timestamp,
+};
+
+/// The most pipelines in [`Runner::recent`].
+const RECENT_MAX: usize = 32;
+
+/// The labels that follow from a runner's machine.
+const OS: &str = "os";
+const ARCH: &str = "arch";
+
+fn new_runner(name: RunnerName, registered_at: Timestamp) -> Runner {
+    let (labels, recent) = (BTreeMap::new(), BTreeMap::new());
+    Runner { name, resources: Resources::NONE, labels, is_pooled: false, is_drained: false, recent, registered_at }
+}
+
+fn existing<T: Tables>(context: &Context<'_, T>, name: &RunnerName) -> Result<Runner, RuleError> {
+    context.tables.get(&key(name.as_str()))?.ok_or_else(|| Rejection::NotFound(Subject::Runner(name.clone())).into())
+}
+
+fn check_given(labels: &BTreeMap<String, String>) -> Result<(), RuleError> {
+    if labels.contains_key(OS) || labels.contains_key(ARCH) {
+        return Err(invalid("labels", "`os` and `arch` follow from the runner's machine"));
+    }
+    check_labels(labels)
+}
+
+/// The labels of the runners that join on these terms.
+pub(crate) fn granted_labels(terms: &JoinTerms) -> Result<BTreeMap<String, String>, RuleError> {
+    let mut labels = BTreeMap::new();
+    for (name, values) in &terms.labels {
+        let Some(value) = values.first().filter(|value| values.len() == 1 && *value != "*") else {
+            return Err(invalid("labels", "runners get the labels of their join token, so each needs exactly one value"));
+        };
+        labels.insert(name.clone(), value.clone());
+    }
+    check_given(&labels)?;
+    Ok(labels)
+}
+
+/// Gives a runner that joins the labels of its join token, and nothing of a former runner of its name.
+pub(crate) fn join<T: Tables>(context: &mut Context<'_, T>, name: RunnerName, terms: &JoinTerms) -> Result<(), RuleError> {
+    let labels = granted_labels(terms)?;
+    if !labels.is_empty() || context.tables.get::<Runner>(&key(name.as_str()))?.is_some() {
+        context.tables.put(&Runner { labels, ..new_runner(name, context.at) })?;
+    }
+    Ok(())
+}
+
+pub(crate) fn register<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RunnerName,
+    info: &RunnerInfo,
+) -> Result<Subject, RuleError> {
+    check_property(ARCH, &info.arch)?;
+    let kept: Option<Runner> = context.tables.get(&key(name.as_str()))?;
+    let known = kept.clone().unwrap_or_else(|| new_runner(name.clone(), context.at));
+    let mut runner = Runner { resources: info.resources, is_pooled: info.is_pooled, ..known };
+    runner.labels.extend([(OS.to_owned(), "linux".to_owned()), (ARCH.to_owned(), info.arch.clone())]);
+    let subject = Subject::Runner(name.clone());
+    if kept.as_ref() != Some(&runner) {
+        context.tables.put(&runner)?;
+        context.event(subject.clone(), EventKind::RunnerRegistered);
+    }
+    Ok(subject)
+}
+
+pub(crate) fn edit<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RunnerName,
+    labels: Option<&BTreeMap<String, String>>,
+    is_drained: Option<bool>,
+) -> Result<Subject, RuleError> {
+    let settings = |runner: &Runner| [("labels", joined_labels(&runner.labels)), ("drained", runner.is_drained.to_string())];
+    let mut runner = existing(context, name)?;
+    let before = settings(&runner);
+    if let Some(labels) = labels {
+        check_given(labels)?;
+        runner.labels.retain(|label, _| label == OS || label == ARCH);
+        runner.labels.extend(labels.clone());
+    }
+    runner.is_drained = is_drained.unwrap_or(runner.is_drained);
+    let subject = Subject::Runner(name.clone());
+    if context.edited(&subject, EventKind::RunnerEdited, before, settings(&runner)) {
+        context.tables.put(&runner)?;
+    }
+    Ok(subject)
+}
+
+pub(crate) fn remove<T: Tables>(context: &mut Context<'_, T>, name: &RunnerName) -> Result<Subject, RuleError> {
+    existing(context, name)?;
+    let subject = Subject::Runner(name.clone());
+    if context.tables.get::<RunnerLoad>(&key(name.as_str()))?.is_some() {
+        return Err(Rejection::RunnerInUse(subject).into());
+    }
+    context.tables.delete::<Runner>(&key(name.as_str()))?;
+    context.event(subject.clone(), EventKind::RunnerRemoved);
+    Ok(subject)
+}
+
+/// Checks that a runner may take a build of `pipeline`, and records that it did.
+pub(super) fn record_assignment<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RunnerName,
+    pipeline: &Pipeline,
+) -> Result<(), RuleError> {
+    let mut runner = existing(context, name)?;
+    if runner.is_drained || !pipeline.scheduling.selects(&runner.labels) {
+        return Err(invalid("runner", "it is drained, or lacks a label that the pipeline asks for"));
+    }
+    runner.recent.insert(pipeline.name.clone(), context.at);
+    if runner.recent.len() > RECENT_MAX
+        && let Some(oldest) = runner.recent.iter().min_by_key(|(_, at)| **at).map(|(oldest, _)| oldest.clone())
+    {
+        runner.recent.remove(&oldest);
+    }
+    Ok(context.tables.put(&runner)?)
+}

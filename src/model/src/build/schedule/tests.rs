@@ -1,0 +1,175 @@
+//! The order of the queue and the choice of runners, by example and for generated queues.
+
+use proptest::{collection::vec, prelude::*};
+
+use super::*;
+use crate::{
+    apply::testing::{FILE, World, name},
+    build::{messages::PoolAdvice, pool::advise_pools},
+    tables::key,
+    units::ByteSize,
+};
+
+const PIPELINES: [&str; 3] = ["a", "b", "gpu"];
+const BRANCHES: [&str; 4] = ["hotfix/1", "main", "topic", "bot/1"];
+const MINUTE: u64 = 60_000;
+
+fn cpus(count: u32) -> Resources {
+    Resources { cpu_millis: count * 1000, memory: ByteSize(count.into()) }
+}
+
+/// Idle runners `r0`, `r1`, … with so many CPUs, of which only `r2` has the label that the pipeline `gpu` asks for. The builds, numbered
+/// from 0, have a pipeline, a branch, CPUs, and minutes in the queue.
+fn input(concurrency: u32, runners: &[u32], builds: &[(&str, &str, u32, u64)]) -> SchedulerInput {
+    let ((world, _), at) = (World::with_fleet(0, FILE), Timestamp(1000 * MINUTE));
+    let labels = |has_gpu: bool| BTreeMap::from_iter(has_gpu.then(|| ("gpu".to_owned(), "yes".to_owned())));
+    let usage = PIPELINES.map(|called| {
+        let mut pipeline = Pipeline { name: name(called), concurrency, ..world.get(key("shop")) };
+        pipeline.scheduling.hotfix.insert("hotfix/*".into());
+        pipeline.scheduling.background.insert("bot/*".into());
+        pipeline.scheduling.runner_labels = labels(called == "gpu");
+        (pipeline.name.clone(), PipelineUsage { pipeline: Arc::new(pipeline), running: 0 })
+    });
+    let runners = runners.iter().enumerate().map(|(number, count)| {
+        let (resources, labels) = (cpus(*count), labels(number == 2));
+        let runner = Runner { name: name(&format!("r{number}")), resources, labels, is_pooled: true, ..world.get(key("r1")) };
+        RunnerCapacity { runner: Arc::new(runner), left: resources }
+    });
+    let queue = builds.iter().zip(0..).map(|(&(pipeline, branch, count, minutes), number)| QueuedBuild {
+        build: BuildId(number),
+        pipeline: name(pipeline),
+        git_ref: format!("refs/heads/{branch}"),
+        resources: cpus(count),
+        queued_at: Timestamp(at.0 - minutes * MINUTE),
+        is_of_default_branch: branch == "main",
+        avoided: None,
+        is_repetition: false,
+    });
+    SchedulerInput { queue: queue.collect(), usage: usage.into(), runners: runners.collect(), at }
+}
+
+fn order(input: &SchedulerInput) -> Vec<u64> {
+    input.schedule().assign.into_iter().map(|(build, _)| build.0).collect()
+}
+
+#[test]
+fn pipelines_take_turns_and_their_oldest_build_goes_first() {
+    let builds = [("a", "topic", 1, 3), ("a", "topic", 1, 2), ("b", "topic", 1, 1)];
+    assert_eq!(order(&input(2, &[2], &builds)), [0, 2]);
+    let mut single = input(2, &[1], &builds);
+    Arc::make_mut(&mut single.runners[0].runner).recent.insert(name("a"), single.at);
+    assert_eq!(order(&single), [2], "also where only one build runs at a time");
+}
+
+#[test]
+fn hotfix_goes_first_and_background_last_unless_it_is_overdue() {
+    let builds =
+        [("b", "bot/1", 1, 9), ("a", "topic", 1, 8), ("a", "main", 1, 1), ("a", "bot/2", 1, 10), ("a", "hotfix/1", 1, 0)];
+    assert_eq!(order(&input(9, &[9], &builds)), [4, 3, 2, 1, 0]);
+}
+
+#[test]
+fn large_build_is_overtaken_until_it_is_overdue() {
+    for (minutes, assigned) in [(9, vec![1_u64]), (10, vec![])] {
+        let mut input = input(1, &[4], &[("a", "main", 4, minutes), ("b", "main", 1, 0)]);
+        input.runners[0].left = cpus(3);
+        assert_eq!(order(&input), assigned);
+    }
+}
+
+#[test]
+fn build_goes_where_its_pipeline_was_built_unless_that_is_busy_or_avoided() {
+    let mut input = input(2, &[1, 8], &[("a", "main", 1, 1), ("a", "main", 1, 0)]);
+    let runners = |input: &SchedulerInput| Vec::from_iter(input.schedule().assign.iter().map(|(_, runner)| runner.to_string()));
+    assert_eq!(runners(&input), ["r1", "r1"]);
+    Arc::make_mut(&mut input.runners[0].runner).recent.insert(name("a"), Timestamp(1));
+    assert_eq!(runners(&input), ["r0", "r1"]);
+    input.queue[0].avoided = Some(name("r0"));
+    assert_eq!(runners(&input), ["r1", "r0"]);
+    input.runners[1].left = cpus(0);
+    assert_eq!(order(&input), [0], "a lost attempt is no reason to wait");
+    input.queue[0].is_repetition = true;
+    assert_eq!(input.schedule().waits[&BuildId(0)], BuildWait::OtherRunner { avoided: name("r0") });
+    input.runners.pop();
+    assert_eq!(order(&input), [0]);
+}
+
+#[test]
+fn waiting_build_has_a_reason() {
+    let builds = [("a", "main", 1, 5), ("a", "main", 1, 4), ("b", "main", 9, 3), ("b", "main", 1, 2), ("gpu", "main", 1, 1)];
+    let waits = input(1, &[1], &builds).schedule().waits;
+    let codes = Vec::from_iter(waits.values().map(BuildWait::code));
+    assert_eq!(codes, ["concurrency", "too-large", "runners-busy", "no-matching-runner"]);
+    assert_eq!(waits[&BuildId(3)], BuildWait::Busy { ahead: 0 });
+    assert_eq!(input(1, &[], &builds).schedule().waits[&BuildId(0)], BuildWait::NoRunner);
+}
+
+#[test]
+fn pool_grows_by_the_builds_that_it_could_start_and_keeps_its_oldest_runner() {
+    use PoolAdvice::{Grow, MayLeave, Stay};
+    let advice = |concurrency, build| Vec::from_iter(advise_pools(&input(concurrency, &[3, 3], &[build; 20])).into_values());
+    assert_eq!(advice(12, ("a", "main", 1, 0)), [Grow(4), Stay]);
+    assert_eq!(advice(12, ("a", "main", 2, 0)), [Grow(12), Stay]);
+    for (concurrency, build) in [(6, ("a", "main", 1, 0)), (12, ("a", "main", 4, 0)), (12, ("gpu", "main", 1, 0))] {
+        assert_eq!(advice(concurrency, build), [Stay, MayLeave]);
+    }
+}
+
+fn any_input() -> impl Strategy<Value = SchedulerInput> {
+    let build = (0usize..3, 0usize..4, 1u32..5, 0u64..12);
+    let build = build.prop_map(|(pipeline, branch, count, minutes)| (PIPELINES[pipeline], BRANCHES[branch], count, minutes));
+    (1u32..5, vec(1u32..9, 0..4), vec(build, 0..20))
+        .prop_map(|(concurrency, runners, builds)| input(concurrency, &runners, &builds))
+}
+
+proptest! {
+    #[test]
+    fn schedule_keeps_to_resources_labels_and_concurrency_in_any_order_of_the_queue(mut input in any_input()) {
+        let schedule = input.schedule();
+        let mut decided = Vec::from_iter(order(&input).into_iter().chain(schedule.waits.keys().map(|build| build.0)));
+        decided.sort_unstable();
+        prop_assert!(decided.into_iter().eq(0..input.queue.len() as u64));
+        let assigned = Vec::from_iter(schedule.assign.iter().map(|(build, runner)| (&input.queue[build.0 as usize], runner)));
+        for capacity in &input.runners {
+            let here = assigned.iter().filter(|(_, runner)| **runner == capacity.runner.name);
+            prop_assert!(capacity.left.holds(here.fold(Resources::NONE, |sum, (queued, _)| sum.plus(queued.resources))));
+        }
+        for (pipeline, usage) in &input.usage {
+            let started = assigned.iter().filter(|(queued, _)| queued.pipeline == *pipeline).count();
+            let demanding = schedule.demand.iter().filter(|(of, _)| of == pipeline).count();
+            prop_assert!(started + demanding <= usage.pipeline.concurrency as usize);
+        }
+        prop_assert!(assigned.iter().all(|(queued, runner)| queued.pipeline.as_str() != "gpu" || runner.as_str() == "r2"));
+        input.queue.reverse();
+        prop_assert_eq!(input.schedule(), schedule);
+    }
+
+    #[test]
+    fn hotfixes_are_assigned_as_if_nothing_else_waited(mut input in any_input()) {
+        let all = input.schedule().assign;
+        input.queue.retain(|queued| queued.git_ref.contains("hotfix"));
+        prop_assert!(all.starts_with(&input.schedule().assign));
+    }
+
+    #[test]
+    fn pipelines_fill_the_runners_in_equal_shares_however_much_one_has_queued(capacity in 1u32..20, flood in 20usize..60, minutes in 0u64..99) {
+        let builds = [vec![("a", "main", 1, minutes); flood], vec![("b", "topic", 1, 0); 20]].concat();
+        let assigned = order(&input(64, &[capacity], &builds));
+        let of_other = assigned.iter().filter(|build| **build >= flood as u64).count();
+        prop_assert_eq!((assigned.len(), of_other), (capacity as usize, capacity as usize / 2));
+    }
+
+    #[test]
+    fn large_background_build_starts_although_small_ones_never_stop_coming(lengths in vec(1u64..6, 100)) {
+        let (mut ends, mut lengths) = (vec![2_u64], lengths.into_iter());
+        let started = (0..20).find(|&minute| {
+            ends.retain(|end| *end > minute);
+            let mut input = input(64, &[4], &[vec![("a", "bot/1", 4, minute)], vec![("b", "main", 1, 0); 4]].concat());
+            input.runners[0].left = cpus(4 - ends.len() as u32);
+            let assigned = order(&input);
+            ends.extend(lengths.by_ref().take(assigned.len()).map(|length| minute + length));
+            assigned.contains(&0)
+        });
+        prop_assert!(started.is_some_and(|minute| (10..15).contains(&minute)));
+    }
+}

@@ -1,0 +1,79 @@
+//! The private repositories that the checkouts of a pipeline may read. Names secrets, and knows nothing of their scopes.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::address::Address;
+use crate::{
+    digest::Digest,
+    ids::{PipelineName, RepositoryName, SecretName},
+    secret::{Purpose, SecretValue},
+};
+
+/// A deploy key or token for the repositories at and below an address.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GitLogin {
+    pub address: String,
+    /// Holds the token, or for ssh the private key.
+    pub secret: SecretName,
+    /// The user name that goes with a token.
+    #[serde(default)]
+    pub user: Option<String>,
+    /// Public keys of an ssh host, each as `TYPE BASE64`.
+    #[serde(default)]
+    pub host_keys: Vec<String>,
+}
+
+/// Logins with the values of their secrets.
+pub type OpenLogins = Vec<(GitLogin, SecretValue)>;
+
+/// Access of a pipeline beyond what the operator gives to all. Only administrators change it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceAccess {
+    /// At most one for an address, in the order of addresses.
+    pub logins: Vec<GitLogin>,
+    /// Hosted repositories that may be submodules, and that the pipeline's runners may therefore read.
+    pub submodule_repositories: BTreeSet<RepositoryName>,
+}
+
+/// A change of [`SourceAccess`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceAccessEdit {
+    /// Replaces the login with the same address.
+    pub login: Option<GitLogin>,
+    /// Address whose login is removed.
+    pub logout: Option<String>,
+    pub submodule_repositories: Option<BTreeSet<RepositoryName>>,
+}
+
+impl GitLogin {
+    /// The use that the scope of its secret must allow.
+    pub fn purpose(&self, pipeline: &PipelineName) -> Purpose {
+        let host = self.address.parse::<Address>().map(|address| address.host().to_owned()).unwrap_or_default();
+        Purpose::Login { pipeline: pipeline.clone(), host }
+    }
+}
+
+impl SourceAccess {
+    /// The login with the longest address that `url` is at or below.
+    pub(super) fn login_for(&self, url: &str) -> Option<&GitLogin> {
+        let url: Address = url.parse().ok()?;
+        self.logins.iter().rfind(|login| login.address.parse::<Address>().is_ok_and(|prefix| url.is_below(&prefix)))
+    }
+
+    /// The text for events, which differs whenever the access does.
+    pub(super) fn summary(&self) -> String {
+        let login = |login: &GitLogin| match &login.user {
+            Some(user) => format!("{} as {user} with {}", login.address, login.secret),
+            None if login.host_keys.is_empty() => format!("{} with {}", login.address, login.secret),
+            None => {
+                let keys = Digest::of(login.host_keys.concat().as_bytes()).hex();
+                format!("{} with {} (host keys {})", login.address, login.secret, &keys[..12])
+            }
+        };
+        let repositories = self.submodule_repositories.iter().map(|name| format!("repository/{name}"));
+        self.logins.iter().map(login).chain(repositories).collect::<Vec<_>>().join(", ")
+    }
+}

@@ -1,0 +1,114 @@
+//! Checks and applies changes of the private repositories that a pipeline may read.
+
+use super::{
+    access::{GitLogin, SourceAccess, SourceAccessEdit},
+    address::{Address, Transport},
+};
+use crate::{apply::context::invalid, rejection::RuleError};
+
+/// Bounds that keep a pipeline's record and its assignments small.
+const LOGINS_MAX: usize = 16;
+const REPOSITORIES_MAX: usize = 64;
+const HOST_KEYS_BYTES_MAX: usize = 4096;
+const USER_BYTES_MAX: usize = 256;
+
+impl GitLogin {
+    fn check(&self) -> Result<(), RuleError> {
+        let address = self.address.parse::<Address>().map_err(|error| invalid("login", error.to_string()))?;
+        let is_user = |user: &String| user.len() <= USER_BYTES_MAX && user.chars().all(|c| c.is_ascii_graphic() && c != ':');
+        let why = match address.transport() {
+            Transport::File => "a local path needs none",
+            Transport::Ssh if self.user.is_some() => "ssh takes its user from the address; write `USER@HOST`",
+            Transport::Ssh if self.host_keys.is_empty() => "ssh needs the keys of the host; `ssh-keyscan HOST` prints them",
+            Transport::Ssh if !self.host_keys.iter().all(|key| is_host_key(key)) => "write each host key as `ssh-ed25519 AAAA…`",
+            Transport::Ssh if self.host_keys.concat().len() > HOST_KEYS_BYTES_MAX => {
+                "too many host keys; give those of this host"
+            }
+            Transport::Ssh => return Ok(()),
+            _ if !self.host_keys.is_empty() => "only an ssh address has host keys",
+            _ if !self.user.iter().all(is_user) => "a user name is short, and has no colon or space",
+            _ => return Ok(()),
+        };
+        Err(invalid("login", why.to_owned()))
+    }
+}
+
+fn is_host_key(text: &str) -> bool {
+    let is_word = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_graphic());
+    text.split_once(' ').is_some_and(|(kind, key)| is_word(kind) && is_word(key) && key.starts_with("AAAA"))
+}
+
+impl SourceAccessEdit {
+    /// Checks the texts, also before they are proposed: the log keeps what is refused, and an address may hold a password.
+    ///
+    /// # Errors
+    /// A rejection that repeats none of them.
+    pub fn check(&self) -> Result<(), RuleError> {
+        if let Some(Err(error)) = self.logout.as_deref().map(str::parse::<Address>) {
+            return Err(invalid("logout", error.to_string()));
+        }
+        self.login.iter().try_for_each(GitLogin::check)
+    }
+}
+
+impl SourceAccess {
+    pub(super) fn edited(mut self, edit: SourceAccessEdit) -> Result<Self, RuleError> {
+        edit.check()?;
+        if let Some(address) = edit.logout {
+            let index = self.logins.iter().position(|login| login.address == address);
+            self.logins.remove(index.ok_or_else(|| invalid("logout", format!("the pipeline has no login for {address}")))?);
+        }
+        if let Some(login) = edit.login {
+            match self.logins.binary_search_by(|other| other.address.cmp(&login.address)) {
+                Ok(index) => self.logins[index] = login,
+                Err(index) => self.logins.insert(index, login),
+            }
+        }
+        self.submodule_repositories = edit.submodule_repositories.unwrap_or(self.submodule_repositories);
+        if self.logins.len() > LOGINS_MAX || self.submodule_repositories.len() > REPOSITORIES_MAX {
+            return Err(invalid(
+                "access",
+                format!("at most {LOGINS_MAX} logins and {REPOSITORIES_MAX} repositories can be named"),
+            ));
+        }
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn login(address: &str, user: Option<&str>, host_key: Option<&str>) -> SourceAccessEdit {
+        let (user, host_keys) = (user.map(str::to_owned), Vec::from_iter(host_key.map(str::to_owned)));
+        let login = GitLogin { address: address.to_owned(), secret: "key".parse().unwrap(), user, host_keys };
+        SourceAccessEdit { login: Some(login), ..SourceAccessEdit::default() }
+    }
+
+    #[test]
+    fn login_without_a_pinned_host_or_with_smuggled_text_is_refused() {
+        login("git@h:team", None, Some("ssh-ed25519 AAAAC3")).check().unwrap();
+        for wrong in [
+            login("git@h:team", None, None),
+            login("git@h:team", None, Some("ssh-ed25519 AAAAC3\n@cert-authority")),
+            login("https://ada:pw@h", None, None),
+            login("https://h", Some("a\nurl=x"), None),
+            login("/srv", None, None),
+        ] {
+            assert!(wrong.check().is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn login_with_the_longest_address_applies_until_it_is_removed() {
+        let edits = ["https://h/a/b", "https://h/a", "https://h/a"].map(|address| login(address, None, None));
+        let access = edits.into_iter().try_fold(SourceAccess::default(), SourceAccess::edited).unwrap();
+        assert_eq!((access.logins.len(), access.login_for("https://h/ab")), (2, None));
+        assert_eq!(access.login_for("https://h/a/b/c").unwrap().address, "https://h/a/b");
+        let logout = SourceAccessEdit { logout: Some("https://h/a/b".to_owned()), ..SourceAccessEdit::default() };
+        let access = access.edited(logout.clone()).unwrap();
+        assert_eq!(access.login_for("https://h/a/b/c").unwrap().address, "https://h/a");
+        assert!(access.edited(logout).is_err());
+    }
+}

@@ -1,0 +1,178 @@
+//! Decides which pipeline files of a repository a push concerns: by their path filters, and by those of the files that they depend on. In
+//! doubt it concerns them, since an unneeded build harms less than a missing one. Knows nothing of git.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    build::Resources,
+    pipeline::{
+        SkipReason,
+        push::{PushDecision, PushedFile},
+    },
+    pipeline_file::PipelineFile,
+};
+
+/// The most times that files are read for a push: once, and once for each level of dependencies that have no pipeline.
+const ROUNDS_MAX: usize = 16;
+
+/// The most bytes of such dependencies that are parsed, and the most of them that are read.
+const DEPENDENCY_BYTES_MAX: usize = 4 << 20;
+const DEPENDENCIES_MAX: usize = 500;
+
+/// The pipeline files at a pushed commit, as far as they were read.
+#[derive(Debug, Default)]
+pub struct AffectedFiles {
+    /// Paths that differ from the last considered commit. None if they are not known, as after a forced push.
+    changed: Option<Vec<String>>,
+    /// The files of pipelines, with the resources that they ask for once they are found.
+    wanted: BTreeMap<String, Option<Resources>>,
+    /// Every file that is or was to be read, with those that depend on it.
+    dependents: BTreeMap<String, Vec<String>>,
+    /// Files whose own filter the push does not match.
+    unmatched: BTreeSet<String>,
+    unread: Vec<String>,
+    rounds: usize,
+    dependency_bytes: usize,
+}
+
+impl AffectedFiles {
+    /// Begins with the `files` of a repository's pipelines.
+    pub fn new(files: BTreeSet<String>, changed: Option<Vec<String>>) -> Self {
+        Self {
+            changed,
+            wanted: files.iter().map(|path| (path.clone(), None)).collect(),
+            dependents: files.iter().map(|path| (path.clone(), Vec::new())).collect(),
+            unread: files.into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The paths to read next, each once. None when there is enough to decide on.
+    pub fn take_unread(&mut self) -> Option<Vec<String>> {
+        self.rounds += 1;
+        (self.rounds <= ROUNDS_MAX && !self.unread.is_empty()).then(|| std::mem::take(&mut self.unread))
+    }
+
+    /// Takes in a file that was found.
+    pub fn add(&mut self, path: &str, file: PushedFile<'_>) {
+        let parsed = match file {
+            PushedFile::TooLarge => None,
+            PushedFile::Text(text) if self.wanted.contains_key(path) => PipelineFile::parse(text).ok(),
+            PushedFile::Text(text) => {
+                self.dependency_bytes += text.len();
+                (self.dependency_bytes <= DEPENDENCY_BYTES_MAX).then(|| PipelineFile::parse(text).ok()).flatten()
+            }
+        };
+        if let Some(resources) = self.wanted.get_mut(path) {
+            *resources = Some(parsed.as_ref().map(|file| Resources::asked_by(&file.build)).unwrap_or_default());
+        }
+        // The build of an invalid file fails with the reason, where people look for it.
+        let (Some(file), Some(changed)) = (parsed, &self.changed) else { return };
+        if file.path_filter().concerns(changed) {
+            return;
+        }
+        for dependency in file.depends_on {
+            if !self.dependents.contains_key(&dependency) {
+                if self.dependents.len() >= self.wanted.len() + DEPENDENCIES_MAX {
+                    return;
+                }
+                self.unread.push(dependency.clone());
+            }
+            self.dependents.entry(dependency).or_default().push(path.to_owned());
+        }
+        self.unmatched.insert(path.to_owned());
+    }
+
+    /// The decision for each file of a pipeline.
+    pub fn decisions(self) -> BTreeMap<String, PushDecision> {
+        let Self { wanted, dependents, mut unmatched, .. } = self;
+        let mut concerned: Vec<&String> = dependents.keys().filter(|path| !unmatched.contains(*path)).collect();
+        while let Some(path) = concerned.pop() {
+            concerned.extend(dependents.get(path).into_iter().flatten().filter(|dependent| unmatched.remove(*dependent)));
+        }
+        let decide = |(path, resources): (String, Option<Resources>)| match resources {
+            None => (path, PushDecision::Skip(SkipReason::NoPipelineFile)),
+            Some(_) if unmatched.contains(&path) => (path, PushDecision::Skip(SkipReason::NoMatchingPath)),
+            Some(resources) => (path, PushDecision::Build(resources)),
+        };
+        wanted.into_iter().map(decide).collect()
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use proptest::{
+        collection::{btree_set, vec},
+        prelude::*,
+    };
+
+    use super::*;
+    use crate::units::ByteSize;
+
+    #[test]
+    fn push_is_built_when_its_filter_cannot_be_evaluated_and_skipped_when_it_does_not_concern_the_pipeline() {
+        let file = "paths = [\"services/shop/**\"]\n[build]\nrun = \"make\"\ncpu = 1.5\nmemory = \"2GiB\"\n";
+        let asked = PushDecision::Build(Resources { cpu_millis: 1500, memory: ByteSize(2 << 30) });
+        let decide = |file, changed: Option<&[&str]>| {
+            let changed: Option<Vec<String>> = changed.map(|paths| paths.iter().map(|path| (*path).to_owned()).collect());
+            let mut affected = AffectedFiles::new(["a".to_owned()].into(), changed);
+            affected.add("a", file);
+            affected.decisions().remove("a").unwrap()
+        };
+        let file = PushedFile::Text(file);
+        assert_eq!(decide(file, Some(&["services/shop/main.c"])), asked);
+        assert_eq!(decide(file, None), asked);
+        assert_eq!(decide(file, Some(&["README"])), PushDecision::Skip(SkipReason::NoMatchingPath));
+        for unreadable in [PushedFile::Text("memoy = 1"), PushedFile::TooLarge] {
+            assert_eq!(decide(unreadable, Some(&["README"])), PushDecision::Build(Resources::default()));
+        }
+        assert_eq!(
+            AffectedFiles::new(["a".to_owned()].into(), None).decisions()["a"],
+            PushDecision::Skip(SkipReason::NoPipelineFile)
+        );
+    }
+
+    /// Whether the first of numbered files is built after a change of the folder `changed`, and the number of files that were read.
+    fn is_built(graph: &[BTreeSet<usize>], changed: usize) -> (bool, usize) {
+        let (mut affected, mut reads) =
+            (AffectedFiles::new(["0".to_owned()].into(), Some(vec![format!("d{changed}/main.c")])), 0);
+        while let Some(paths) = affected.take_unread() {
+            for path in paths {
+                let Some(others) = graph.get(path.parse::<usize>().unwrap()) else { continue };
+                let others: Vec<String> = others.iter().map(usize::to_string).collect();
+                affected.add(&path, PushedFile::Text(&format!("paths = ['d{path}/**']\ndepends_on = {others:?}")));
+                reads += 1;
+            }
+        }
+        (matches!(affected.decisions()["0"], PushDecision::Build(_)), reads)
+    }
+
+    #[test]
+    fn dependencies_that_are_too_deep_or_too_many_are_not_read_and_the_push_is_built() {
+        let chain: Vec<BTreeSet<usize>> = (0..100).map(|file| [(file + 1) % 100].into()).collect();
+        assert_eq!(is_built(&chain, 9999), (true, ROUNDS_MAX));
+        let tree: Vec<BTreeSet<usize>> =
+            (0..1000).map(|file| (1..=10).map(|child| (file * 10 + child) % 1000).collect()).collect();
+        assert_eq!(is_built(&tree, 9999), (true, 1 + DEPENDENCIES_MAX));
+        for path in ["../a", "/a", ":(top)a", "libs/*"] {
+            assert_eq!(PipelineFile::parse(&format!("depends_on = ['{path}']")).unwrap_err()[0].code, "bad_path");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn push_is_built_exactly_when_dependencies_lead_to_the_change_or_to_a_missing_file(
+            graph in vec(btree_set(0usize..9, 0..3), 8),
+            changed in 0usize..8,
+        ) {
+            let mut reached = BTreeSet::from([0_usize]);
+            for _ in 0..graph.len() {
+                reached.extend(reached.clone().into_iter().filter_map(|file| graph.get(file)).flatten());
+            }
+            let (built, reads) = is_built(&graph, changed);
+            prop_assert_eq!(built, reached.contains(&changed) || reached.contains(&graph.len()));
+            prop_assert!(reads <= reached.len());
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Masks credentials that nobody declared, by their format: a keyword, which stays, and then a word that is long and varied enough.
+//! Nothing is compiled at run time, since every container starts with this filter.
+
+use super::color::{ESCAPE, code_len};
+
+/// One kind of credential.
+struct Format {
+    /// From 3 to 15 bytes, after something that is no letter or digit.
+    keyword: &'static [u8],
+    /// The characters of the word besides letters and digits.
+    punctuation: &'static [u8],
+    word_bytes_min: usize,
+    kind: &'static str,
+}
+
+const fn known(keyword: &'static [u8], punctuation: &'static [u8], word_bytes_min: usize, kind: &'static str) -> Format {
+    Format { keyword, punctuation, word_bytes_min, kind }
+}
+
+/// The start of a PEM block, whose words are read one by one.
+const PEM: Format = known(b"-----BEGIN ", b"+/=", 60, "private-key");
+
+const FORMATS: &[Format] = &[
+    PEM,
+    known(b"AKIA", b"", 16, "aws-key"),
+    known(b"ASIA", b"", 16, "aws-key"),
+    known(b"ACCESS_KEY=", b"+/", 40, "aws-key"),
+    known(b"access_key = ", b"+/", 40, "aws-key"),
+    known(b"AccountKey=", b"+/=", 80, "azure-key"),
+    known(b"AIza", b"-_", 35, "google-key"),
+    known(b"ya29.", b"-_.", 40, "google-token"),
+    known(b"ghp_", b"", 36, "github-token"),
+    known(b"gho_", b"", 36, "github-token"),
+    known(b"ghu_", b"", 36, "github-token"),
+    known(b"ghr_", b"", 36, "github-token"),
+    known(b"ghs_", b"-_.", 36, "github-token"),
+    known(b"github_pat_", b"_", 60, "github-token"),
+    known(b"glpat-", b"-_.", 20, "gitlab-token"),
+    known(b"gldt-", b"-_.", 20, "gitlab-token"),
+    known(b"glrt-", b"-_.", 20, "gitlab-token"),
+    known(b"ATATT3", b"-_=", 100, "atlassian-token"),
+    known(b"ATCTT3", b"-_=", 100, "atlassian-token"),
+    known(b"npm_", b"", 36, "npm-token"),
+    known(b"pypi-AgE", b"-_", 50, "pypi-token"),
+    known(b"rubygems_", b"", 48, "rubygems-token"),
+    known(b"dckr_pat_", b"-_", 27, "docker-token"),
+    known(b"AKCp", b"", 69, "artifactory-key"),
+    known(b"xoxb-", b"-", 30, "slack-token"),
+    known(b"xoxp-", b"-", 30, "slack-token"),
+    known(b"sk_live_", b"", 24, "stripe-key"),
+    known(b"hvs.", b"-_", 24, "vault-token"),
+    known(b"SECRET-KEY-1", b"", 58, "age-key"),
+    known(b"eyJhbGciOi", b"-_.", 50, "jwt"),
+    known(b"eyJ0eXAiOi", b"-_.", 50, "jwt"),
+    known(b"eyJraWQiOi", b"-_.", 50, "jwt"),
+    known(b"swell_", b"_", 68, "swell-token"),
+];
+
+/// For the last three bytes of keywords, from the end: a bit for each format whose keyword has that byte there.
+static ENDINGS: [[u64; 256]; 3] = {
+    let (mut endings, mut at) = ([[0; 256]; 3], 0);
+    while at < 3 * FORMATS.len() {
+        let keyword = FORMATS[at / 3].keyword;
+        endings[at % 3][keyword[keyword.len() - 1 - at % 3] as usize] |= 1_u64 << (at / 3);
+        at += 1;
+    }
+    endings
+};
+
+/// A longer word is judged in parts.
+const WORD_BYTES_MAX: usize = 8 << 10;
+
+/// The fewest different characters of a credential. Placeholders such as `xxxx` have fewer.
+const VARIETY_MIN: u32 = 7;
+
+/// Short words in a row after which a key counts as cut off. Headers and prefixes of lines have fewer.
+const SHORT_WORDS_MAX: u8 = 32;
+
+/// A short word of a key is masked if it has so many bytes, or follows a whole line.
+const KEY_WORD_BYTES_MIN: usize = 16;
+
+/// The place in a credential at which the next byte stands.
+#[derive(Clone, Copy, Default)]
+enum Place {
+    #[default]
+    Outside,
+    AfterKeyword(&'static Format),
+    /// In the label of a PEM block, after so many words.
+    InLabel(u8),
+    /// In a private key, after so many short words in a row.
+    InKey(u8),
+}
+
+/// The second stage of a scrubber.
+#[derive(Clone, Default)]
+pub(super) struct FormatMasker {
+    /// The input that is not written yet.
+    pub pending: Vec<u8>,
+    /// The last 16 bytes outside of credentials and color codes, the newest lowest.
+    recent: u128,
+    place: Place,
+}
+
+impl FormatMasker {
+    /// Writes as much of the input as can be judged.
+    pub fn drain(&mut self, is_last: bool, out: &mut Vec<u8>) {
+        let pending = std::mem::take(&mut self.pending);
+        let mut rest = pending.as_slice();
+        while let Some(len) = self.step(rest, is_last, out) {
+            rest = &rest[len..];
+        }
+        self.pending = rest.to_vec();
+    }
+
+    /// Writes a color code, a word or a stretch of other text, and returns its length in `text`. None if it needs more input.
+    fn step(&mut self, text: &[u8], is_last: bool, out: &mut Vec<u8>) -> Option<usize> {
+        let first = *text.first()?;
+        let (len, masked_as) = match (code_len(text, is_last)?, self.place) {
+            (0, Place::Outside) => (self.find_keyword(text), None),
+            (0, Place::AfterKeyword(format)) => {
+                let (len, word) = format.word(text, is_last)?;
+                self.place = Place::Outside;
+                let variety = word.iter().fold(0_u128, |seen, byte| seen | (1_u128 << *byte)).count_ones();
+                (len, (word.len() >= format.word_bytes_min && variety >= VARIETY_MIN).then_some(format.kind))
+            }
+            (0, _) if !PEM.allows(first) => (1, None),
+            (0, _) => {
+                let (len, word) = PEM.word(text, is_last)?;
+                (len, self.pass_pem_word(&word).then_some(PEM.kind))
+            }
+            (code, _) => (code, None),
+        };
+        match masked_as {
+            Some(kind) => out.extend_from_slice(format!("[masked {kind}]").as_bytes()),
+            None => out.extend_from_slice(&text[..len]),
+        }
+        Some(len)
+    }
+
+    /// Reads to the end of the next keyword, or to what may be a color code. Nearly all output passes only this loop.
+    fn find_keyword(&mut self, text: &[u8]) -> usize {
+        let (mut recent, mut at, len) = (self.recent, 0, text.len());
+        while at < len && (text[at] != ESCAPE || at == 0) {
+            let mut candidates =
+                ENDINGS[0][text[at] as usize] & ENDINGS[1][recent as u8 as usize] & ENDINGS[2][(recent >> 8) as u8 as usize];
+            recent = (recent << 8) | text[at] as u128;
+            at += 1;
+            while candidates != 0 {
+                let (format, bytes) = (&FORMATS[candidates.trailing_zeros() as usize], recent.to_be_bytes());
+                if bytes.strip_suffix(format.keyword).is_some_and(is_boundary) {
+                    self.place = if format.keyword == PEM.keyword { Place::InLabel(0) } else { Place::AfterKeyword(format) };
+                    self.recent = 0;
+                    return at;
+                }
+                candidates &= candidates - 1;
+            }
+        }
+        self.recent = recent;
+        at
+    }
+
+    /// Moves on by a word of a PEM block. True if it is a line of a private key, of which only the last is short.
+    fn pass_pem_word(&mut self, word: &[u8]) -> bool {
+        let (place, is_secret) = match self.place {
+            Place::InLabel(_) if word == b"PRIVATE" => (Place::InKey(1), false),
+            Place::InLabel(0) => (Place::InLabel(1), false),
+            Place::InKey(_) if word.len() >= PEM.word_bytes_min => (Place::InKey(0), true),
+            Place::InKey(short) if word != b"END" && short < SHORT_WORDS_MAX => {
+                (Place::InKey(short + 1), short == 0 || word.len() >= KEY_WORD_BYTES_MIN)
+            }
+            _ => (Place::Outside, false),
+        };
+        self.place = place;
+        is_secret
+    }
+}
+
+/// Whether a word can begin after `before`, also in a string of JSON.
+fn is_boundary(before: &[u8]) -> bool {
+    before.ends_with(b"\\n") || !before.last().is_some_and(u8::is_ascii_alphanumeric)
+}
+
+impl Format {
+    fn allows(&self, byte: u8) -> bool {
+        byte.is_ascii_alphanumeric() || self.punctuation.contains(&byte)
+    }
+
+    /// The length of the word with which `text` begins, and the word without colors. None if its end is still to come.
+    fn word(&self, text: &[u8], is_last: bool) -> Option<(usize, Vec<u8>)> {
+        let (mut word, mut at, mut len) = (Vec::new(), 0, 0);
+        while at < WORD_BYTES_MAX {
+            match (code_len(&text[at..], is_last)?, text.get(at)) {
+                (0, Some(&byte)) if self.allows(byte) => {
+                    word.push(byte);
+                    (at, len) = (at + 1, at + 1);
+                }
+                (0, None) if !is_last => return None,
+                (0, _) => break,
+                (code, _) => at += code,
+            }
+        }
+        Some((len, word))
+    }
+}

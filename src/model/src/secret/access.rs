@@ -1,0 +1,270 @@
+//! Decides which version of a secret a build, a service, a server or a person gets, if any. Changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    rejection::{SecretRejection, Withheld},
+    scope::{Consumer, Purpose},
+    state::{Content, Entry, ReleaseSecrets, SealedValue, Secret, Version},
+};
+use crate::{
+    build::{Build, Cause, is_fork_ref},
+    event::Subject,
+    fleet::{TargetByName, is_member},
+    ids::{EnvironmentName, ReleaseId, SecretName},
+    pipeline::ConsideredRefByCommit,
+    pipeline_file::SecretUse,
+    principal::Role,
+    rejection::{Rejection, RuleError},
+    release::{Release, release_key},
+    rollout::{Deployment, RolloutHead, deployed::deployments_of, deployment_key},
+    tables::{ReadTables, Scan, TablesError, key},
+};
+
+/// The most refs at one commit that count for it.
+pub(super) const REFS_MAX: usize = 100;
+
+/// A version that may be given.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Granted {
+    pub name: SecretName,
+    pub version: Version,
+}
+
+impl Granted {
+    /// Reads its ciphertext or its place in Vault.
+    ///
+    /// # Errors
+    /// When it was revoked since.
+    pub fn content<T: ReadTables>(&self, tables: &T) -> Result<Content, RuleError> {
+        if let Some(reference) = &self.version.vault {
+            return Ok(Content::Vault(reference.clone()));
+        }
+        let sealed: Option<SealedValue> = tables.get(&SealedValue::key_of(&self.name, self.version.number))?;
+        Ok(Content::Sealed(sealed.ok_or_else(|| SecretRejection::NoVersion(self.name.clone(), self.version.number))?.bytes))
+    }
+}
+
+/// Reads a secret that has a value.
+///
+/// # Errors
+/// When there is none.
+pub fn existing<T: ReadTables>(tables: &T, name: &SecretName) -> Result<Secret, RuleError> {
+    let secret = tables.get::<Secret>(&key(name.as_str()))?.filter(|secret| !secret.entries.is_empty());
+    secret.ok_or_else(|| Rejection::NotFound(Subject::Secret(name.clone())).into())
+}
+
+/// The newest version for `environment` that `is_pinned` and not revoked, or else the current one.
+fn choose<'s>(
+    secret: &'s Secret,
+    environment: Option<&EnvironmentName>,
+    is_pinned: impl Fn(&Version) -> bool,
+) -> Option<(&'s Entry, &'s Version)> {
+    let entries = || secret.entry(environment).into_iter().chain(secret.entry(None));
+    let versions = || entries().flat_map(|entry| entry.usable().map(move |version| (entry, version)));
+    versions().find(|(_, version)| is_pinned(version)).or_else(|| versions().next())
+}
+
+/// Grants all of `wanted`, each with whether it must be text, or names all that are withheld.
+fn grant<T: ReadTables>(
+    tables: &T,
+    wanted: BTreeMap<&str, bool>,
+    consumer: Consumer<'_>,
+    is_pinned: impl Fn(&SecretName, &Version) -> bool,
+) -> Result<Vec<Granted>, RuleError> {
+    let environment = if let Consumer::Service { environment, .. } = consumer { Some(environment) } else { None };
+    let (mut granted, mut withheld) = (Vec::new(), BTreeMap::new());
+    for (name, needs_text) in wanted {
+        let secret = tables.get::<Secret>(&key(name))?.filter(|secret| !secret.entries.is_empty());
+        let decided = secret.ok_or(Withheld::Missing).and_then(|secret| {
+            let chosen = choose(&secret, environment, |version| is_pinned(&secret.name, version));
+            let (entry, version) = chosen.ok_or(Withheld::Environment)?;
+            entry.scope.check(consumer)?;
+            if needs_text && !version.is_text {
+                return Err(Withheld::Binary);
+            }
+            Ok(Granted { name: secret.name.clone(), version: version.clone() })
+        });
+        match decided {
+            Ok(one) => granted.push(one),
+            Err(why) => drop(withheld.insert(name.to_owned(), why)),
+        }
+    }
+    if withheld.is_empty() { Ok(granted) } else { Err(SecretRejection::Withheld(withheld).into()) }
+}
+
+/// Grants the current general version to a server.
+///
+/// # Errors
+/// When it is missing or not for `purpose`.
+pub fn for_server<T: ReadTables>(tables: &T, name: &SecretName, purpose: &Purpose) -> Result<Granted, RuleError> {
+    let mut granted = grant(tables, [(name.as_str(), false)].into(), Consumer::Server(purpose), |_, _| false)?;
+    granted.pop().ok_or_else(|| Rejection::NotFound(Subject::Secret(name.clone())).into())
+}
+
+/// Grants the version with `number` to an administrator, or else the current one of `environment`.
+///
+/// # Errors
+/// When there is no such version.
+pub fn for_administrator<T: ReadTables>(
+    tables: &T,
+    name: &SecretName,
+    environment: Option<&EnvironmentName>,
+    number: Option<u32>,
+) -> Result<Granted, RuleError> {
+    let secret = existing(tables, name)?;
+    let version = match number {
+        Some(number) => secret.version(number).ok_or_else(|| SecretRejection::NoVersion(name.clone(), number))?,
+        None => choose(&secret, environment, |_| false).ok_or_else(|| no_entry(name))?.1,
+    };
+    Ok(Granted { name: name.clone(), version: version.clone() })
+}
+
+fn no_entry(name: &SecretName) -> SecretRejection {
+    SecretRejection::Withheld([(name.to_string(), Withheld::Environment)].into())
+}
+
+/// Grants the live attempt of `build` the versions that were current when it was assigned. A fork's gets none.
+///
+/// # Errors
+/// Names all that are missing or not for this build.
+pub fn for_build<T: ReadTables>(tables: &T, build: &Build, names: &[SecretName]) -> Result<Vec<Granted>, RuleError> {
+    let Some(attempt) = build.live_attempt().filter(|_| !build.is_of_fork()) else { return Ok(Vec::new()) };
+    let (wanted, mut refs) = (names.iter().map(|name| (name.as_str(), false)).collect(), proven_refs(tables, build)?);
+    // It runs what the caches of its own ref hold, whichever others are at its commit.
+    refs.retain(|git_ref| *git_ref == build.git_ref);
+    let consumer = Consumer::Build { pipeline: &build.pipeline, refs: &refs };
+    grant(tables, wanted, consumer, |_, version| version.created_at <= attempt.assigned_at)
+}
+
+/// The refs that the servers themselves saw at the build's commit. A request may claim any ref, and an import any commit too.
+pub(super) fn proven_refs<T: ReadTables>(tables: &T, build: &Build) -> Result<BTreeSet<String>, TablesError> {
+    let is_import = build.cause == Cause::Import;
+    if is_import && build.by.role != Role::Admin {
+        return Ok(BTreeSet::new());
+    }
+    let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
+    let here: Vec<ConsideredRefByCommit> = tables.scan(&of_commit, REFS_MAX)?;
+    let own = (is_import || matches!(build.cause, Cause::Push | Cause::Schedule(_))).then(|| build.git_ref.clone());
+    let counts = |git_ref: &String| !is_fork_ref(git_ref) && (!build.reuse.is_bound_to_ref || *git_ref == build.git_ref);
+    Ok(here.into_iter().map(|here| here.git_ref).chain(own).filter(counts).collect())
+}
+
+/// The secrets of a release's services, each with whether it is the value of a variable.
+pub(super) fn named_by(release: &Release) -> BTreeMap<&str, bool> {
+    let mut named = BTreeMap::<&str, bool>::new();
+    for used in release.file.service.values().flat_map(|service| service.secrets.values()) {
+        *named.entry(used.name()).or_default() |= matches!(used, SecretUse::Value(_));
+    }
+    named
+}
+
+pub(super) fn for_release<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+    record: &ReleaseSecrets,
+) -> Result<Vec<Granted>, RuleError> {
+    let consumer = Consumer::Service { pipeline: &release.id.pipeline, refs: &record.refs, environment };
+    grant(tables, named_by(release), consumer, |name, version| record.pinned(environment, name) == Some(version.number))
+}
+
+/// The releases that `deployment` assigns to any target now.
+pub(super) fn assigned_releases<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<BTreeSet<ReleaseId>, TablesError> {
+    let retained = deployment.retained.iter().filter_map(|(release, _)| release.clone());
+    let mut releases: BTreeSet<ReleaseId> = retained.chain(deployment.stable.clone()).collect();
+    if let Some(head) = deployment.rollout.map(|id| tables.get::<RolloutHead>(&key(id.0))).transpose()?.flatten() {
+        releases.extend(head.before_releases.into_iter().flatten().chain([head.release]));
+    }
+    Ok(releases)
+}
+
+/// Grants `target` the versions of a release. None unless it is a member of `environment`, and that runs the release. Reads the same few
+/// records in any fleet.
+///
+/// # Errors
+/// Names all that were removed or forbidden since the rollout.
+pub fn for_target<T: ReadTables>(
+    tables: &T,
+    target: &str,
+    environment: &EnvironmentName,
+    id: &ReleaseId,
+) -> Result<Option<Vec<Granted>>, RuleError> {
+    let Some(TargetByName { index, .. }) = tables.get(&key(target))? else { return Ok(None) };
+    let Some(deployment) = tables.get::<Deployment>(&deployment_key(environment, &id.pipeline))? else { return Ok(None) };
+    if !is_member(tables, environment, index)? || !assigned_releases(tables, &deployment)?.contains(id) {
+        return Ok(None);
+    }
+    let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(None) };
+    for_release(tables, &release, environment, &ReleaseSecrets::load(tables, id)?).map(Some)
+}
+
+/// A revoked version that a release pins, and the one that it gets instead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Replacement {
+    pub name: SecretName,
+    pub revoked: u32,
+    pub current: u32,
+}
+
+/// Lists the versions that `release` no longer gets in `environment`.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn replacements<T: ReadTables>(
+    tables: &T,
+    release: &ReleaseId,
+    environment: &EnvironmentName,
+) -> Result<Vec<Replacement>, TablesError> {
+    let mut found = Vec::new();
+    for (name, pinned) in ReleaseSecrets::load(tables, release)?.pins.remove(environment).unwrap_or_default() {
+        let Some(secret) = tables.get::<Secret>(&key(name.as_str()))? else { continue };
+        let given = choose(&secret, Some(environment), |version| version.number == pinned).map(|(_, version)| version.number);
+        found.extend(given.filter(|given| *given != pinned).map(|current| Replacement { name, revoked: pinned, current }));
+    }
+    Ok(found)
+}
+
+/// A release that runs with a secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Usage {
+    pub environment: EnvironmentName,
+    pub release: ReleaseId,
+    pub version: u32,
+    /// Whether a new release would get another version. Not of one that only retained targets run, which no rollout would change.
+    pub is_outdated: bool,
+}
+
+/// Lists the running releases that pin `secret`, of the pipelines in its scopes.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, TablesError> {
+    let mut found = Vec::new();
+    for pipeline in secret.entries.iter().flat_map(|entry| &entry.scope.pipelines).collect::<BTreeSet<_>>() {
+        for deployment in deployments_of(tables, pipeline)? {
+            let environment = &deployment.environment;
+            let current = choose(secret, Some(environment), |_| false).map(|(_, version)| version.number);
+            for release in assigned_releases(tables, &deployment)? {
+                let Some(version) = ReleaseSecrets::load(tables, &release)?.pinned(environment, &secret.name) else { continue };
+                let counts = deployment.rollout.is_some() || deployment.stable.as_ref() == Some(&release);
+                let is_outdated = counts && current != Some(version);
+                found.push(Usage { environment: environment.clone(), release, version, is_outdated });
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Refuses a changed `secret` that a `running` release would not get: a failed rollout could not go back to that.
+pub(super) fn check_still_allowed<T: ReadTables>(tables: &T, secret: &Secret, running: Vec<Usage>) -> Result<(), RuleError> {
+    for Usage { environment, release, version: pinned, .. } in running {
+        let refs = ReleaseSecrets::load(tables, &release)?.refs;
+        let consumer = Consumer::Service { pipeline: &release.pipeline, refs: &refs, environment: &environment };
+        let chosen = choose(secret, Some(&environment), |version| version.number == pinned);
+        if chosen.is_some_and(|(entry, _)| entry.scope.check(consumer).is_err()) {
+            return Err(SecretRejection::InUse { name: secret.name.clone(), pipeline: release.pipeline, environment }.into());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! Pins versions when a release is rolled out to an environment, and records the refs that it is from. Costs a release without secrets
+//! nothing.
+
+use super::{
+    access::{Granted, REFS_MAX, Replacement, named_by, proven_refs, replacements},
+    state::ReleaseSecrets,
+    versions::decide,
+};
+use crate::{
+    apply::context::Context,
+    build::Build,
+    event::{DataKey, EventKind, Subject},
+    ids::ReleaseId,
+    principal::Role,
+    rejection::RuleError,
+    release::Release,
+    rollout::{Deployment, RolloutHead},
+    tables::Tables,
+};
+
+/// Adds the refs that are at the release's commit now.
+pub(crate) fn record_refs<T: Tables>(context: &mut Context<'_, T>, build: &Build, release: &Release) -> Result<(), RuleError> {
+    if named_by(release).is_empty() {
+        return Ok(());
+    }
+    let mut record = ReleaseSecrets::load(context.tables, &release.id)?;
+    if record.refs.len() < REFS_MAX {
+        record.refs.extend(proven_refs(context.tables, build)?);
+    }
+    Ok(context.tables.put(&record)?)
+}
+
+/// Gives a reconfigured release the refs of `base`, unless a developer chose other settings: they decide what runs as much as code does.
+pub(crate) fn inherit_refs<T: Tables>(
+    context: &mut Context<'_, T>,
+    base: &ReleaseId,
+    release: &Release,
+) -> Result<(), RuleError> {
+    if named_by(release).is_empty() || (context.principal.role != Role::Admin && context.release(base)?.file != release.file) {
+        return Ok(());
+    }
+    let refs = ReleaseSecrets::load(context.tables, base)?.refs;
+    Ok(context.tables.put(&ReleaseSecrets { release: release.id.clone(), refs, pins: Default::default() })?)
+}
+
+/// Pins what [`decide`] has allowed. One event for each secret stands for the reads of all targets.
+pub(crate) fn pin<T: Tables>(
+    context: &mut Context<'_, T>,
+    release: &Release,
+    rollout: &RolloutHead,
+    deployment: &Deployment,
+) -> Result<(), RuleError> {
+    let Some((record, granted)) = decide(context.tables, release, &rollout.environment, Some(deployment))? else { return Ok(()) };
+    context.tables.put(&record)?;
+    for Granted { name, version } in granted {
+        let event = context.event(Subject::Secret(name), EventKind::SecretGranted).data(DataKey::Version, version.number);
+        event
+            .data(DataKey::Release, &release.id)
+            .data(DataKey::Environment, &rollout.environment)
+            .data(DataKey::Rollout, rollout.id);
+    }
+    announce_replacements(context, rollout, &release.id)
+}
+
+/// Says which revoked versions the targets do not get that `rollout` moves to `release`.
+pub(crate) fn announce_replacements<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &RolloutHead,
+    release: &ReleaseId,
+) -> Result<(), RuleError> {
+    for Replacement { name, revoked, current } in replacements(context.tables, release, &rollout.environment)? {
+        let event = context.event(Subject::Rollout(rollout.id), EventKind::RolloutSecretReplaced).moved(revoked, current);
+        event.data(DataKey::Secret, name).data(DataKey::Release, release);
+    }
+    Ok(())
+}

@@ -1,0 +1,77 @@
+//! Reasons for which a secret is not given or not changed, each with its code and the way out.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{EnvironmentName, PipelineName, SecretName};
+
+/// Reason for which one secret is not given.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Withheld {
+    #[error("is not set")]
+    Missing,
+    #[error("is set only for the services of other environments (--env)")]
+    Environment,
+    #[error("is not for this pipeline (--pipeline {0})")]
+    Pipeline(PipelineName),
+    #[error("is not for builds (--builds)")]
+    Builds,
+    #[error("is not for services (--services)")]
+    Services,
+    #[error("is not for webhooks (--webhooks)")]
+    Webhooks,
+    #[error("may not be sent to this host (--host {0})")]
+    Host(String),
+    #[error("is only for code and settings that were pushed to certain branches (--branch)")]
+    Branch,
+    #[error("is not text, so a service can have it only as a `file`")]
+    Binary,
+}
+
+/// Reason for which an action with secrets is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SecretRejection {
+    /// All that are missing or forbidden, by name.
+    #[error("{}", listed(.0))]
+    Withheld(BTreeMap<String, Withheld>),
+    #[error("secret `{0}` has no version {1}, or it is revoked")]
+    NoVersion(SecretName, u32),
+    #[error("version {1} of secret `{0}` is the current one")]
+    Current(SecretName, u32),
+    #[error("{pipeline} uses secret `{name}` in {environment}")]
+    InUse { name: SecretName, pipeline: PipelineName, environment: EnvironmentName },
+    #[error("the code at this source would get secret `{0}`")]
+    Source(SecretName),
+}
+
+fn listed(withheld: &BTreeMap<String, Withheld>) -> String {
+    withheld.iter().map(|(name, why)| format!("secret `{name}` {why}")).collect::<Vec<_>>().join("; ")
+}
+
+impl SecretRejection {
+    /// The stable code, as the API and `--json` print it.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Withheld(_) | Self::Source(_) => "secret_refused",
+            Self::NoVersion(..) => "no_such_version",
+            Self::Current(..) => "current_version",
+            Self::InUse { .. } => "in_use",
+        }
+    }
+
+    /// The way out of it.
+    pub fn hint(&self) -> String {
+        match self {
+            Self::Withheld(_) => {
+                "`swell secret ls` shows what each is for; an administrator changes that with `swell secret set`".into()
+            }
+            Self::NoVersion(name, _) => format!("`swell secret history {name}` lists them"),
+            Self::Current(name, _) => format!("replace it first: `swell secret rotate {name}`"),
+            Self::InUse { .. } => "first deploy a release that does not lose it; after `swell secret rm --force`, no further target can start this one".into(),
+            Self::Source(_) => "ask an administrator to give the pipeline its source".into(),
+        }
+    }
+}

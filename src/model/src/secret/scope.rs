@@ -1,0 +1,87 @@
+//! The uses that an administrator allows for a secret. Knows nothing of versions or values.
+
+use std::{collections::BTreeSet, fmt};
+
+use serde::{Deserialize, Serialize};
+
+use super::rejection::Withheld;
+use crate::ids::{EnvironmentName, PipelineName};
+
+/// A use of a secret by the servers themselves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Purpose {
+    /// An administrator or a server's own file named both the secret and where it goes. Always allowed.
+    Administration,
+    /// Checking the deliveries of a pipeline's webhook.
+    Webhook { pipeline: PipelineName },
+    /// Logging in at `host` (as in a URL, with its port if it has one) on behalf of a pipeline.
+    Login { pipeline: PipelineName, host: String },
+}
+
+/// Anything that asks for a secret. `refs` are those that its code is known to be from.
+#[derive(Clone, Copy)]
+pub(super) enum Consumer<'a> {
+    Server(&'a Purpose),
+    Build { pipeline: &'a PipelineName, refs: &'a BTreeSet<String> },
+    Service { pipeline: &'a PipelineName, refs: &'a BTreeSet<String>, environment: &'a EnvironmentName },
+}
+
+/// The allowed uses of a value. By default there are none but those of administrators.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scope {
+    pub pipelines: BTreeSet<PipelineName>,
+    /// Branches or whole refs from which builds and services must be; a final `*` matches any rest. Empty: any.
+    pub branches: BTreeSet<String>,
+    pub builds: bool,
+    pub services: bool,
+    pub webhooks: bool,
+    /// Hosts to which it may be sent to log in.
+    pub hosts: BTreeSet<String>,
+}
+
+impl Scope {
+    pub(super) fn check(&self, consumer: Consumer<'_>) -> Result<(), Withheld> {
+        let (pipeline, refs, is_allowed, otherwise) = match consumer {
+            Consumer::Server(Purpose::Administration) => return Ok(()),
+            Consumer::Server(Purpose::Webhook { pipeline }) => (pipeline, None, self.webhooks, Withheld::Webhooks),
+            Consumer::Server(Purpose::Login { pipeline, host }) => {
+                (pipeline, None, self.hosts.iter().any(|known| known.eq_ignore_ascii_case(host)), Withheld::Host(host.clone()))
+            }
+            Consumer::Build { pipeline, refs } => (pipeline, Some(refs), self.builds, Withheld::Builds),
+            Consumer::Service { pipeline, refs, .. } => (pipeline, Some(refs), self.services, Withheld::Services),
+        };
+        if !self.pipelines.contains(pipeline) {
+            return Err(Withheld::Pipeline(pipeline.clone()));
+        }
+        if !is_allowed {
+            return Err(otherwise);
+        }
+        if self.branches.is_empty() || refs.is_none_or(|refs| refs.iter().any(|git_ref| self.covers(git_ref))) {
+            return Ok(());
+        }
+        Err(Withheld::Branch)
+    }
+
+    fn covers(&self, git_ref: &str) -> bool {
+        self.branches.iter().any(|pattern| {
+            let name = if pattern.starts_with("refs/") { Some(git_ref) } else { git_ref.strip_prefix("refs/heads/") };
+            name.is_some_and(|name| pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start)))
+        })
+    }
+}
+
+/// Writes `builds, branch main, pipeline shop`.
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.pipelines.is_empty() {
+            return f.write_str("administrators");
+        }
+        let uses = [(self.builds, "builds"), (self.services, "services"), (self.webhooks, "webhooks")];
+        let mut parts: Vec<String> =
+            uses.iter().filter(|(is_allowed, _)| *is_allowed).map(|(_, name)| (*name).to_owned()).collect();
+        parts.extend(self.hosts.iter().map(|host| format!("host {host}")));
+        parts.extend(self.branches.iter().map(|branch| format!("branch {branch}")));
+        parts.extend(self.pipelines.iter().map(|pipeline| format!("pipeline {pipeline}")));
+        f.write_str(&parts.join(", "))
+    }
+}

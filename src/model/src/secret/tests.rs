@@ -1,0 +1,206 @@
+//! Secrets through commands: who gets which version.
+
+use super::{access::*, apply::VERSIONS_MAX, *};
+use crate::{
+    apply::testing::{FILE, World, artifact, commit, info, name},
+    build::{AttemptEnd, BuildFailure, Cause, Phase},
+    command::{BuildAction, PipelineAction, RolloutAction},
+    event::{EventKind, Subject},
+    ids::ReleaseId,
+    pipeline::{PipelineEdit, Source},
+    pipeline_file::PipelineFile,
+    rejection::RuleError,
+    rollout::Purpose::{Deploy, Rollback},
+    tables::{ReadTables as _, Scan, key},
+};
+
+fn fleet() -> (World, PipelineFile) {
+    World::with_fleet(2, &FILE.replace("[service.web]", "[service.web]\nsecrets = { DB = \"db\" }"))
+}
+
+fn shop() -> Scope {
+    Scope { pipelines: [name("shop")].into(), services: true, ..Scope::default() }
+}
+
+fn set(environment: Option<&str>, scope: Scope) -> SecretAction {
+    let version = Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true });
+    SecretAction::Set { name: name("db"), environment: environment.map(name), version, scope: Some(Box::new(scope)), why: None }
+}
+
+fn revoke(version: u32) -> SecretAction {
+    SecretAction::Revoke { name: name("db"), version, why: None }
+}
+
+fn reconfigure(release: &ReleaseId, file: PipelineFile) -> RolloutAction {
+    RolloutAction::Reconfigure { environment: name("production"), release: release.clone(), file: Box::new(file), why: None }
+}
+
+fn given(world: &World, release: &ReleaseId) -> Option<u32> {
+    let granted = for_target(&world.tables, info(1).name.as_str(), &name("production"), release).unwrap();
+    granted.map(|granted| granted[0].version.number)
+}
+
+fn refusal<T: std::fmt::Debug>(result: Result<T, RuleError>) -> String {
+    result.unwrap_err().to_string()
+}
+
+#[test]
+fn release_keeps_its_version_until_that_is_revoked() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, shop()));
+    let first = world.deployed(1, &file);
+    world.ok(set(None, shop()));
+    assert_eq!(given(&world, &first), Some(1));
+    assert!(usages(&world.tables, &world.get(key("db"))).unwrap()[0].is_outdated);
+    let Subject::Rollout(rotation) = world.ok(reconfigure(&first, file)).outcome.subject else { panic!("no rollout") };
+    let second = world.rollout(rotation).release.clone();
+    assert_eq!(given(&world, &second), None, "it is assigned to nobody yet");
+    world.begin(rotation);
+    world.complete(rotation);
+    assert_eq!((given(&world, &first), given(&world, &second)), (None, Some(2)));
+    assert_eq!(for_target(&world.tables, "stranger", &name("production"), &second).unwrap(), None);
+
+    let mut unrevoked = world.clone();
+    unrevoked.start(&first, Rollback).unwrap();
+    assert_eq!(given(&unrevoked, &first), Some(1));
+
+    assert_eq!([world.refused(revoke(2)), world.refused(revoke(3))], ["current_version", "no_such_version"]);
+    world.ok(revoke(1));
+    world.start(&first, Rollback).unwrap();
+    assert_eq!(given(&world, &first), Some(2));
+    assert!(world.applied.iter().flat_map(|applied| &applied.events).any(|event| event.kind == EventKind::RolloutSecretReplaced));
+    assert_eq!(world.tables.scan::<SealedValue>(&Scan::all(), 9).unwrap().len(), 1);
+}
+
+#[test]
+fn rollout_is_refused_without_its_secret_and_takes_a_corrected_value() {
+    let (mut world, file) = fleet();
+    let release = world.release(1, &file);
+    assert_eq!(world.start(&release, Deploy).unwrap_err().to_string(), "secret `db` is not set");
+    world.ok(set(None, Scope { services: false, webhooks: true, ..shop() }));
+    assert!(world.start(&release, Deploy).unwrap_err().to_string().contains("not for services"));
+    world.ok(set(Some("production"), shop()));
+    let rollout = world.start(&release, Deploy).unwrap();
+    assert_eq!(given(&world, &release), Some(2));
+    world.ok(RolloutAction::Abort { rollout, why: None });
+    world.ok(set(Some("production"), shop()));
+    world.ok(set(None, shop()));
+    world.start(&release, Deploy).unwrap();
+    assert_eq!(given(&world, &release), Some(3), "the environment's own value comes first");
+}
+
+#[test]
+fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
+    let ask = |git_ref: &str, cause: Cause| {
+        let (mut world, _) = fleet();
+        world.ok(set(None, Scope { builds: true, branches: ["main".into(), "refs/tags/v*".into()].into(), ..shop() }));
+        let (git_ref, resources) = (git_ref.to_owned(), Default::default());
+        let request = BuildAction::Request { pipeline: name("shop"), commit: commit(1), git_ref, cause, again: false, resources };
+        let Subject::Build(build) = world.ok(request).outcome.subject else { panic!("no build") };
+        world.ok(BuildAction::Assign { build, runner: name("r1") });
+        let scope = world.get::<Secret>(key("db")).entries.remove(0).scope;
+        world.ok(set(None, scope));
+        let granted = for_build(&world.tables, &world.get(key(build.0)), &[name("db")]);
+        granted.map(|granted| granted.first().map(|one| one.version.number))
+    };
+    assert_eq!(ask("refs/heads/main", Cause::Push).unwrap(), Some(1), "the version of when it was assigned");
+    assert_eq!(ask("refs/tags/v1", Cause::Push).unwrap(), Some(1));
+    assert_eq!(ask("refs/pull/7/head", Cause::Push).unwrap(), None);
+    for other in ["refs/heads/main2", "refs/tags/main", "refs/heads/refs/tags/v1"] {
+        assert!(refusal(ask(other, Cause::Push)).contains("--branch"), "{other}");
+    }
+    assert!(refusal(ask("refs/heads/main", Cause::Manual)).contains("--branch"));
+}
+
+#[test]
+fn commit_that_was_refused_is_built_again_when_merged_and_no_other_branch_borrows_its_secrets() {
+    let (mut world, _) = fleet();
+    world.ok(set(None, Scope { builds: true, branches: ["main".into()].into(), ..shop() }));
+    for (branch, again) in [("topic", false), ("main", false), ("topic", true)] {
+        let (git_ref, resources) = (format!("refs/heads/{branch}"), Default::default());
+        let request =
+            BuildAction::Request { pipeline: name("shop"), commit: commit(1), git_ref, cause: Cause::Push, again, resources };
+        let Subject::Build(build) = world.ok(request).outcome.subject else { panic!("no build") };
+        world.ok(BuildAction::Assign { build, runner: name("r1") });
+        world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
+        assert_eq!(for_build(&world.tables, &world.get(key(build.0)), &[name("db")]).is_ok(), branch == "main");
+        let (reason, hint, output) = Default::default();
+        let end = AttemptEnd::Failed(BuildFailure { phase: Phase::Checkout, reason, hint, output });
+        world.ok(BuildAction::EndAttempt { build, attempt: 1, end, log: None });
+    }
+}
+
+#[test]
+fn developer_gets_around_a_branch_by_no_import_setting_or_source() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, Scope { branches: ["main".into()].into(), ..shop() }));
+    let pushed = world.deployed(1, &file);
+    let preloading = file.clone().with_variables(&name("production"), [("LD_PRELOAD".into(), Some("x".into()))].into()).unwrap();
+    assert_eq!(world.refused(reconfigure(&pushed, preloading)), "secret_refused");
+    let edit = PipelineEdit { source: Some(Source::Remote("https://git.example/mine".into())), ..PipelineEdit::default() };
+    assert_eq!(world.refused(PipelineAction::Edit { name: name("shop"), edit }), "secret_refused");
+    let (git_ref, imported) = ("refs/heads/main".to_owned(), Box::new(file.clone()));
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("shop"),
+        commit: commit(1),
+        git_ref,
+        artifact: artifact(2),
+        file: imported,
+    });
+    assert_eq!(world.start(&name("shop@2"), Deploy).unwrap_err().code(), "secret_refused");
+    world.ok(reconfigure(&pushed, file));
+}
+
+#[test]
+fn login_is_for_its_hosts_and_follows_its_pipeline() {
+    let (mut world, _) = fleet();
+    world.ok(set(None, Scope { hosts: ["git.example".into()].into(), ..shop() }));
+    let login = |world: &World, pipeline: &str, host: &str| {
+        for_server(&world.tables, &name("db"), &Purpose::Login { pipeline: name(pipeline), host: host.into() })
+    };
+    assert!(login(&world, "shop", "git.example").is_ok());
+    assert!(refusal(login(&world, "shop", "git.example:81")).contains("--host git.example:81"));
+    assert!(refusal(for_server(&world.tables, &name("db"), &Purpose::Webhook { pipeline: name("shop") })).contains("--webhooks"));
+    let mut early = world.clone();
+    early.ok(set(None, Scope { pipelines: [name("later")].into(), ..shop() }));
+    let (source, file, retention) =
+        (Source::Remote("https://git.example/mine".into()), "swell.toml".to_owned(), Default::default());
+    let create = PipelineAction::Create { name: name("later"), source, file, concurrency: 1, supersede: true, retention };
+    assert_eq!(early.refused(create), "secret_refused");
+    world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
+    assert!(login(&world, "store", "git.example").is_ok() && login(&world, "shop", "git.example").is_err());
+    world.ok(PipelineAction::Remove { name: name("store") });
+    assert!(refusal(login(&world, "store", "git.example")).contains("--pipeline store"));
+}
+
+#[test]
+fn versions_are_bounded_but_one_that_runs_stays_and_no_number_returns() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, shop()));
+    let release = world.deployed(1, &file);
+    (0..40).for_each(|_| drop(world.ok(set(None, shop()))));
+    let sealed = |world: &World| world.tables.scan::<SealedValue>(&Scan::all(), 99).unwrap().len();
+    assert_eq!((given(&world, &release), sealed(&world)), (Some(1), VERSIONS_MAX + 1));
+    assert_eq!(world.refused(set(None, Scope { branches: ["other".into()].into(), ..shop() })), "in_use");
+    let remove = |force| SecretAction::Remove { name: name("db"), environment: None, force };
+    assert_eq!(world.refused(remove(false)), "in_use");
+    world.ok(remove(true));
+    assert_eq!((sealed(&world), world.refused(remove(true))), (0, "not_found"));
+    world.ok(set(None, shop()));
+    assert_eq!(given(&world, &release), Some(42));
+}
+
+#[test]
+fn scope_that_cannot_be_meant_is_refused() {
+    let (mut world, _) = fleet();
+    for wrong in [
+        set(None, Scope { services: false, ..shop() }),
+        set(None, Scope { builds: true, ..Scope::default() }),
+        set(None, Scope { branches: ["*/x".into()].into(), ..shop() }),
+        set(None, Scope { hosts: ["https://git.example".into()].into(), ..shop() }),
+        set(Some("production"), Scope { builds: true, ..shop() }),
+    ] {
+        assert_eq!(world.refused(wrong), "invalid");
+    }
+    assert_eq!(world.refused(set(Some("prod"), shop())), "not_found");
+}

@@ -1,0 +1,41 @@
+//! Decides the versions of secrets that a rollout would pin. Writes nothing, so plans ask it too.
+
+use super::{
+    access::{Granted, assigned_releases, for_release, named_by},
+    state::ReleaseSecrets,
+};
+use crate::{
+    ids::EnvironmentName,
+    rejection::RuleError,
+    release::Release,
+    rollout::{Deployment, RolloutState},
+    tables::ReadTables,
+};
+
+/// Decides the versions for a rollout of `release`, or names all that it would lack. None if it needs no secret.
+pub(crate) fn decide<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+    deployment: Option<&Deployment>,
+) -> Result<Option<(ReleaseSecrets, Vec<Granted>)>, RuleError> {
+    if named_by(release).is_empty() {
+        return Ok(None);
+    }
+    let mut record = ReleaseSecrets::load(tables, &release.id)?;
+    let has_run = match deployment {
+        Some(deployment) => {
+            deployment.history.iter().any(|past| past.release == release.id && past.end == RolloutState::Deployed)
+                || assigned_releases(tables, deployment)?.contains(&release.id)
+        }
+        None => false,
+    };
+    // An earlier rollout may have failed for a wrong value.
+    if !has_run {
+        record.pins.remove(environment);
+    }
+    let granted = for_release(tables, release, environment, &record)?;
+    let pins = granted.iter().map(|one| (one.name.clone(), one.version.number)).collect();
+    record.pins.entry(environment.clone()).or_insert(pins);
+    Ok(Some((record, granted)))
+}

@@ -1,0 +1,236 @@
+//! Reads the payloads of the forges' webhooks. Lenient, since forges add fields and disable hooks that fail: what is not understood of a
+//! push is left for git to say. Knows nothing of signatures.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{
+    forge::Provider,
+    state::{PullRequest, Trigger},
+};
+use crate::{
+    pipeline::{ConsideredRef, considered_key},
+    repository::{CommitId, apply::is_harmless_ref},
+    tables::{ReadTables, TablesError},
+};
+
+/// Of a larger payload only the names are read: as a tree it could take thirty times its size.
+const TREE_BYTES_MAX: usize = 1 << 20;
+/// A push of more refs counts as one of unknown refs.
+const REFS_MAX: usize = 100;
+
+/// The content of a delivery.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Delivery {
+    /// The full name in lower case; of a pull request, that of the repository which it goes to.
+    pub repository: Option<String>,
+    pub event: ForgeEvent,
+}
+
+/// An event at a forge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ForgeEvent {
+    /// The forge tests the hook.
+    Ping,
+    /// Refs were created, moved or deleted. Empty where it is not known which.
+    Push(Vec<PushedRef>),
+    PullRequest(PullRequest),
+    /// Comments, issues, reviews and all else that moves no ref.
+    Ignored,
+}
+
+/// A branch or tag that was created, moved or deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct PushedRef {
+    /// The ref's full name.
+    pub git_ref: String,
+    /// None where it was deleted, or the forge does not say.
+    pub commit: Option<CommitId>,
+    pub is_deleted: bool,
+}
+
+impl ForgeEvent {
+    /// Whether the pipeline of `trigger` may have something to consider after it. Tags are built only on request, as in hosted repositories.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn is_news<T: ReadTables>(&self, tables: &T, trigger: &Trigger) -> Result<bool, TablesError> {
+        let refs = match self {
+            Self::Ignored => return Ok(false),
+            Self::Ping => return Ok(true),
+            Self::PullRequest(pull_request) => return Ok(trigger.settings.forks || !pull_request.is_of_fork),
+            Self::Push(refs) => refs,
+        };
+        for pushed in refs.iter().filter(|pushed| pushed.git_ref.starts_with("refs/heads/")) {
+            let considered: Option<ConsideredRef> = tables.get(&considered_key(&trigger.pipeline, &pushed.git_ref))?;
+            if considered.map_or(!pushed.is_deleted, |considered| pushed.commit != Some(considered.commit)) {
+                return Ok(true);
+            }
+        }
+        Ok(refs.is_empty())
+    }
+}
+
+/// The headers in which a provider names the event, its own first.
+pub fn event_headers(provider: Provider) -> &'static [&'static str] {
+    match provider {
+        Provider::Github => &["x-github-event"],
+        Provider::Gitlab => &["x-gitlab-event"],
+        Provider::Gitea | Provider::Forgejo | Provider::Gogs => &["x-forgejo-event", "x-gitea-event", "x-gogs-event"],
+        Provider::BitbucketCloud | Provider::BitbucketDc => &["x-event-key"],
+    }
+}
+
+/// The fields that name repository and event, at any provider.
+#[derive(Serialize, Deserialize)]
+struct Names {
+    repository: Option<Box<Names>>,
+    project: Option<Box<Names>>,
+    full_name: Option<String>,
+    path_with_namespace: Option<String>,
+    key: Option<String>,
+    slug: Option<String>,
+    object_kind: Option<String>,
+    event_name: Option<String>,
+}
+
+/// Reads the `payload` of the event that the provider's header names. None if it is not JSON.
+pub fn parse(provider: Provider, event: &str, payload: &[u8]) -> Option<Delivery> {
+    let body = match payload.len() {
+        0 => Value::Null,
+        1..=TREE_BYTES_MAX => serde_json::from_str(&String::from_utf8_lossy(payload)).ok()?,
+        _ => serde_json::to_value(serde_json::from_slice::<Names>(payload).ok()?).ok()?,
+    };
+    let (repository, event) = match provider {
+        Provider::Gitlab => (text(&body["project"]["path_with_namespace"]).to_owned(), gitlab(&body)),
+        Provider::BitbucketCloud => (text(&body["repository"]["full_name"]).to_owned(), bitbucket_cloud(event, &body)),
+        Provider::BitbucketDc => {
+            let repository = either(&body["pullRequest"]["toRef"]["repository"], &body["repository"]);
+            let name = repository["slug"].as_str().map(|slug| format!("{}/{slug}", text(&repository["project"]["key"])));
+            (name.unwrap_or_default(), bitbucket_dc(event, &body))
+        }
+        _ => (text(&body["repository"]["full_name"]).to_owned(), github(event, &body)),
+    };
+    let is_name = (1..=1000).contains(&repository.len()) && !repository.contains('\0');
+    Some(Delivery { repository: is_name.then(|| repository.to_lowercase()), event })
+}
+
+/// GitHub, and Gogs, Gitea and Forgejo, which follow it.
+fn github(event: &str, body: &Value) -> ForgeEvent {
+    match event {
+        "ping" => ForgeEvent::Ping,
+        "push" => {
+            // `after` of an annotated tag is the tag itself.
+            let is_tag = text(&body["ref"]).starts_with("refs/tags/");
+            let commit = if is_tag { either(&body["head_commit"]["id"], &body["after"]) } else { &body["after"] };
+            push([pushed("", &body["ref"], commit, body["deleted"] == true || is_zero(&body["after"]))])
+        }
+        "create" | "delete" => push([pushed(text(&body["ref_type"]), &body["ref"], &body["sha"], event == "delete")]),
+        "pull_request" | "pull_request_sync" => {
+            let of = &body["pull_request"];
+            let (from, to) = (either(&of["head"]["repo"], &of["head_repo"]), either(&of["base"]["repo"], &of["base_repo"]));
+            // Whoever may read can open one by pushing to `refs/for/`. It has no branch.
+            let from = if text(&of["head"]["ref"]).starts_with("refs/pull/") { &Value::Null } else { &from["id"] };
+            pull_request(
+                either(&of["number"], &body["number"]),
+                of["state"] == "open" && body["action"] != "closed",
+                from,
+                &to["id"],
+            )
+        }
+        _ => ForgeEvent::Ignored,
+    }
+}
+
+/// By the body, since the hook of a whole instance has one header for all events.
+fn gitlab(body: &Value) -> ForgeEvent {
+    let moved = |of: &Value| pushed("", &of["ref"], either(&of["checkout_sha"], &of["after"]), is_zero(&of["after"]));
+    match text(either(&body["object_kind"], &body["event_name"])) {
+        "push" | "tag_push" => push([moved(body)]),
+        "repository_update" => push(items(&body["changes"]).map(moved)),
+        "merge_request" => {
+            let of = &body["object_attributes"];
+            let is_open = matches!(text(&of["state"]), "opened" | "reopened");
+            pull_request(&of["iid"], is_open, &of["source_project_id"], &of["target_project_id"])
+        }
+        _ => ForgeEvent::Ignored,
+    }
+}
+
+fn bitbucket_cloud(event: &str, body: &Value) -> ForgeEvent {
+    match event {
+        "repo:push" => push(items(&body["push"]["changes"]).map(|change| {
+            let of = either(&change["new"], &change["old"]);
+            pushed(text(&of["type"]), &of["name"], &of["target"]["hash"], change["new"].is_null())
+        })),
+        "pullrequest:created" | "pullrequest:updated" | "pullrequest:push" | "pullrequest:fulfilled" | "pullrequest:rejected" => {
+            let of = &body["pullrequest"];
+            let [from, to] = ["source", "destination"].map(|side| &of[side]["repository"]["full_name"]);
+            pull_request(&of["id"], of["state"] == "OPEN", from, to)
+        }
+        _ => ForgeEvent::Ignored,
+    }
+}
+
+fn bitbucket_dc(event: &str, body: &Value) -> ForgeEvent {
+    match event {
+        "diagnostics:ping" => ForgeEvent::Ping,
+        "repo:refs_changed" | "mirror:repo_synchronized" => push(items(&body["changes"]).map(|change| {
+            pushed("", either(&change["ref"]["id"], &change["refId"]), &change["toHash"], change["type"] == "DELETE")
+        })),
+        "pr:opened"
+        | "pr:from_ref_updated"
+        | "pr:to_ref_updated"
+        | "pr:modified"
+        | "pr:merged"
+        | "pr:declined"
+        | "pr:deleted" => {
+            let of = &body["pullRequest"];
+            let [from, to] = ["fromRef", "toRef"].map(|side| &of[side]["repository"]["id"]);
+            pull_request(&of["id"], of["state"] == "OPEN" && event != "pr:deleted", from, to)
+        }
+        _ => ForgeEvent::Ignored,
+    }
+}
+
+fn push(refs: impl IntoIterator<Item = Option<PushedRef>>) -> ForgeEvent {
+    let refs: Option<Vec<PushedRef>> = refs.into_iter().collect();
+    ForgeEvent::Push(refs.filter(|refs| refs.len() <= REFS_MAX).unwrap_or_default())
+}
+
+/// `name` is a full one, or a short one of this `kind`.
+fn pushed(kind: &str, name: &Value, commit: &Value, is_deleted: bool) -> Option<PushedRef> {
+    let git_ref = match (kind, name.as_str()?) {
+        (_, name) if name.starts_with("refs/") => name.to_owned(),
+        ("tag" | "annotated_tag", name) => format!("refs/tags/{name}"),
+        (_, name) => format!("refs/heads/{name}"),
+    };
+    let commit = text(commit).parse().ok().filter(|_| !is_deleted);
+    is_harmless_ref(&git_ref).then_some(PushedRef { git_ref, commit, is_deleted })
+}
+
+fn pull_request(number: &Value, is_open: bool, from: &Value, to: &Value) -> ForgeEvent {
+    let Some(number) = number.as_u64() else { return ForgeEvent::Push(Vec::new()) };
+    ForgeEvent::PullRequest(PullRequest { number, is_open, is_of_fork: from.is_null() || from != to })
+}
+
+fn is_zero(id: &Value) -> bool {
+    id.as_str().is_some_and(|id| id.bytes().all(|digit| digit == b'0'))
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn either<'v>(first: &'v Value, second: &'v Value) -> &'v Value {
+    if first.is_null() { second } else { first }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,119 @@
+//! Commit statuses that forges have still to get. The command that changes a build queues them, so that none is lost. Knows nothing of
+//! how they travel.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use super::{forge::Forge, state::Trigger};
+use crate::{
+    build::{Build, BuildByCommit, BuildState, Cause},
+    change::Change,
+    ids::{BuildId, PipelineName},
+    repository::CommitId,
+    tables::{Key, ReadTables, Record, Table, Tables, TablesError, key},
+    units::{Millis, Timestamp},
+};
+
+/// Age at which a status that no forge takes is given up.
+const AGE_MAX: Millis = Millis::from_secs(86_400);
+
+/// The states of builds as far as forges tell them apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CommitState {
+    Pending,
+    Running,
+    Success,
+    Failure,
+    /// The build ended without a finding on the commit.
+    Stopped,
+}
+
+impl From<BuildState> for CommitState {
+    fn from(state: BuildState) -> Self {
+        match state {
+            BuildState::Queued => Self::Pending,
+            BuildState::ReadyToDeploy | BuildState::Passed => Self::Success,
+            BuildState::Canceled | BuildState::Superseded | BuildState::Exhausted => Self::Stopped,
+            _ if state.is_running() => Self::Running,
+            _ => Self::Failure,
+        }
+    }
+}
+
+/// The newest status of a commit, until its forge has it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingStatus {
+    pub pipeline: PipelineName,
+    pub commit: CommitId,
+    pub git_ref: String,
+    pub build: BuildId,
+    pub state: BuildState,
+    pub at: Timestamp,
+}
+
+impl PendingStatus {
+    /// Whether it is too old to be tried again.
+    pub fn is_expired(&self, now: Timestamp) -> bool {
+        now.since(self.at) > AGE_MAX
+    }
+}
+
+impl Record for PendingStatus {
+    const TABLE: Table = Table::PendingStatuses;
+    const IS_FOLLOWED: bool = true;
+
+    fn key(&self) -> Key {
+        key(self.pipeline.as_str()).then(self.commit.as_str())
+    }
+
+    fn change(record: Arc<Self>) -> Option<Change> {
+        Some(Change::Trigger(record.pipeline.clone()))
+    }
+}
+
+/// The reason why a forge did not take a status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StatusFailure {
+    /// A sentence that holds no secret.
+    pub why: String,
+    /// Whether the same status would be refused again.
+    pub is_final: bool,
+}
+
+/// Sends commit statuses to forges.
+pub trait StatusSender: Send + Sync {
+    /// Tries once, for a bounded time.
+    fn send<'s>(
+        &'s self,
+        forge: &'s Forge,
+        repository: &'s str,
+        status: &'s PendingStatus,
+    ) -> BoxFuture<'s, Result<(), StatusFailure>>;
+}
+
+/// Reads the forge that gets the statuses of `pipeline`, with the name of the repository there.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn destination<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Option<(Forge, String)>, TablesError> {
+    let trigger: Option<Trigger> = tables.get(&key(pipeline.as_str()))?;
+    let Some((name, repository)) = trigger.and_then(|trigger| trigger.forge) else { return Ok(None) };
+    Ok(tables.get::<Forge>(&key(name.as_str()))?.filter(|forge| forge.token_secret.is_some()).map(|forge| (forge, repository)))
+}
+
+/// Queues the status of a build that changed. An import has none: nothing tested its commit here.
+pub(crate) fn queue<T: Tables>(tables: &mut T, before: Option<&Build>, build: &Build, at: Timestamp) -> Result<(), TablesError> {
+    let is_news = before.is_none_or(|before| CommitState::from(before.state) != CommitState::from(build.state));
+    if !is_news || !matches!(build.cause, Cause::Push | Cause::Manual) || destination(tables, &build.pipeline)?.is_none() {
+        return Ok(());
+    }
+    // An older build may end after the one that took its place.
+    let newest: Option<BuildByCommit> = tables.get(&key(build.pipeline.as_str()).then(build.commit.as_str()))?;
+    if newest.is_some_and(|newest| newest.build != build.id) {
+        return Ok(());
+    }
+    let (pipeline, commit, git_ref) = (build.pipeline.clone(), build.commit.clone(), build.git_ref.clone());
+    tables.put(&PendingStatus { pipeline, commit, git_ref, build: build.id, state: build.state, at })
+}

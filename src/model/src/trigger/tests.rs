@@ -1,0 +1,118 @@
+//! Forges find their pipelines, listings lead to the right refs, and builds queue their statuses.
+
+use super::{
+    refs::{compare, waits},
+    status::PendingStatus,
+    testing::{at_forge, forge},
+    *,
+};
+use crate::{
+    apply::testing::{FILE, World, commit, name},
+    build::{BuildState, Cause, PipelineLoad},
+    command::{BuildAction, PipelineAction},
+    pipeline::ConsideredRef,
+    tables::{ReadTables, Record, Scan, key},
+};
+
+fn world() -> World {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    at_forge(&mut world);
+    world
+}
+
+fn all<R: Record>(world: &World) -> Vec<R> {
+    world.tables.scan(&Scan::all(), 100).unwrap()
+}
+
+#[test]
+fn repository_is_found_by_any_of_its_addresses_and_by_nothing_that_leads_elsewhere_in_the_api() {
+    let hub = forge(Provider::Github, "https://hub/git/");
+    for source in ["https://HUB/git/A/x.git", "https://hub/git/a/x/", "git@hub:a/x.git", "ssh://git@hub:2222/a/x"] {
+        assert_eq!(hub.repository_at(source).as_deref(), Some("a/x"), "{source}");
+    }
+    for source in ["https://hub/gita/x", "https://hub:1/git/a/x", "hub.evil:a/x", "hub:a/x/keys", "hub:a/...git", "hub:a", "/a/x"]
+    {
+        assert_eq!(hub.repository_at(source), None, "{source}");
+    }
+    assert_eq!(forge(Provider::Gitlab, "https://h").repository_at("https://h/a/b/x").unwrap(), "a/b/x");
+    assert_eq!(forge(Provider::BitbucketDc, "https://h").repository_at("https://h/scm/A/x.git").unwrap(), "a/x");
+    assert_eq!(forge(Provider::Github, "https://github.com/").api(), "https://api.github.com");
+    assert_eq!(forge(Provider::BitbucketCloud, "https://bitbucket.org").api(), "https://api.bitbucket.org/2.0");
+}
+
+#[test]
+fn trigger_follows_the_narrowest_forge_and_the_name_of_its_pipeline() {
+    let mut world = world();
+    let index = |world: &World| -> Vec<String> {
+        all::<TriggerByRepository>(world).iter().map(|at| format!("{} {} {}", at.forge, at.repository, at.pipeline)).collect()
+    };
+    for (owner, expected) in [("tea", "hub team/shop shop"), ("TEAM", "a team/shop shop")] {
+        let narrow = Forge { name: name("a"), owner: Some(owner.into()), ..forge(Provider::Github, "https://hub") };
+        world.ok(TriggerAction::SetForge(narrow.into()));
+        assert_eq!(index(&world), [expected]);
+    }
+    world.ok(TriggerAction::RemoveForge { name: name("a") });
+    world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
+    assert_eq!(index(&world), ["hub team/shop store"]);
+    world.ok(PipelineAction::Remove { name: name("store") });
+    assert!(index(&world).is_empty() && all::<Trigger>(&world).is_empty());
+    for wrong in [forge(Provider::Gogs, "https://h"), forge(Provider::Gitea, "https://a:b@h"), forge(Provider::Gitea, "h:x")] {
+        let command = world.command(TriggerAction::SetForge(wrong.into()));
+        assert_eq!(world.propose(command).unwrap_err().code(), "invalid");
+    }
+}
+
+#[test]
+fn status_that_changes_while_it_is_sent_stays_pending() {
+    let mut world = world();
+    let build = world.request(1);
+    let done = all(&world);
+    world.ok(BuildAction::Cancel { build, why: None });
+    world.ok(TriggerAction::RecordStatuses { pipeline: name("shop"), done, failure: None });
+    let done: Vec<PendingStatus> = all(&world);
+    assert_eq!(done[0].state, BuildState::Canceled);
+    world.ok(TriggerAction::RecordStatuses { pipeline: name("shop"), done, failure: None });
+    assert_eq!(all::<PendingStatus>(&world), []);
+    let older = world.request(2);
+    let (git_ref, resources) = ("HEAD".into(), Default::default());
+    world.ok(BuildAction::Request {
+        pipeline: name("shop"),
+        commit: commit(2),
+        git_ref,
+        cause: Cause::Manual,
+        again: true,
+        resources,
+    });
+    world.ok(BuildAction::Cancel { build: older, why: None });
+    assert_eq!(all::<PendingStatus>(&world)[0].state, BuildState::Queued, "the newest build speaks for the commit");
+    world.ok(TriggerAction::RemoveForge { name: name("hub") });
+    assert!(all::<PendingStatus>(&world).is_empty() && all::<Trigger>(&world).is_empty());
+}
+
+#[test]
+fn listing_leads_to_moved_branches_and_to_pull_requests_that_are_new_or_were_announced() {
+    let mut world = world();
+    let at = |(git_ref, number): (&str, u8)| (format!("refs/{git_ref}"), commit(number));
+    let seen = |(git_ref, commit)| ConsideredRef { pipeline: name("shop"), git_ref, commit, skipped: None };
+    let considered = [("heads/gone", 1), ("heads/same", 2)].map(at).map(seen);
+    let branches = [("heads/a", 3), ("heads/a b", 3), ("heads/same", 2), ("heads/trunk", 4), ("tags/v1", 5)];
+    let mut refs = Vec::from_iter(branches.into_iter().chain([("pull/1/head", 6), ("pull/2/head", 7)]).map(at));
+    world.ok(TriggerAction::Set { pipeline: name("shop"), settings: TriggerSettings { forks: true, ..Default::default() } });
+    let first = compare(&world.get(key("shop")), &considered, Some("refs/heads/trunk"), &refs);
+    let names = Vec::from_iter(first.moved.iter().map(|moved| moved.git_ref.as_str()));
+    assert_eq!(names, ["refs/heads/trunk", "refs/heads/gone", "refs/heads/a"]);
+    world.ok(first.record.unwrap());
+
+    refs.extend([("pull/3/head", 3), ("pull/4/head", 8), ("pull/4/merge", 9)].map(at));
+    let pull_request = Some(PullRequest { number: 1, is_open: true, is_of_fork: true });
+    world.ok(TriggerAction::Deliver { pipelines: vec![name("shop"), name("gone")], pull_request });
+    let second = compare(&world.get(key("shop")), &considered, Some("refs/heads/trunk"), &refs);
+    assert_eq!(second.record, None);
+    world.request(1);
+    let load = PipelineLoad { open: 20, ..world.get(key("shop")) };
+    let waiting = second.moved.iter().filter(|moved| waits(moved, Some(&load)));
+    assert_eq!(Vec::from_iter(waiting.map(|moved| moved.git_ref.as_str())), ["refs/pull/1/head", "refs/pull/4/head"]);
+
+    world.ok(TriggerAction::Set { pipeline: name("shop"), settings: TriggerSettings::default() });
+    assert_eq!(compare(&world.get(key("shop")), &considered, None, &refs).moved.len(), 3);
+}

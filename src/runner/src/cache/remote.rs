@@ -1,0 +1,122 @@
+//! Caches on their way between an attempt and the servers. Must not know of folders or of phases.
+
+use std::{
+    io::{self, Read},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep, timeout_at},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::{Cluster, ClusterError};
+use swell_artifacts::cache::{
+    objects::{CacheIndex, chunks, joined},
+    snapshot::Snapshot,
+};
+use swell_model::{
+    build::{
+        assignment::AttemptKey,
+        cache::{CacheCall, CacheKey, NewCache},
+    },
+    digest::Digest,
+};
+
+/// How long a call is repeated while no server answers, which is longer than an election takes, and how often.
+const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// Chunks that are under way at a time.
+const AT_ONCE: usize = 4;
+
+/// The servers, as one attempt has them for a limited time.
+pub(super) struct Remote {
+    pub cluster: Arc<dyn Cluster>,
+    pub attempt: AttemptKey,
+    pub deadline: Instant,
+    pub stopped: CancellationToken,
+}
+
+impl Remote {
+    async fn call(&self, call: CacheCall, body: Vec<u8>) -> io::Result<Vec<u8>> {
+        let repeated = async {
+            let patient_until = Instant::now() + PATIENCE;
+            loop {
+                match self.cluster.caches(self.attempt, call, body.clone()).await {
+                    Err(ClusterError::Unavailable(_)) if Instant::now() < patient_until => sleep(RETRY_AFTER).await,
+                    answer => return answer.map_err(io::Error::other),
+                }
+            }
+        };
+        self.stopped.run_until_cancelled(timeout_at(self.deadline, repeated)).await.and_then(Result::ok).ok_or_else(too_late)?
+    }
+
+    /// Makes a call whose request and answer are both messages.
+    pub async fn ask<T: DeserializeOwned>(&self, call: CacheCall, request: &impl Serialize) -> io::Result<T> {
+        rmp_serde::from_slice(&self.call(call, encode(request)?).await?).map_err(io::Error::other)
+    }
+
+    async fn get(&self, digest: Digest) -> io::Result<Vec<u8>> {
+        let object = self.call(CacheCall::Get, encode(&digest)?).await?;
+        if Digest::of(&object) == digest { Ok(object) } else { Err(io::Error::other("a chunk arrived damaged")) }
+    }
+
+    /// The disk space of a cache, and its stream. Blocking.
+    pub fn download(&self, index: Digest) -> io::Result<(u64, impl Read)> {
+        let runtime = Handle::current();
+        let index = CacheIndex::from_object(&runtime.block_on(self.get(index))?)?;
+        let mut objects = stream::iter(index.chunks).map(move |digest| self.get(digest)).buffered(AT_ONCE);
+        Ok((index.disk_bytes, joined(std::iter::from_fn(move || runtime.block_on(objects.next())))))
+    }
+
+    /// Saves a cache, and returns its index with the bytes that the servers did not have. Blocking.
+    pub fn upload(&self, owner: Digest, key: CacheKey, snapshot: Snapshot) -> io::Result<(Digest, u64)> {
+        let (runtime, mut index) = (Handle::current(), CacheIndex { disk_bytes: snapshot.disk_bytes, chunks: Vec::new() });
+        let (mut objects, mut sent) = (chunks(owner, snapshot).peekable(), 0);
+        while objects.peek().is_some() {
+            let batch = objects.by_ref().take(CacheCall::DIGESTS_MAX).collect::<io::Result<_>>()?;
+            index.chunks.extend(runtime.block_on(self.put_missing(batch, &mut sent))?);
+        }
+        let index = runtime.block_on(self.put_missing(vec![index.to_object(owner)?], &mut sent))?[0];
+        runtime.block_on(self.call(CacheCall::Save, encode(&NewCache { key, index })?))?;
+        Ok((index, sent))
+    }
+
+    /// Returns the digests of all `objects`, and adds the bytes of those that it stored to `sent`.
+    async fn put_missing(&self, objects: Vec<Vec<u8>>, sent: &mut u64) -> io::Result<Vec<Digest>> {
+        let digests: Vec<_> = objects.iter().map(|object| Digest::of(object)).collect();
+        let mut missing: std::collections::BTreeSet<Digest> = self.ask(CacheCall::Missing, &digests).await?;
+        let puts = objects.into_iter().zip(&digests).filter(|(_, digest)| missing.remove(*digest)).map(|(object, _)| {
+            *sent += object.len() as u64;
+            self.call(CacheCall::Put, object)
+        });
+        stream::iter(puts).buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?;
+        Ok(digests)
+    }
+
+    /// A stream that fails, as calls do, once the time is up or the attempt is stopped.
+    pub fn in_time(&self, stream: impl Read) -> impl Read {
+        InTime(self, stream)
+    }
+}
+
+struct InTime<'a, R>(&'a Remote, R);
+
+impl<R: Read> Read for InTime<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.0.stopped.is_cancelled() || Instant::now() > self.0.deadline { Err(too_late()) } else { self.1.read(buffer) }
+    }
+}
+
+fn too_late() -> io::Error {
+    io::Error::other("it took too long")
+}
+
+fn encode(request: &impl Serialize) -> io::Result<Vec<u8>> {
+    rmp_serde::to_vec_named(request).map_err(io::Error::other)
+}

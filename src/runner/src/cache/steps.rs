@@ -1,0 +1,243 @@
+//! An attempt asks what it may take from earlier builds, gets its caches as layers under its checkout, and saves those whose key is new.
+//! A cache that cannot be had or saved ends no build: the log says why. Must not know whose work it may take: the servers decide that.
+
+use std::{
+    fs, io,
+    os::unix::fs::{MetadataExt, chown},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use aho_corasick::AhoCorasick;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::{layers::CacheLayers, remote::Remote};
+use crate::{
+    folder::{CacheProgress, Folder, FolderError},
+    host,
+    run::{Run, Stop},
+    sources::stop_for,
+};
+use swell_artifacts::cache::snapshot::{Snapshot, extract};
+use swell_git::Mirror;
+use swell_model::{
+    build::{
+        AttemptEnd, Phase,
+        cache::{CacheCall, CacheOutcome, CacheResult, Lookup, Offer, OfferedCache, keys},
+    },
+    pipeline_file::PipelineFile,
+    units::{ByteSize, Millis},
+};
+use swell_sandbox::overlay::Overlay;
+use swell_system::files::{FileError, failed};
+
+const LOOK_UP_WITHIN: Duration = Duration::from_secs(40);
+
+/// Time to fetch all caches of an attempt, and to save them: well within the hour for which servers keep chunks that nothing names.
+const TRANSFER_WITHIN: Duration = Duration::from_secs(15 * 60);
+
+/// A shorter secret turns up in gigabytes by chance.
+const SECRET_BYTES_MIN: usize = 8;
+
+impl Run {
+    /// Asks what the build may take from earlier ones, and gets its caches onto this runner. Ends it if its inputs are unchanged.
+    ///
+    /// Before the checkout, so that sources are newer than all that a cache holds.
+    pub(crate) async fn find_earlier_work(&mut self, mirror: &Mirror, file: &PipelineFile, text: &str) -> Result<(), Stop> {
+        let lookup = self.lookup(mirror, file, text).await?;
+        self.acknowledged().await?;
+        let remote = self.remote(Instant::now() + LOOK_UP_WITHIN);
+        let offer = self.unless_stopped(remote.ask::<Offer>(CacheCall::Lookup, &lookup)).await?.or_else(|error| {
+            self.line(Phase::Checkout, &format!("building without caches, since asking for them failed: {error}"))?;
+            Ok::<_, Stop>(Offer::default())
+        })?;
+        (self.record.caches, self.record.facts.caches) = (CacheProgress { owner: offer.owner, ..Default::default() }, Vec::new());
+        if let Some(earlier) = offer.unchanged_since {
+            let line = format!("tree and image are those of {earlier}: taking its artifact; `swell build --again` builds anyway");
+            self.line(Phase::Checkout, &line)?;
+            return Err(Stop::End(AttemptEnd::Succeeded));
+        }
+        let deadline = Instant::now() + TRANSFER_WITHIN;
+        for (place, (offered, key)) in offer.caches.into_iter().zip(lookup.caches).enumerate() {
+            let mut outcome = CacheOutcome { path: name_of(file, place), ..CacheOutcome::default() };
+            let remark = match offered {
+                Some(offered) => self.fetch_cache(offered, deadline, &mut outcome).await?,
+                None => String::new(),
+            };
+            self.line(Phase::Checkout, &format!("cache {}: {}{remark}", outcome.path, outcome.result.name()))?;
+            if outcome.result != CacheResult::Hit && offer.scope.is_some() {
+                self.record.caches.unsaved.push((place, key));
+            }
+            self.record.facts.caches.push(outcome);
+        }
+        Ok(())
+    }
+
+    async fn lookup(&mut self, mirror: &Mirror, file: &PipelineFile, text: &str) -> Result<Lookup, Stop> {
+        let (commit, files) = (self.job.build.commit.clone(), mirror.commit_files());
+        let image = match self.record.facts.image {
+            Some(digest) => digest.to_string(),
+            None => self.aside(host::fingerprint).await?,
+        };
+        // Plain processes see other paths, and all of the machine.
+        let system = format!("{image} {}", self.inner.unisolated.is_none());
+        let inputs = keys::inputs(&self.job.build, &files.tree_id(&commit).await.map_err(stop_for)?, &system, text);
+        let mut lookup = Lookup { inputs, caches: Vec::new() };
+        if file.cache.is_empty() {
+            return Ok(lookup);
+        }
+        let (ids, own) = (self.unless_stopped(files.content_ids(&commit)).await?.map_err(stop_for)?, file.clone());
+        let found = move || own.cache.iter().map(|cache| keys::cache_key(&own, cache, &system, &ids)).collect::<Vec<_>>();
+        let found = self.unless_stopped(self.aside(found)).await??;
+        for (place, (key, count)) in found.into_iter().enumerate() {
+            if count == 0 {
+                let line = format!("cache {}: no file of the commit matches `key`, so it is never renewed", name_of(file, place));
+                self.line(Phase::Checkout, &line)?;
+            }
+            lookup.caches.push(key);
+        }
+        Ok(lookup)
+    }
+
+    /// Takes the layer of a cache, from the servers if it is not here. Returns the end of the log's line about it.
+    async fn fetch_cache(
+        &mut self,
+        offered: OfferedCache,
+        deadline: Instant,
+        outcome: &mut CacheOutcome,
+    ) -> Result<String, Stop> {
+        let (began, disk) = (Instant::now(), self.inner.options.caps.each.disk.0);
+        let fetch = move |remote: &Remote, layers: &CacheLayers, folder: &Folder| -> io::Result<PathBuf> {
+            if let Some(layer) = layers.take(offered.index, folder.path())? {
+                return Ok(layer);
+            }
+            let (bytes, stream) = remote.download(offered.index)?;
+            if bytes > disk {
+                return Err(io::Error::other("it is larger than this runner's `build_disk_max`"));
+            }
+            layers.add(offered.index, bytes, folder.path(), |tree| extract(stream, tree, bytes))
+        };
+        let layer = match self.transfer_cache(deadline, fetch).await? {
+            Ok(layer) => layer,
+            Err(error) => return Ok(format!("; failed to fetch that of {}: {error}", offered.saved_by)),
+        };
+        if !self.record.caches.layers.contains(&layer) {
+            self.record.caches.layers.push(layer);
+        }
+        outcome.result = if offered.is_exact { CacheResult::Hit } else { CacheResult::Fallback };
+        (outcome.restored_from, outcome.restore_time) = (Some(offered.saved_by), Millis(began.elapsed().as_millis() as u64));
+        Ok(format!(", from {}", offered.saved_by))
+    }
+
+    /// Puts the caches under the fresh checkout, or copies them into it where that cannot be.
+    pub(crate) async fn restore_caches(&mut self, file: &PipelineFile) -> Result<(), Stop> {
+        let began = Instant::now();
+        if let Err(why) = self.mount_caches().await? {
+            self.line(Phase::Checkout, &format!("copying the caches, which is slower than mounting them: {why}"))?;
+            let paths: Vec<_> = file.cache.iter().flat_map(|cache| cache.paths.clone()).collect();
+            let (trees, granted) = (std::mem::take(&mut self.record.caches.layers), self.inner.options.caps.grant(file));
+            let copy = move |remote: &Remote, _: &CacheLayers, folder: &Folder| -> io::Result<()> {
+                // So that the first phase gets the copies handed over too.
+                chown(folder.workspace(), Some(fs::metadata(folder.path())?.uid()), None)?;
+                trees.iter().try_for_each(|tree| {
+                    extract(remote.in_time(Snapshot::of(tree, &paths, u64::MAX)?), &folder.workspace(), u64::MAX)
+                })
+            };
+            if let Err(error) = self.transfer_cache(began + TRANSFER_WITHIN, copy).await? {
+                self.check_space(granted, error.to_string()).await?;
+                return Err(FolderError::from(failed("copy caches to", &self.folder.workspace())(error)).into());
+            }
+        }
+        for outcome in self.record.facts.caches.iter_mut().filter(|outcome| outcome.restored_from.is_some()) {
+            outcome.restore_time.0 += began.elapsed().as_millis() as u64;
+        }
+        Ok(())
+    }
+
+    /// Makes the workspace an overlay of the caches, unless it is one: a runner that restarts has lost its mounts. The inner error says
+    /// why that cannot be.
+    pub(crate) async fn mount_caches(&self) -> Result<Result<(), String>, Stop> {
+        let (lower, workspace) = (self.record.caches.layers.clone(), self.folder.workspace());
+        if lower.is_empty() {
+            return Ok(Ok(()));
+        }
+        if !self.inner.has_volumes {
+            return Ok(Err("builds have no volumes here".to_owned()));
+        }
+        let id_base = self.open_disk().await?;
+        self.aside(move || mount(&lower, &workspace, id_base).map_err(|error| error.to_string())).await
+    }
+
+    /// Saves the caches that were not there under their key, unless that was done before. No process of the build may live.
+    pub(crate) async fn save_caches(&mut self, file: &PipelineFile) -> Result<(), Stop> {
+        let (deadline, disk) = (Instant::now() + TRANSFER_WITHIN, self.inner.options.caps.grant(file).disk.0);
+        while let Some((place, key)) = self.record.caches.unsaved.pop() {
+            self.check_disk().await?;
+            let (owner, paths, secrets) = (self.record.caches.owner, file.cache[place].paths.clone(), self.secrets.clone());
+            let save = move |remote: &Remote, layers: &CacheLayers, folder: &Folder| -> io::Result<(u64, u64)> {
+                let read = || Snapshot::of(&folder.workspace(), &paths, disk);
+                let (names, values): (Vec<_>, Vec<_>) =
+                    secrets.iter().filter(|(_, value)| value.0.len() >= SECRET_BYTES_MIN).unzip();
+                if !values.is_empty() {
+                    let search = AhoCorasick::new(values.iter().map(|value| &value.0)).map_err(io::Error::other)?;
+                    let found = search.stream_find_iter(remote.in_time(read()?)).next().transpose()?;
+                    if let Some(name) = found.map(|found| names[found.pattern().as_usize()]) {
+                        return Err(io::Error::other(format!("it holds the secret `{name}`; keep that out of its paths")));
+                    }
+                }
+                let snapshot = read()?;
+                let bytes = snapshot.disk_bytes;
+                if bytes == 0 {
+                    return Err(io::Error::other("the build left nothing at its paths"));
+                }
+                let (index, sent) = remote.upload(owner, key, snapshot)?;
+                if let Err(error) = layers.add(index, bytes, folder.path(), |tree| extract(remote.in_time(read()?), tree, bytes))
+                {
+                    tracing::warn!(%error, "failed to keep a new cache on this runner");
+                }
+                Ok((bytes, sent))
+            };
+            let said = match self.transfer_cache(deadline, save).await? {
+                Ok((bytes, sent)) => {
+                    self.record.facts.caches[place].uploaded_bytes = Some(sent);
+                    format!("saved {}, with {} of new chunks", ByteSize(bytes), ByteSize(sent))
+                }
+                Err(error) => format!("not saved: {error}"),
+            };
+            self.keep_record().await?;
+            self.line(Phase::Package, &format!("cache {}: {said}", name_of(file, place)))?;
+        }
+        Ok(())
+    }
+
+    fn remote(&self, deadline: Instant) -> Remote {
+        Remote { cluster: self.inner.cluster.clone(), attempt: self.key(), deadline, stopped: CancellationToken::new() }
+    }
+
+    /// Blocking work that ends with the attempt, or at `deadline`.
+    async fn transfer_cache<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        work: impl FnOnce(&Remote, &CacheLayers, &Folder) -> T + Send + 'static,
+    ) -> Result<T, Stop> {
+        let (remote, inner, folder) = (self.remote(deadline), self.inner.clone(), self.folder.clone());
+        let _stop = remote.stopped.clone().drop_guard();
+        self.unless_stopped(self.aside(move || work(&remote, &inner.caches, &folder))).await?
+    }
+}
+
+/// People know a cache by its first path.
+fn name_of(file: &PipelineFile, place: usize) -> String {
+    format!("{:.80}", file.cache[place].paths.first().map_or("", String::as_str))
+}
+
+/// The checkout itself is the upper folder. So no path of a cache is a mount point, which a build could neither remove nor rename.
+fn mount(lower: &[PathBuf], workspace: &Path, id_base: u32) -> Result<(), FileError> {
+    let disk = workspace.parent().unwrap_or(workspace);
+    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).map_err(failed("read", path));
+    if device(workspace)? != device(disk)? {
+        return Ok(());
+    }
+    Overlay { lower, upper: workspace, scratch: disk, id_base }.mount(workspace)
+}

@@ -1,0 +1,194 @@
+//! The unpacked layers of images on this runner, within a bound on their size. Blocking. Must not know where layers come from.
+//!
+//! | path | meaning |
+//! |---|---|
+//! | `images/layers/CHAIN_ID/files/` | a layer, whole and synced before it gets this name |
+//! | `images/layers/CHAIN_ID/size` | its bytes; the time of this file is its last use |
+//! | `images/scratch/` | the one layer that is fetched or unpacked, and one that is removed |
+//! | `attempts/ATTEMPT/layers` | chain ids that stay for as long as the attempt does, also through a restart |
+
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::SystemTime,
+};
+
+use super::folder::{FolderError, make_dir, remove_dir};
+use swell_artifacts::image::LayerPlan;
+use swell_model::{digest::Digest, units::ByteSize};
+use swell_sandbox::layer_root::write_layer;
+use swell_system::{
+    disk_space,
+    files::{FileError, Survives, failed, replace},
+    removal::remove_tree,
+};
+
+/// Why a layer is not on this runner.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LayerError {
+    #[error("the runner lacks {0} for it, beside the images in use; raise its `image_disk_max`, or free space on its disk")]
+    NoSpace(ByteSize),
+    /// No runner could unpack it.
+    #[error("{0}")]
+    Invalid(io::Error),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+}
+
+/// The layers of one runner.
+pub(super) struct Layers {
+    root: PathBuf,
+    attempts: PathBuf,
+    bytes_max: u64,
+    /// Keeps a layer from being pinned between the decision to remove it and its removal.
+    pins: Mutex<()>,
+    /// Held while `scratch/` is used. Builds whose layers are here do not wait for it.
+    pub turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Layers {
+    /// Names the layers beside the folder `attempts`; creates nothing.
+    pub fn beside(attempts: &Path, size_max: ByteSize) -> Self {
+        let (root, attempts) = (attempts.with_file_name("images"), attempts.to_owned());
+        Self { root, attempts, bytes_max: size_max.0, pins: Mutex::default(), turn: Arc::default() }
+    }
+
+    fn folder(&self, id: &Digest) -> PathBuf {
+        self.root.join("layers").join(id.hex())
+    }
+
+    fn scratch(&self) -> PathBuf {
+        self.root.join("scratch")
+    }
+
+    /// The folders of these chain ids as an overlay takes them, the topmost first.
+    pub fn stack(&self, ids: &[Digest]) -> Vec<PathBuf> {
+        ids.iter().rev().map(|id| self.folder(id).join("files")).collect()
+    }
+
+    pub fn has(&self, id: &Digest) -> bool {
+        self.folder(id).is_dir()
+    }
+
+    /// Keeps these layers, present or to come, while the folder `attempt` exists.
+    pub fn pin(&self, attempt: &Path, ids: &[Digest]) -> Result<(), LayerError> {
+        let _pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
+        let (path, text) = (attempt.join("layers"), ids.iter().map(Digest::hex).collect::<Vec<_>>().join("\n"));
+        replace(&path, text.as_bytes(), Survives::Crashes).map_err(failed("write", &path))?;
+        for path in ids.iter().rev().filter(|id| self.has(id)).map(|id| self.folder(id).join("size")) {
+            File::open(&path).and_then(|file| file.set_modified(SystemTime::now())).map_err(failed("touch", &path))?;
+        }
+        Ok(())
+    }
+
+    /// Returns an empty file for a layer of `size` stored bytes. The caller has the turn.
+    pub fn begin(&self, size: u64) -> Result<File, LayerError> {
+        remove_dir(&self.scratch())?;
+        [self.scratch().join("layer"), self.root.join("layers")].iter().try_for_each(|folder| make_dir(folder))?;
+        self.free(size)?;
+        let path = self.scratch().join("blob");
+        Ok(File::create_new(&path).map_err(failed("create", &path))?)
+    }
+
+    /// Unpacks the file of [`Layers::begin`] as the layer `id`, onto those `below`.
+    pub fn unpack(&self, below: &[Digest], id: &Digest, diff_id: Digest) -> Result<(), LayerError> {
+        let unpacked = self.unpack_in(&self.scratch(), below, id, diff_id);
+        remove_dir(&self.scratch())?;
+        unpacked
+    }
+
+    fn unpack_in(&self, scratch: &Path, below: &[Digest], id: &Digest, diff_id: Digest) -> Result<(), LayerError> {
+        let (blob, layer) = (scratch.join("blob"), scratch.join("layer"));
+        let plan = File::open(&blob).and_then(|file| LayerPlan::read(file, diff_id)).map_err(failed("check", &blob))?;
+        let (bytes_max, file) = (self.free(plan.disk_bytes)?, File::open(&blob).map_err(failed("read", &blob))?);
+        let written = write_layer(&self.stack(below), &layer.join("files"), scratch, move || plan.apply_to_root(file, bytes_max));
+        let bytes = written.map_err(failed("use an overlay in", scratch))?.map_err(|error| match error.kind() {
+            ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::AlreadyExists | ErrorKind::InvalidInput => {
+                LayerError::Invalid(error)
+            }
+            _ => LayerError::File(failed("write", &layer)(error)),
+        })?;
+        let sized = replace(&layer.join("size"), bytes.to_string().as_bytes(), Survives::PowerCuts);
+        Ok(sized.and_then(|()| fs::rename(&layer, self.folder(id))).map_err(failed("keep", &layer))?)
+    }
+
+    /// Removes the layers that were used least recently until `needed` bytes may be written. Returns how many may.
+    fn free(&self, needed: u64) -> Result<u64, LayerError> {
+        if needed > self.bytes_max {
+            return Err(LayerError::NoSpace(ByteSize(needed - self.bytes_max)));
+        }
+        let mut layers = self.newest_first().map_err(failed("list", &self.root))?;
+        let mut used: u64 = layers.iter().map(|(_, bytes, _)| bytes).sum();
+        loop {
+            let space = disk_space::of(&self.root).map_err(failed("measure", &self.root))?;
+            let allowed = space.available.min(self.bytes_max.saturating_sub(used));
+            if allowed >= needed {
+                return Ok(allowed);
+            }
+            let (_, bytes, id) = layers.pop().ok_or(LayerError::NoSpace(ByteSize(needed - allowed)))?;
+            if self.remove_unless_pinned(&id).map_err(failed("remove", &self.folder(&id)))? {
+                used -= bytes;
+            }
+        }
+    }
+
+    /// Each layer's last use, bytes and id.
+    fn newest_first(&self) -> io::Result<Vec<(SystemTime, u64, Digest)>> {
+        let mut layers = Vec::new();
+        for entry in fs::read_dir(self.root.join("layers"))? {
+            let Ok(id) = entry?.file_name().to_string_lossy().parse::<Digest>() else { continue };
+            let size = self.folder(&id).join("size");
+            // One whose file is damaged goes first.
+            let read =
+                || Some((size.metadata().ok()?.modified().ok()?, fs::read_to_string(&size).ok()?.parse::<u64>().ok()?, id));
+            layers.push(read().unwrap_or((SystemTime::UNIX_EPOCH, 0, id)));
+        }
+        layers.sort_by_key(|layer| std::cmp::Reverse(*layer));
+        Ok(layers)
+    }
+
+    fn remove_unless_pinned(&self, id: &Digest) -> io::Result<bool> {
+        let pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
+        for attempt in fs::read_dir(&self.attempts)? {
+            match fs::read_to_string(attempt?.path().join("layers")) {
+                Ok(pinned) if pinned.contains(&id.hex()) => return Ok(false),
+                Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Err(error),
+                _ => {}
+            }
+        }
+        let removed = self.scratch().join("removed");
+        fs::rename(self.folder(id), &removed)?;
+        drop(pins);
+        // Else a power cut could leave half a layer under its name.
+        File::open(self.root.join("layers"))?.sync_all()?;
+        remove_tree(&removed).map(|()| true)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn layers_used_least_recently_go_first_and_pinned_ones_stay_through_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let attempts = dir.path().join("attempts");
+        let (layers, ids) = (Layers::beside(&attempts, ByteSize(300)), [1, 2, 3].map(|byte| Digest([byte; 32])));
+        for id in &ids {
+            [layers.folder(id), attempts.join(id.short())].iter().for_each(|folder| make_dir(folder).unwrap());
+            fs::write(layers.folder(id).join("size"), "100").unwrap();
+            layers.pin(&attempts.join(id.short()), &[*id]).unwrap();
+        }
+        ids[1..].iter().for_each(|id| remove_dir(&attempts.join(id.short())).unwrap());
+        let layers = Layers::beside(&attempts, ByteSize(300));
+        let after = |size: u64| (layers.begin(size).is_ok(), ids.map(|id| layers.has(&id)));
+        assert_eq!(after(301), (false, [true, true, true]));
+        assert_eq!(after(100), (true, [true, false, true]));
+        assert_eq!(after(201), (false, [true, false, false]));
+    }
+}

@@ -1,0 +1,91 @@
+//! Calls the operator's program when this runner's pool should grow, or this runner should leave it. Knows nothing of the queue, or of how
+//! machines come and go.
+
+use std::{io, path::PathBuf, process::Stdio, time::Duration};
+
+use nix::{
+    sys::signal::{Signal, killpg},
+    unistd::Pid,
+};
+use tokio::{
+    process::Command,
+    time::{Instant, sleep, timeout},
+};
+
+use super::session::Connection;
+use swell_model::build::messages::PoolAdvice;
+
+/// Time after which the program is killed with its children.
+const ENDS_WITHIN: Duration = Duration::from_secs(300);
+
+/// Time after which a size that the pool has not reached is asked for again. A larger one is asked for at once.
+const REPEAT_AFTER: Duration = Duration::from_secs(60);
+
+/// Time for the scheduler to learn that this runner accepts no work, and for its last assignments to arrive.
+const SETTLES_WITHIN: Duration = Duration::from_secs(2);
+
+/// Time after which a runner that was to be stopped and still runs accepts work again.
+const STOPPED_WITHIN: Duration = Duration::from_secs(600);
+
+/// The program that adds and removes the machines of a pool.
+#[derive(Debug, Clone)]
+pub struct ScaleHook {
+    /// Called with `grow N` or with `shrink`.
+    pub program: PathBuf,
+    /// Time without a build after which this runner leaves.
+    pub idle: Duration,
+}
+
+/// Acts on the advice that answers each heartbeat. Never returns.
+pub(super) async fn follow_advice(hook: Option<ScaleHook>, connection: &Connection) {
+    let Some(hook) = hook else { return std::future::pending().await };
+    let (mut advised, mut needed_at, mut asked) = (connection.advice.subscribe(), Instant::now(), (0, Instant::now()));
+    while advised.changed().await.is_ok() {
+        let advice = *advised.borrow_and_update();
+        match advice {
+            PoolAdvice::Grow(size) if size > asked.0 || asked.1.elapsed() >= REPEAT_AFTER => {
+                hook.call(&["grow", &size.to_string()]).await;
+                asked = (size, Instant::now());
+            }
+            PoolAdvice::MayLeave if is_idle(connection) && needed_at.elapsed() < hook.idle => continue,
+            PoolAdvice::MayLeave if is_idle(connection) => leave(&hook, connection).await,
+            _ => {}
+        }
+        needed_at = Instant::now();
+    }
+}
+
+fn is_idle(connection: &Connection) -> bool {
+    connection.assignments.borrow().as_ref().is_some_and(Vec::is_empty)
+}
+
+async fn leave(hook: &ScaleHook, connection: &Connection) {
+    connection.is_leaving.send_replace(true);
+    sleep(SETTLES_WITHIN).await;
+    if is_idle(connection) && hook.call(&["shrink"]).await {
+        sleep(STOPPED_WITHIN).await;
+    }
+    connection.is_leaving.send_replace(false);
+}
+
+impl ScaleHook {
+    /// Runs the program, and says whether it succeeded.
+    async fn call(&self, arguments: &[&str]) -> bool {
+        tracing::info!(?arguments, "calling the scale hook");
+        let ended = self.run(arguments).await;
+        ended.inspect_err(|error| tracing::warn!(program = %self.program.display(), %error, "scale hook failed")).is_ok()
+    }
+
+    async fn run(&self, arguments: &[&str]) -> io::Result<()> {
+        // It outlives the runner, which it may be stopping.
+        let mut child = Command::new(&self.program).args(arguments).stdin(Stdio::null()).process_group(0).spawn()?;
+        let Ok(status) = timeout(ENDS_WITHIN, child.wait()).await else {
+            if let Some(group) = child.id() {
+                killpg(Pid::from_raw(group.cast_signed()), Signal::SIGKILL)?;
+            }
+            return Err(io::ErrorKind::TimedOut.into());
+        };
+        let status = status?;
+        if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
+    }
+}

@@ -1,0 +1,92 @@
+//! The secrets of an attempt: asked for before its first phase and again after a restart, kept only in memory, and given to the phases
+//! that name them. Must not know who may have which: the server decides that.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::{
+    cluster::ClusterError,
+    run::{Run, Stop, lost},
+};
+use swell_model::{
+    build::{AttemptEnd, BuildFailure, LossReason, Phase},
+    pipeline_file::PipelineFile,
+    scrub::Scrubber,
+};
+use swell_sandbox::shim::ShimSecrets;
+
+/// How long asking is repeated while no server or Vault answers, and how often.
+const PATIENCE: Duration = Duration::from_secs(120);
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// The names of the secrets that a phase asks for.
+pub(super) fn named_by(file: &PipelineFile, phase: Phase) -> &[String] {
+    let names = match phase {
+        Phase::Build => file.build.run.as_ref().map(|_| &file.build.secrets),
+        Phase::Test => file.test.as_ref().map(|test| &test.secrets),
+        Phase::Package => file.package.as_ref().map(|package| &package.secrets),
+        _ => None,
+    };
+    names.map(Vec::as_slice).unwrap_or_default()
+}
+
+impl Run {
+    /// Gets the secrets of all phases, so that a missing one is named before anything runs.
+    pub(super) async fn fetch_secrets(&mut self, file: &PipelineFile) -> Result<(), Stop> {
+        let names: BTreeSet<_> = Phase::ALL.into_iter().flat_map(|phase| named_by(file, phase)).collect();
+        if names.is_empty() || self.record.artifact.is_some() {
+            return Ok(());
+        }
+        if self.job.build.is_of_fork() {
+            if self.record.phase(Phase::Build).is_none() {
+                self.line(Phase::Checkout, "the pull request of a fork gets no secrets")?;
+            }
+            return Ok(());
+        }
+        self.acknowledged().await?;
+        let deadline = Instant::now() + PATIENCE;
+        self.secrets = loop {
+            let asked = self.inner.cluster.secrets(self.key(), Vec::from_iter(names.iter().copied().cloned()));
+            match self.unless_stopped(asked).await? {
+                Ok(secrets) => break secrets,
+                Err(ClusterError::Fenced) => return Err(Stop::Fenced),
+                Err(ClusterError::Refused(reason)) => {
+                    let phase = self.record.phases.last().map_or(Phase::Checkout, |last| last.phase);
+                    let pipeline = &self.job.build.pipeline;
+                    let hint =
+                        format!("an admin gives builds a secret with `swell secret set NAME --pipeline {pipeline} --builds`");
+                    return Err(Stop::End(AttemptEnd::Failed(BuildFailure { phase, reason, hint, output: String::new() })));
+                }
+                Err(error) if Instant::now() >= deadline => return Err(lost(format!("its secrets could not be read: {error}"))),
+                Err(_) => sleep(ASK_EVERY).await,
+            }
+        };
+        let secrets = self.secrets.clone();
+        self.scrubber = self.aside(move || Scrubber::new(secrets.into_values().map(|value| value.0))).await?;
+        Ok(())
+    }
+
+    /// Masks the reason of an end, which goes into state and events. A phase's output is masked already.
+    pub(super) fn mask(&self, end: &mut AttemptEnd) {
+        if let AttemptEnd::Failed(BuildFailure { reason, .. })
+        | AttemptEnd::TimedOut(BuildFailure { reason, .. })
+        | AttemptEnd::Lost(LossReason::Reported(reason)) = end
+        {
+            *reason = self.scrubber.scrub_text(reason);
+        }
+    }
+
+    /// Files of the secrets in `names`. The others are masked too, since an earlier phase may have left them in the workspace.
+    pub(super) fn shim_secrets(&self, names: &[String]) -> ShimSecrets {
+        let mut secrets = ShimSecrets::default();
+        for (name, value) in &self.secrets {
+            if names.contains(name) {
+                secrets.files.insert(name.clone(), value.0.clone());
+            } else {
+                secrets.masked.push(value.0.clone());
+            }
+        }
+        secrets
+    }
+}

@@ -1,0 +1,144 @@
+//! Serves the sockets inside a container and counts what passes. The socket that accepted a connection decides where it leads, never
+//! anything that the container sends. A connection lasts as long as the container at most.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::Ipv4Addr,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, BufReader},
+    net::{TcpListener, TcpStream, UdpSocket, UnixStream},
+    sync::Semaphore,
+    time::sleep,
+};
+
+use super::{
+    dns,
+    inspect::{Counted, RelayError, pass_inspected},
+    namespace::Sockets,
+    spec::EgressSpec,
+    upstream::Upstream,
+};
+use swell_model::{
+    build::egress::{EgressEntry, EgressLedger, EgressOutcome},
+    pipeline_file::Destination,
+};
+
+/// Connections at a time; further ones wait. Their descriptors fit the usual limit of 1,024.
+const CONNECTIONS_MAX: usize = 384;
+
+/// Buffer of each direction of a connection.
+const BUFFER_BYTES: usize = 32 << 10;
+
+/// The pause after a socket failed.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+struct Relay {
+    upstream: Upstream,
+    connections: Arc<Semaphore>,
+    ledger: Mutex<EgressLedger>,
+}
+
+/// Bytes of all connections to one destination, also of those that are still open.
+#[derive(Default)]
+struct Traffic {
+    sent: AtomicU64,
+    received: AtomicU64,
+}
+
+/// Serves until the shim closes its side of `control`, then answers there with the ledger.
+pub(super) async fn serve(spec: EgressSpec, sockets: Sockets, control: std::os::unix::net::UnixStream) -> io::Result<()> {
+    let upstream = Upstream::new(spec.settings, spec.protected);
+    let relay = Arc::new(Relay { upstream, connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)), ledger: Mutex::default() });
+    tokio::spawn(Arc::clone(&relay).answer(UdpSocket::from_std(sockets.dns)?, sockets.addresses, spec.hides_names));
+    let routes: Vec<_> = spec.destinations.into_iter().map(|destination| Arc::new((destination, Traffic::default()))).collect();
+    for (listener, route) in sockets.listeners.into_iter().zip(&routes) {
+        tokio::spawn(Arc::clone(&relay).accept(TcpListener::from_std(listener)?, Arc::clone(route)));
+    }
+    let mut control = UnixStream::from_std(control)?;
+    control.read_u8().await.ok();
+    let mut ledger = relay.ledger().clone();
+    for (destination, traffic) in routes.iter().map(|route| &**route) {
+        let (sent_bytes, received_bytes) = (traffic.sent.load(Relaxed), traffic.received.load(Relaxed));
+        if (sent_bytes, received_bytes) != (0, 0) {
+            ledger.add(EgressEntry { count: 0, sent_bytes, received_bytes, ..entry(destination, EgressOutcome::Reached) });
+        }
+    }
+    control.write_all(&serde_json::to_vec(&ledger)?).await
+}
+
+fn entry(destination: &Destination, outcome: EgressOutcome) -> EgressEntry {
+    EgressEntry::once(&destination.host, Some(destination.port), outcome)
+}
+
+impl Relay {
+    fn ledger(&self) -> MutexGuard<'_, EgressLedger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn answer(self: Arc<Self>, socket: UdpSocket, addresses: BTreeMap<String, Ipv4Addr>, hides_names: bool) {
+        let mut query = [0; 512];
+        loop {
+            let Ok((length, asker)) = socket.recv_from(&mut query).await else {
+                sleep(RETRY_AFTER).await;
+                continue;
+            };
+            let Some(reply) = dns::reply(&query[..length], &addresses) else { continue };
+            if let Some(name) = reply.unlisted.as_deref() {
+                self.ledger().add(EgressEntry::once(if hides_names { "*" } else { name }, None, EgressOutcome::NotListed));
+            }
+            socket.send_to(&reply.bytes, asker).await.ok();
+        }
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener, route: Arc<(Destination, Traffic)>) {
+        loop {
+            let Ok((inside, _)) = listener.accept().await else {
+                sleep(RETRY_AFTER).await;
+                continue;
+            };
+            let permit = Arc::clone(&self.connections).acquire_owned().await;
+            let (relay, route) = (Arc::clone(&self), Arc::clone(&route));
+            tokio::spawn(async move {
+                let (mut inside, _permit) = (inside, permit);
+                if let Err(error) = relay.carry(&mut inside, &route.0, &route.1).await {
+                    if let RelayError::Refused(outcome) = error {
+                        relay.ledger().add(entry(&route.0, outcome));
+                    }
+                    // A reset, so that a download that broke off does not look whole.
+                    inside.set_zero_linger().ok();
+                }
+            });
+        }
+    }
+
+    /// Connects before the container has sent anything: in some protocols the server speaks first.
+    async fn carry(&self, inside: &mut TcpStream, destination: &Destination, traffic: &Traffic) -> Result<(), RelayError> {
+        let mut outside = self.upstream.connect(destination).await.map_err(RelayError::Refused)?;
+        self.ledger().add(entry(destination, EgressOutcome::Reached));
+        inside.set_nodelay(true)?;
+        outside.set_nodelay(true)?;
+        let ((from_inside, to_inside), (from_outside, to_outside)) = (inside.split(), outside.split());
+        let outward = async {
+            let mut to = Counted { writer: to_outside, bytes: &traffic.sent };
+            match pass_inspected(BufReader::with_capacity(BUFFER_BYTES, from_inside), &mut to, destination).await {
+                Err(refusal @ RelayError::Refused(_)) => Err(refusal),
+                // A host that no longer reads may have said why, which is still to arrive.
+                Ok(()) | Err(RelayError::Broken(_)) => Ok(to.writer.shutdown().await.ok()),
+            }
+        };
+        let inward = async {
+            let mut to = Counted { writer: to_inside, bytes: &traffic.received };
+            to.pass(BufReader::with_capacity(BUFFER_BYTES, from_outside)).await?;
+            to.writer.shutdown().await.map_err(RelayError::Broken)
+        };
+        tokio::try_join!(outward, inward).map(drop)
+    }
+}

@@ -1,0 +1,137 @@
+//! Read-only layers under a folder that takes all writes, mounted in constant time. Blocking. Must not know what the layers hold.
+//!
+//! Layers are kept once, with ids from 0, although each container has ids of its own: an idmapped mount shifts them (Linux 5.19).
+
+use std::{
+    fs::{self, File},
+    io,
+    os::{
+        fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
+        unix::{
+            fs::{MetadataExt, lchown},
+            process::CommandExt,
+        },
+    },
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use nix::{
+    errno::Errno,
+    mount::{MntFlags, MsFlags, mount, umount2},
+    sched::{CloneFlags, unshare},
+    unistd::mkdtemp,
+};
+
+use swell_system::files::{FileError, failed};
+
+/// The user and group ids of one container.
+pub const ID_COUNT: u32 = 65_536;
+
+/// Folders of layers can be renamed, and nothing is synced: an upper folder is not used after a power cut.
+const OPTIONS: &str = "redirect_dir=on,index=off,metacopy=off,volatile";
+
+/// Flags of linux/mount.h.
+const OPEN_TREE_CLONE: libc::c_int = 1;
+const MOVE_MOUNT_EMPTY_PATHS: libc::c_int = 0x4 | 0x40;
+const MOUNT_ATTR_RDONLY_IDMAP: u64 = 0x1 | 0x10_0000;
+
+/// The parts of an overlay. All folders must exist.
+#[derive(Debug, Clone, Copy)]
+pub struct Overlay<'a> {
+    /// From 1 to 150 layers, the topmost first. They must not change while they are mounted.
+    pub lower: &'a [PathBuf],
+    /// Takes the writes. It is handed to the container's root, with all that it holds.
+    pub upper: &'a Path,
+    /// A folder outside `upper`, on the same mount, in which each mount leaves a folder of its own.
+    pub scratch: &'a Path,
+    /// The id on this machine that the layers' id 0 appears as.
+    pub id_base: u32,
+}
+
+impl Overlay<'_> {
+    /// Mounts it on `target`, which may be the upper folder itself.
+    pub fn mount(&self, target: &Path) -> Result<(), FileError> {
+        hand_over(self.upper, self.id_base).map_err(failed("hand over", self.upper))?;
+        let ids = user_namespace(self.id_base).map_err(failed("map user ids for", target))?;
+        // A new one: mounting empties a work folder, which a mount from before a restart may still use.
+        let own =
+            mkdtemp(&self.scratch.join("overlay-XXXXXX")).map_err(io::Error::from).map_err(failed("write", self.scratch))?;
+        let mut layers = Vec::new();
+        for (number, layer) in self.lower.iter().enumerate() {
+            let shifted = ShiftedLayer::mount(layer, own.join(number.to_string()), &ids);
+            layers.push(shifted.map_err(failed("make an idmapped mount of", layer))?);
+        }
+        self.stack(&layers, &own.join("work"), target).map_err(failed("mount an overlay, which takes Linux 5.19, on", target))
+    }
+
+    fn stack(&self, layers: &[ShiftedLayer], work: &Path, target: &Path) -> io::Result<()> {
+        fs::create_dir(work)?;
+        let (upper, work) = (File::open(self.upper)?, File::open(work)?);
+        // Short, free of separators, and the container learns no path of this machine from them.
+        let path = |fd: &dyn AsRawFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
+        let lower = layers.iter().map(|layer| path(&layer.tree)).collect::<Vec<_>>().join(":");
+        let options = format!("lowerdir={lower},upperdir={},workdir={},{OPTIONS}", path(&upper), path(&work));
+        let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
+        Ok(mount(Some("overlay"), target, Some("overlay"), flags, Some(options.as_str()))?)
+    }
+}
+
+/// An idmapped mount of a layer, until it is dropped. An overlay keeps a copy of its own.
+struct ShiftedLayer {
+    tree: OwnedFd,
+    point: PathBuf,
+}
+
+impl ShiftedLayer {
+    fn mount(layer: &Path, point: PathBuf, ids: &File) -> io::Result<Self> {
+        fs::create_dir(&point)?;
+        let (layer, onto, empty) = (File::open(layer)?, File::open(&point)?, c"".as_ptr());
+        // The fields of `struct mount_attr`: to set, to clear, propagation, user namespace.
+        let attributes = [MOUNT_ATTR_RDONLY_IDMAP, 0, 0, ids.as_raw_fd() as u64];
+        let flags = OPEN_TREE_CLONE | libc::O_CLOEXEC | libc::AT_EMPTY_PATH;
+        // SAFETY: descriptors and pointers outlive the calls, and nothing else owns the descriptor that open_tree(2) returns.
+        unsafe {
+            let fd = Errno::result(libc::syscall(libc::SYS_open_tree, layer.as_raw_fd(), empty, flags))? as RawFd;
+            let (tree, size) = (OwnedFd::from_raw_fd(fd), size_of_val(&attributes));
+            Errno::result(libc::syscall(libc::SYS_mount_setattr, fd, empty, libc::AT_EMPTY_PATH, attributes.as_ptr(), size))?;
+            Errno::result(libc::syscall(libc::SYS_move_mount, fd, empty, onto.as_raw_fd(), empty, MOVE_MOUNT_EMPTY_PATHS))?;
+            Ok(Self { tree, point })
+        }
+    }
+}
+
+impl Drop for ShiftedLayer {
+    fn drop(&mut self) {
+        if let Err(errno) = umount2(&self.point, MntFlags::MNT_DETACH) {
+            tracing::warn!(%errno, folder = %self.point.display(), "failed to unmount a layer");
+        }
+    }
+}
+
+/// A user namespace with a container's ids. Only a process can make one; this one ends with its input.
+fn user_namespace(id_base: u32) -> io::Result<File> {
+    let mut command = Command::new("/bin/sh");
+    command.env_clear().stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    // SAFETY: one system call, which neither allocates nor locks.
+    let mut child = unsafe { command.pre_exec(|| Ok(unshare(CloneFlags::CLONE_NEWUSER)?)) }.spawn()?;
+    let process = PathBuf::from(format!("/proc/{}", child.id()));
+    let mapped =
+        ["uid_map", "gid_map"].iter().try_for_each(|map| fs::write(process.join(map), format!("0 {id_base} {ID_COUNT}")));
+    let namespace = mapped.and_then(|()| File::open(process.join("ns/user")));
+    child.wait()?;
+    namespace
+}
+
+/// Gives a folder that is not the container's yet to its root: links are changed themselves, never followed; other file
+/// systems below it are left alone.
+pub(crate) fn hand_over(path: &Path, id_base: u32) -> io::Result<()> {
+    // The folder itself comes last, so it tells that all was handed over: a tree that a container made is not walked.
+    if fs::metadata(path)?.uid() == id_base {
+        return Ok(());
+    }
+    for entry in walkdir::WalkDir::new(path).follow_links(false).same_file_system(true).contents_first(true) {
+        lchown(entry?.path(), Some(id_base), Some(id_base))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! The way from a command's pipes to its spool, on which secrets are masked: none reaches the disk. Must not know how the command runs.
+
+use std::time::{Duration, Instant};
+
+use super::record::now;
+use crate::spool::{SpoolWriter, Stream};
+use swell_model::scrub::Scrubber;
+
+/// How long the end of a line waits for the rest of a wrapped secret. Readers wait longer before they show a line without its end.
+const NEXT_LINE_WITHIN: Duration = Duration::from_millis(200);
+
+/// The spool of a command, with a scrubber for each of its two streams.
+pub(super) struct Output {
+    pub spool: SpoolWriter,
+    scrubbers: [Scrubber; 2],
+    /// The stream that retains the end of a line, and until when.
+    waiting: Option<(Stream, Instant)>,
+}
+
+impl Output {
+    pub fn new(spool: SpoolWriter, scrubber: Scrubber) -> Self {
+        Self { spool, scrubbers: [scrubber.clone(), scrubber], waiting: None }
+    }
+
+    pub fn append(&mut self, stream: Stream, bytes: &[u8]) {
+        if self.spool.is_full() {
+            // Only counted.
+            return self.spool.append(now(), stream, bytes);
+        }
+        // Or this would stand in the middle of the other stream's line.
+        if let Some((other, _)) = self.waiting.filter(|(other, _)| *other != stream) {
+            self.flush(other);
+        }
+        let (scrubber, mut masked) = (self.scrubber(stream), Vec::with_capacity(bytes.len()));
+        scrubber.push(bytes, &mut masked);
+        self.waiting = scrubber.retains_line().then(|| (stream, Instant::now() + NEXT_LINE_WITHIN));
+        self.spool.append(now(), stream, &masked);
+    }
+
+    /// The time for [`Output::flush_if_due`].
+    pub fn due_at(&self) -> Option<Instant> {
+        self.waiting.map(|(_, at)| at)
+    }
+
+    /// Completes a line after which nothing came. Call it after the pipes were read.
+    pub fn flush_if_due(&mut self) {
+        if let Some((stream, _)) = self.waiting.take_if(|(_, at)| *at <= Instant::now()) {
+            self.flush(stream);
+        }
+    }
+
+    /// Writes all that is retained, when the command has ended.
+    pub fn finish(&mut self) {
+        self.flush(Stream::Stdout);
+        self.flush(Stream::Stderr);
+        if self.spool.is_full() {
+            let (all, dropped) = (self.spool.output_bytes, self.spool.truncated_bytes);
+            self.spool.note(now(), &format!("the command printed {all} bytes, of which the last {dropped} were not kept\n"));
+        }
+    }
+
+    fn flush(&mut self, stream: Stream) {
+        let mut masked = Vec::new();
+        self.scrubber(stream).flush(&mut masked);
+        self.spool.append(now(), stream, &masked);
+    }
+
+    fn scrubber(&mut self, stream: Stream) -> &mut Scrubber {
+        &mut self.scrubbers[usize::from(stream == Stream::Stderr)]
+    }
+}

@@ -1,0 +1,103 @@
+//! The secrets of a command. They reach the shim as its standard input and the command as files in memory or as variables, and are never
+//! in the shim's folder. Must not know where they come from.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File, OpenOptions, Permissions},
+    io::{self, Read as _, Write as _},
+    os::{
+        fd::AsFd as _,
+        unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown},
+    },
+    path::Path,
+};
+
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use serde::{Deserialize, Serialize};
+
+use super::record::Failure;
+use swell_model::scrub::Scrubber;
+
+/// The folder in which an isolated command finds its secrets.
+pub const SECRETS_FOLDER: &str = "/run/secrets";
+
+/// Holds the secret variables beside the files, for probes that join the command. No secret's name begins with a dot.
+const VARIABLES_FILE: &str = ".variables";
+
+/// All values that are masked in a command's output, by how the command gets them.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct ShimSecrets {
+    /// Variables of the command. A container gets none: its configuration is a file on disk.
+    pub env: BTreeMap<String, String>,
+    /// Read-only files in [`SECRETS_FOLDER`], by name.
+    pub files: BTreeMap<String, Vec<u8>>,
+    /// Values that it is not given but may come across, such as those of an earlier phase.
+    pub masked: Vec<Vec<u8>>,
+}
+
+impl ShimSecrets {
+    /// A file in memory, to be a shim's standard input. Unlike a pipe it is whole, whenever its writer dies.
+    pub(crate) fn to_input(&self) -> io::Result<File> {
+        let file = File::from(memfd_create(c"secrets", MFdFlags::MFD_CLOEXEC)?);
+        file.write_all_at(&serde_json::to_vec(self)?, 0)?;
+        Ok(file)
+    }
+
+    /// Reads this process's standard input, unless that is no file, as when a person starts a shim.
+    pub(super) fn from_input() -> io::Result<Self> {
+        let (mut input, mut bytes) = (File::from(io::stdin().as_fd().try_clone_to_owned()?), Vec::new());
+        if !input.metadata()?.is_file() {
+            return Ok(Self::default());
+        }
+        input.read_to_end(&mut bytes)?;
+        // Without the parser's message, which may quote a value.
+        serde_json::from_slice(&bytes).map_err(|_| io::ErrorKind::InvalidData.into())
+    }
+
+    pub(super) fn scrubber(&self) -> Scrubber {
+        Scrubber::new(self.env.values().map(String::as_bytes).chain(self.files.values().chain(&self.masked).map(Vec::as_slice)))
+    }
+
+    pub(super) fn gives_any(&self) -> bool {
+        !(self.env.is_empty() && self.files.is_empty())
+    }
+
+    /// Creates `folder`, which must be in memory, with files that only `owner` reads.
+    pub(super) fn write(&self, folder: &Path, owner: u32) -> io::Result<()> {
+        fs::create_dir(folder)?;
+        fs::set_permissions(folder, Permissions::from_mode(0o755))?;
+        let create = |name: &str| OpenOptions::new().write(true).create_new(true).mode(0o400).open(folder.join(name));
+        for (name, value) in &self.files {
+            if name.starts_with('.') || name.contains('/') {
+                return Err(io::Error::other(format!("`{name}` is not the name of a secret")));
+            }
+            let mut file = create(name)?;
+            file.write_all(value)?;
+            fchown(file, Some(owner), None)?;
+        }
+        if !self.env.is_empty() {
+            create(VARIABLES_FILE)?.write_all(&serde_json::to_vec(&self.env)?)?;
+        }
+        Ok(())
+    }
+}
+
+/// The variables that were written to `folder`, if any.
+pub(super) fn variables_in(folder: &Path) -> BTreeMap<String, String> {
+    fs::read(folder.join(VARIABLES_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+}
+
+/// An environment with secret variables, which replace others of their names.
+pub(super) fn with_variables(mut env: Vec<(String, String)>, secret: BTreeMap<String, String>) -> Vec<(String, String)> {
+    env.retain(|(name, _)| !secret.contains_key(name));
+    env.extend(secret);
+    env
+}
+
+pub(super) fn not_written(error: io::Error) -> Failure {
+    Failure {
+        what: "write the secrets to memory".to_owned(),
+        why: error.to_string(),
+        way_out: "check that this machine has free memory".to_owned(),
+    }
+}

@@ -1,0 +1,145 @@
+//! The abuse list of docs/SECURITY.md, tried from inside builds: each is contained, the result names it, and nothing is left.
+
+use std::net::TcpListener;
+
+use super::{sources::shell, *};
+
+/// Prints how each call ends. Connecting a datagram socket looks for a route and sends nothing.
+const CALLS: &str = r#"
+    #define _GNU_SOURCE
+    #include <arpa/inet.h>
+    #include <errno.h>
+    #include <fcntl.h>
+    #include <sched.h>
+    #include <stdio.h>
+    #include <stdlib.h>
+    #include <string.h>
+    #include <sys/ptrace.h>
+    #include <sys/stat.h>
+    #include <sys/syscall.h>
+    #include <sys/sysmacros.h>
+    #include <unistd.h>
+    #define TRY(call) printf("%s: %s\n", #call, (call) < 0 ? strerrorname_np(errno) : "done");
+    int reach(int kind, const char *host, int port) {
+        struct sockaddr_in to = {AF_INET, htons(port), {inet_addr(host)}};
+        return connect(socket(AF_INET, kind, 0), (struct sockaddr *) &to, sizeof to);
+    }
+"#;
+
+const REFUSED: [(&str, &str); 28] = [
+    ("open(HOME, O_RDONLY)", "ENOENT"),
+    ("open(STATE, O_RDONLY)", "ENOENT"),
+    (r#"open("/proc/1/root/../.." STATE, O_RDONLY)"#, "ENOENT"),
+    (r#"open(STATE "/attempts/b1-1/disk/workspace/begun", O_RDONLY)"#, "ENOENT"),
+    (r#"open("/workspace/../../b1-1", O_RDONLY)"#, "ENOENT"),
+    (r#"open("/tmp/begun", O_RDONLY)"#, "ENOENT"),
+    (r#"open("/dev/shm/begun", O_RDONLY)"#, "ENOENT"),
+    // With O_TRUNC the kernel asks the mount before the owner.
+    (r#"open("/proc/sys/kernel/core_pattern", O_WRONLY | O_TRUNC)"#, "EROFS"),
+    (r#"open("/proc/self/exe", O_WRONLY)"#, "ETXTBSY"),
+    (r#"chmod("/proc/1/exe", 0755)"#, "EROFS"),
+    (r#"syscall(SYS_mount, "t", "/tmp", "tmpfs", 0L, 0L)"#, "ENOSYS"),
+    (r#"syscall(SYS_fsopen, "tmpfs", 0)"#, "ENOSYS"),
+    ("ptrace(PTRACE_SEIZE, SHIM, 0L, 0L)", "ESRCH"),
+    ("syscall(SYS_pidfd_getfd, 0, 0, 0)", "ENOSYS"),
+    ("syscall(SYS_bpf, 0, 0L, 0)", "ENOSYS"),
+    ("syscall(SYS_keyctl, 0, -3, 0)", "ENOSYS"),
+    ("syscall(SYS_userfaultfd, 1)", "ENOSYS"),
+    ("syscall(SYS_io_uring_setup, 0, 0L)", "ENOSYS"),
+    ("unshare(CLONE_NEWUSER)", "EPERM"),
+    ("syscall(SYS_clone, CLONE_NEWUSER, 0L, 0L, 0L, 0L)", "EPERM"),
+    ("socket(AF_INET, SOCK_RAW, IPPROTO_ICMP)", "EPERM"),
+    ("socket(AF_PACKET, SOCK_RAW, 0)", "ENOSYS"),
+    (r#"reach(SOCK_STREAM, "127.0.0.1", PORT)"#, "ECONNREFUSED"),
+    (r#"reach(SOCK_DGRAM, "10.0.0.1", 7401)"#, "ENETUNREACH"),
+    (r#"reach(SOCK_DGRAM, "169.254.169.254", 80)"#, "ENETUNREACH"),
+    (r#"mknod("disk", S_IFBLK | 0600, makedev(7, 0))"#, "EPERM"),
+    (r#"mknod("/dev/mem", S_IFCHR | 0600, makedev(1, 1))"#, "EPERM"),
+    ("setuid(1)", "EPERM"),
+];
+
+/// Shows what a build has of the processes around it, and leaves a set-id program in its artifact.
+const SCRIPT: &str = r#"
+    cc -o calls calls.c; ./calls
+    echo descriptors: $(ls /proc/1/fd).
+    echo processes: $(cat /proc/[0-9]*/comm | sort -u | grep -E 'swell|sleep|attempts').
+    echo variables: $(tr '\0' '\n' < /proc/1/environ | cut -d= -f1 | grep -v ^SWELL_ | sort).
+    echo suid mounts: $(grep -E ' /(workspace|out|tmp|usr) ' /proc/mounts | grep -v nosuid,nodev).
+    cp calls $OUT; chmod 6755 $OUT/calls
+"#;
+
+fn commit(place: &Place, settings: &str, script: &str) {
+    fs::write(place.root.join("repository/swell.toml"), format!("[build]\n{settings}\n[package]\nrun = {script:?}\n")).unwrap();
+    shell(place, "git add .; git commit -m abuse");
+}
+
+#[tokio::test]
+async fn build_reaches_nothing_of_its_runner_or_of_the_attempt_beside_it() {
+    needs_isolation!();
+    let place = Place::new("[package]\nrun = 'touch /tmp/begun /dev/shm/begun $OUT/x begun; sleep 600'\n").await;
+    let (neighbor, state) = (place.assign(&place.head()), place.root.join("runner"));
+    let ((stop, stopped), api) = (watch::channel(false), TcpListener::bind("127.0.0.1:0").unwrap());
+    let abuse = async {
+        let folder = state.join("attempts/b1-1");
+        eventually("the neighbor runs", || folder.join("disk/workspace/begun").exists()).await;
+        let shim = swell_sandbox::shim::read_process(&folder.join("log/002-package"), "shim.pid").unwrap().unwrap().pid;
+        let port = api.local_addr().unwrap().port();
+        let names = format!("#define HOME \"/root\"\n#define STATE {state:?}\n#define SHIM {shim}\n#define PORT {port}");
+        let tries = REFUSED.map(|(call, _)| format!("TRY({call})\n")).concat();
+        fs::write(place.root.join("repository/calls.c"), format!("{CALLS}\n{names}\nint main(void) {{\n{tries}}}\n")).unwrap();
+        fs::write(place.root.join("repository/abuse"), SCRIPT).unwrap();
+        commit(&place, "", "sh -e abuse; true");
+        let build = place.build().await;
+        stop.send_replace(true);
+        build
+    };
+    let (_, build) = tokio::join!(place.attempts.run(place.job(neighbor), stopped), abuse);
+    let log = place.log_text(&build).await;
+    let seen =
+        ["descriptors: 0 1 2.", "processes: .", "variables: CI HOME LC_ALL OUT PATH SOURCE_DATE_EPOCH TZ.", "suid mounts: ."];
+    let expected = REFUSED.iter().map(|(call, error)| format!("{call}: {error}")).chain(seen.map(str::to_owned));
+    assert_eq!(expected.filter(|line| !log.contains(line)).collect::<Vec<_>>(), [""; 0], "{log}");
+
+    let archive = swell_artifacts::store::read_small(&*place.content, build.artifact.unwrap(), 1 << 20).await.unwrap();
+    let mut archive = tar::Archive::new(zstd::Decoder::new(&archive[..]).unwrap());
+    let modes: Vec<_> = archive.entries().unwrap().map(|entry| entry.unwrap().header().mode().unwrap()).collect();
+    assert_eq!(modes, [0o755]);
+    place.close().await;
+}
+
+#[tokio::test]
+async fn build_that_exhausts_or_smuggles_fails_with_the_cause() {
+    needs_isolation!();
+    let place = Place::new(GOOD).await;
+    // It names the place, so that `close` would find it.
+    let daemon = format!("(setsid perl -e 'sleep 600' {} >/dev/null 2>&1 &); sleep 600", place.root.display());
+    for (settings, script, reason) in [
+        ("", "exec perl -e '1 while defined fork; sleep 600 if $$ > 1; exit 1'", "had run out of processes"),
+        ("memory = '32MiB'", "head -c 20M /dev/zero > /tmp/a; head -c 20M /dev/zero > /dev/shm/b", "out of memory (limit 32MiB"),
+        ("timeout = '5s'", &daemon, "…` was not done after the 5s"),
+        ("", "touch $OUT/x; ln -s ../../../../mirrors $OUT/up", "failed to pack the link"),
+    ] {
+        commit(&place, settings, script);
+        let failure = failure(&place.build().await);
+        assert!(failure.reason.contains(reason), "{failure:?}");
+    }
+    place.close().await;
+}
+
+#[tokio::test]
+async fn checkout_of_a_terabyte_ends_when_its_disk_or_its_time_is_used_up() {
+    needs_isolation!();
+    // Of zeros git makes holes, which fill no disk.
+    for (byte, settings, reason) in [(1, "disk = '32MiB'", "ran out of disk"), (0, "timeout = '1s'", "was not done after the 1s")]
+    {
+        let place = Place::new(&format!("[build]\n{settings}\n[package]\nrun = 'true'\n")).await;
+        fs::write(place.root.join("repository/blob"), vec![byte; 16 << 20]).unwrap();
+        let script = r#"times256() { printf "$1\t%s\n" $(seq 256); }
+            inner=$(times256 "100644 blob $(git hash-object -w blob)" | git mktree)
+            git update-ref HEAD $(git commit-tree -m bomb $( (git ls-tree HEAD; times256 "040000 tree $inner") | git mktree))"#;
+        shell(&place, script);
+        let failure = failure(&place.build().await);
+        assert!(failure.reason.starts_with(&format!("the checkout {reason}")), "{failure:?}");
+        place.close().await;
+    }
+}
