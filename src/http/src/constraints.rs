@@ -30,7 +30,8 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("artifacts", "prefix") => pattern("[0-9a-f]{0,63}"),
         ("events", "after") => pattern(&format!(r"{NUMBER}\.[0-9]{{1,9}}")),
         ("events", "subject") => pattern(&format!("{SUBJECT}(,{SUBJECT}){{0,31}}")),
-        (
+        ("pipelines", "secret")
+        | (
             _,
             "name" | "to" | "pipeline" | "environment" | "service" | "target" | "hosted" | "hook_secret" | "token_secret"
             | "submodule_repo",
