@@ -36,9 +36,12 @@ pub fn run(setup: &Setup, report: Report) -> Result<()> {
     // As long as an RSA key of 4,096 bits.
     secrets.push((0..50).map(|_| base64_line(&mut random)).collect());
     let began = Instant::now();
-    let scrubbers = [("no secrets", Scrubber::new(&secrets[..0])), ("64 secrets", Scrubber::new(&secrets))];
+    let long = Scrubber::new(&secrets);
     report.alone("patterns of 64 secrets", &[ms(began.elapsed())], "ms", None, "made while the command starts")?;
-    ensure!(scrubbers[1].1.scrub_text(&STANDARD.encode(&secrets[0])).contains("[masked secret]"), "a secret is not masked");
+    ensure!(long.scrub_text(&STANDARD.encode(&secrets[0])).contains("[masked secret]"), "a secret is not masked");
+    // The shortest value decides how many places of the output are looked at.
+    let short = Scrubber::new(secrets.iter().map(String::as_str).chain(["t0p-s3cr"]));
+    let scrubbers = [("no secrets", Scrubber::default()), ("64 secrets", long), ("and one of 8 bytes", short)];
     for (output, line) in OUTPUTS {
         let mut text = String::new();
         while text.len() < if setup.quick { 1 << 20 } else { 128 << 20 } {

@@ -56,9 +56,12 @@ const FORMATS: &[Format] = &[
     known(b"swell_", b"_", 68, "swell-token"),
 ];
 
-/// For the last three bytes of keywords, from the end: a bit for each format whose keyword has that byte there.
+/// For the last three bytes of keywords, from the end: a bit for each format whose keyword has that byte there. The next bit stands for
+/// [`ESCAPE`] after any two bytes.
 static ENDINGS: [[u64; 256]; 3] = {
-    let (mut endings, mut at) = ([[0; 256]; 3], 0);
+    let escape = 1 << FORMATS.len();
+    let (mut endings, mut at) = ([[0; 256], [escape; 256], [escape; 256]], 0);
+    endings[0][ESCAPE as usize] = escape;
     while at < 3 * FORMATS.len() {
         let keyword = FORMATS[at / 3].keyword;
         endings[at % 3][keyword[keyword.len() - 1 - at % 3] as usize] |= 1_u64 << (at / 3);
@@ -112,6 +115,12 @@ impl FormatMasker {
         self.pending = rest.to_vec();
     }
 
+    /// Writes all of the input: what comes next is not a part of its last word.
+    pub fn end_word(&mut self, out: &mut Vec<u8>) {
+        self.drain(true, out);
+        self.recent = 0;
+    }
+
     /// Writes a color code, a word or a stretch of other text, and returns its length in `text`. None if it needs more input.
     fn step(&mut self, text: &[u8], is_last: bool, out: &mut Vec<u8>) -> Option<usize> {
         let first = *text.first()?;
@@ -137,26 +146,31 @@ impl FormatMasker {
         Some(len)
     }
 
-    /// Reads to the end of the next keyword, or to what may be a color code. Nearly all output passes only this loop.
+    /// Reads to the end of the next keyword, or to what may be a color code.
     fn find_keyword(&mut self, text: &[u8]) -> usize {
-        let (mut recent, mut at, len) = (self.recent, 0, text.len());
-        while at < len && (text[at] != ESCAPE || at == 0) {
-            let mut candidates =
-                ENDINGS[0][text[at] as usize] & ENDINGS[1][recent as u8 as usize] & ENDINGS[2][(recent >> 8) as u8 as usize];
-            recent = (recent << 8) | text[at] as u128;
+        let mut at = 0;
+        loop {
+            let (len, candidates) = pass_plain_text(self.recent as u16, &text[at..]);
+            self.recent = self.recent_after(&text[at..at + len]);
+            at += len;
+            if at == text.len() || (text[at] == ESCAPE && at > 0) {
+                return at;
+            }
+            self.recent = self.recent_after(&text[at..=at]);
             at += 1;
-            while candidates != 0 {
-                let (format, bytes) = (&FORMATS[candidates.trailing_zeros() as usize], recent.to_be_bytes());
-                if bytes.strip_suffix(format.keyword).is_some_and(is_boundary) {
-                    self.place = if format.keyword == PEM.keyword { Place::InLabel(0) } else { Place::AfterKeyword(format) };
-                    self.recent = 0;
-                    return at;
-                }
-                candidates &= candidates - 1;
+            if let Some(format) = keyword_at_end(self.recent, candidates) {
+                self.place = if format.keyword == PEM.keyword { Place::InLabel(0) } else { Place::AfterKeyword(format) };
+                self.recent = 0;
+                return at;
             }
         }
-        self.recent = recent;
-        at
+    }
+
+    fn recent_after(&self, text: &[u8]) -> u128 {
+        match text.last_chunk() {
+            Some(last) => u128::from_be_bytes(*last),
+            None => text.iter().fold(self.recent, |recent, byte| recent << 8 | u128::from(*byte)),
+        }
     }
 
     /// Moves on by a word of a PEM block. True if it is a line of a private key, of which only the last is short.
@@ -173,6 +187,29 @@ impl FormatMasker {
         self.place = place;
         is_secret
     }
+}
+
+/// The number of bytes before the first that may end a keyword or begin a color code, and the bits of [`ENDINGS`] that it has. `before` is
+/// the two bytes before `text`. Nearly all output passes only this loop, which inlined would lack registers.
+#[inline(never)]
+fn pass_plain_text(before: u16, text: &[u8]) -> (usize, u64) {
+    let [last, second, third] = &ENDINGS;
+    let [earlier, later] = before.to_be_bytes().map(usize::from);
+    let (mut with_next, mut with_second) = (third[earlier] & second[later], third[later]);
+    for (at, &byte) in text.iter().enumerate() {
+        let candidates = with_next & last[byte as usize];
+        if candidates != 0 {
+            return (at, candidates);
+        }
+        (with_next, with_second) = (with_second & second[byte as usize], third[byte as usize]);
+    }
+    (text.len(), 0)
+}
+
+/// The format whose keyword ends `recent`, among those with a bit in `candidates`.
+fn keyword_at_end(recent: u128, candidates: u64) -> Option<&'static Format> {
+    let mut formats = FORMATS.iter().enumerate().filter(|(at, _)| candidates >> at & 1 == 1).map(|(_, format)| format);
+    formats.find(|format| recent.to_be_bytes().strip_suffix(format.keyword).is_some_and(is_boundary))
 }
 
 /// Whether a word can begin after `before`, also in a string of JSON.

@@ -125,6 +125,24 @@ fn known_formats_are_masked_and_named() {
 }
 
 #[test]
+fn replacement_is_not_taken_for_a_part_of_a_credential() {
+    let word = varied(15);
+    assert_eq!(scrubbed(&["abcdef"], &format!("AKIA{word}\x1babcdef")), format!("AKIA{word}\x1b{MASK}"));
+    let key = format!("-----BEGIN PRIVATE {} abcdef", varied(64));
+    assert_eq!(scrubbed(&["abcdef"], &key), format!("-----BEGIN PRIVATE [masked private-key] {MASK}"));
+    assert_eq!(scrubbed(&["abcdef"], &format!("xabcdefAKIA{word}0")), format!("x{MASK}AKIA[masked aws-key]"));
+}
+
+#[test]
+fn value_is_masked_at_every_place_around_the_end_of_a_block() {
+    let scrubber = Scrubber::new([SECRET, "'ab'cd"]);
+    for before in (16 << 10) - 2 * SECRET.len()..(16 << 10) + 2 {
+        let dots = ".".repeat(before);
+        assert_eq!(scrubber.scrub_text(&format!("{dots}{SECRET}.abcd")), format!("{dots}{MASK}.{MASK}"), "{before}");
+    }
+}
+
+#[test]
 fn only_a_possible_beginning_is_retained_and_never_much() {
     let (mut scrubber, mut out) = (Scrubber::new([SECRET]), Vec::new());
     scrubber.push(b"waiting: p4", &mut out);

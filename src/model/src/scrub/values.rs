@@ -6,51 +6,65 @@ use std::sync::Arc;
 use super::{
     color::{ESCAPE, code_len},
     encodings::forms_of,
+    heads::Heads,
 };
-
-const REPLACEMENT: &[u8] = b"[masked secret]";
 
 /// Shorter values would mask ordinary text, and could be guessed from it.
 const VALUE_BYTES_MIN: usize = 6;
 
 /// Significant bytes of the shortest and the longest piece.
-const HEAD_BYTES: usize = 4;
+const PIECE_BYTES_MIN: usize = 4;
 const PIECE_BYTES_MAX: usize = 32;
 
 /// Beyond this much, nearly all of it white space, output is no longer retained.
 const RETAINED_BYTES_MAX: usize = 2048;
 
-/// Size of the table of heads, as a power of two. It fits a processor's cache.
-const HEAD_BITS: u32 = 16;
+/// Output is judged in blocks of this size, so that what is noted about each byte stays in a processor's cache.
+const BLOCK_BYTES: usize = 16 << 10;
+
+/// Whether a byte outside of color codes is significant.
+static IS_SIGNIFICANT: [bool; 256] = {
+    let (mut table, mut byte) = ([true; 256], 0);
+    while byte < table.len() {
+        table[byte] = !matches!(byte as u8, b' ' | b'\t' | b'\r' | b'\n' | b'\\' | b'\'' | b'"');
+        byte += 1;
+    }
+    table
+};
+
+/// A stretch of output after this stage.
+pub(super) enum Part<'a> {
+    Text(&'a [u8]),
+    /// The place of a value that was left out.
+    Secret,
+}
 
 /// The pieces of all forms of all values.
 #[derive(Default)]
 struct Patterns {
     /// In ascending order.
     pieces: Vec<Box<[u8]>>,
-    /// Whether a piece may begin with certain bytes, by their [`slot`].
-    heads: Vec<bool>,
-}
-
-fn slot(head: [u8; HEAD_BYTES]) -> usize {
-    (u32::from_le_bytes(head).wrapping_mul(0x9e37_79b1) >> (32 - HEAD_BITS)) as usize
-}
-
-fn is_filler(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b'\\' | b'\'' | b'"')
+    heads: Heads,
 }
 
 /// The significant bytes of `raw`, and their offsets in it. One more offset says how far `raw` could be read.
-fn significant(raw: &[u8], is_last: bool) -> (Vec<u8>, Vec<usize>) {
+fn significant(raw: &[u8], is_last: bool) -> (Vec<u8>, Vec<u32>) {
     let (mut text, mut offsets, mut at, mut count) = (vec![0; raw.len()], vec![0; raw.len() + 1], 0, 0);
     while at < raw.len() {
-        let Some(code) = (if raw[at] == ESCAPE { code_len(&raw[at..], is_last) } else { Some(0) }) else { break };
-        (text[count], offsets[count]) = (raw[at], at);
-        count += usize::from(code == 0 && !is_filler(raw[at]));
-        at += code.max(1);
+        let byte = raw[at];
+        if byte == ESCAPE {
+            let Some(code) = code_len(&raw[at..], is_last) else { break };
+            if code > 0 {
+                at += code;
+                continue;
+            }
+        }
+        (text[count], offsets[count]) = (byte, at as u32);
+        count += usize::from(IS_SIGNIFICANT[usize::from(byte)]);
+        at += 1;
     }
     text.truncate(count);
-    offsets[count] = at;
+    offsets[count] = at as u32;
     (text, offsets)
 }
 
@@ -65,14 +79,14 @@ fn pieces_of(value: &[u8]) -> Vec<Box<[u8]>> {
         pieces.extend(form.windows(PIECE_BYTES_MAX).step_by(PIECE_BYTES_MAX - 1).map(Box::from));
         pieces.push(form[form.len().saturating_sub(PIECE_BYTES_MAX)..].into());
     }
-    pieces.retain(|piece| piece.len() >= HEAD_BYTES);
+    pieces.retain(|piece| piece.len() >= PIECE_BYTES_MIN);
     pieces
 }
 
 impl Patterns {
     /// The length of the longest piece with which `text` begins, or 0.
     fn longest_at(&self, mut text: &[u8]) -> usize {
-        while text.len() >= HEAD_BYTES {
+        while text.len() >= PIECE_BYTES_MIN {
             let before = &self.pieces[..self.pieces.partition_point(|piece| **piece <= *text)];
             let Some(closest) = before.last() else { break };
             let common = closest.iter().zip(text).take_while(|(left, right)| left == right).count();
@@ -106,9 +120,7 @@ impl ValueMasker {
         let mut pieces: Vec<_> = values.into_iter().flat_map(|value| pieces_of(value.as_ref().trim_ascii())).collect();
         pieces.sort_unstable();
         pieces.dedup();
-        let mut heads = vec![false; if pieces.is_empty() { 0 } else { 1 << HEAD_BITS }];
-        pieces.iter().filter_map(|piece| piece.first_chunk()).for_each(|head| heads[slot(*head)] = true);
-        Self { patterns: Arc::new(Patterns { pieces, heads }), ..Self::default() }
+        Self { patterns: Arc::new(Patterns { heads: Heads::of(&pieces), pieces }), ..Self::default() }
     }
 
     pub fn retains_line(&self) -> bool {
@@ -118,38 +130,54 @@ impl ValueMasker {
         }
     }
 
-    pub fn push(&mut self, bytes: &[u8], is_last: bool, out: &mut Vec<u8>) {
+    pub fn push(&mut self, bytes: &[u8], is_last: bool, write: &mut impl FnMut(Part<'_>)) {
         if self.patterns.pieces.is_empty() {
-            return out.extend_from_slice(bytes);
+            return write(Part::Text(bytes));
         }
-        let (patterns, raw) = (Arc::clone(&self.patterns), [&self.pending[..], bytes].concat());
+        bytes.chunks(BLOCK_BYTES).for_each(|block| self.push_block(block, false, write));
+        if is_last {
+            self.push_block(&[], true, write);
+        }
+    }
+
+    fn push_block(&mut self, block: &[u8], is_last: bool, write: &mut impl FnMut(Part<'_>)) {
+        let (patterns, raw) = (Arc::clone(&self.patterns), [&self.pending[..], block].concat());
         let (text, offsets) = significant(&raw, is_last);
+        let offset = |at: usize| offsets[at] as usize;
         let is_open =
-            |at: &usize| !is_last && raw.len() - offsets[*at] <= RETAINED_BYTES_MAX && patterns.is_begun_by(&text[*at..]);
+            |at: &usize| !is_last && raw.len() - offset(*at) <= RETAINED_BYTES_MAX && patterns.is_begun_by(&text[*at..]);
         let decided = (text.len().saturating_sub(PIECE_BYTES_MAX)..text.len()).find(is_open).unwrap_or(text.len());
-        let mut copied = 0;
-        for (at, &offset) in offsets[..decided].iter().enumerate() {
-            let may_match = text[at..].first_chunk().is_some_and(|head| patterns.heads[slot(*head)]);
-            let masked = self.masked_left.max(if may_match { patterns.longest_at(&text[at..]) } else { 0 });
-            if masked > 0 {
-                self.copy(&raw[copied..offset], out);
-                if !std::mem::replace(&mut self.is_replaced, true) {
-                    out.extend_from_slice(REPLACEMENT);
-                }
-                (copied, self.masked_left) = (offset + 1, masked - 1);
+        let (mut at, mut copied, mut candidates_end) = (0, 0, 0);
+        loop {
+            if self.masked_left == 0 && at >= candidates_end {
+                let candidates = patterns.heads.first_candidates(&text[at..]);
+                (at, candidates_end) = (at + candidates.start, at + candidates.end);
             }
+            if at >= decided {
+                break;
+            }
+            let masked = self.masked_left.max(patterns.longest_at(&text[at..]));
+            if masked > 0 {
+                self.copy(&raw[copied..offset(at)], write);
+                if !std::mem::replace(&mut self.is_replaced, true) {
+                    write(Part::Secret);
+                }
+                (copied, self.masked_left) = (offset(at) + 1, masked - 1);
+            }
+            at += 1;
         }
-        self.copy(&raw[copied..offsets[decided]], out);
-        self.pending = raw[offsets[decided]..].to_vec();
+        self.copy(&raw[copied..offset(decided)], write);
+        self.pending = raw[offset(decided)..].to_vec();
     }
 
     /// Writes what stands between masked bytes. Within a match that is only line breaks and colors.
-    fn copy(&mut self, between: &[u8], out: &mut Vec<u8>) {
+    fn copy(&mut self, between: &[u8], write: &mut impl FnMut(Part<'_>)) {
         if self.masked_left == 0 {
-            out.extend_from_slice(between);
+            write(Part::Text(between));
             self.is_replaced &= between.is_empty();
         } else {
-            out.extend(between.iter().filter(|byte| **byte == b'\n' || !is_filler(**byte)));
+            let kept = between.iter().filter(|byte| **byte == b'\n' || IS_SIGNIFICANT[usize::from(**byte)]);
+            kept.for_each(|byte| write(Part::Text(&[*byte])));
             self.is_replaced &= !between.contains(&b'\n');
         }
     }

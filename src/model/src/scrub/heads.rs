@@ -1,0 +1,66 @@
+//! Finds the few places in a text at which one of many patterns may begin: a Bloom filter of their first bytes, with all bits of a key in one
+//! word (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters", 2007). Knows nothing of what the patterns are.
+
+use std::ops::Range;
+
+/// The most bytes of a pattern that are looked at. With fewer, a text in hex would have a candidate at every tenth byte.
+const HEAD_BYTES_MAX: usize = size_of::<u64>();
+
+/// The most places of a text for which one look into the filter stands.
+const STRIDE_MAX: usize = 8;
+
+/// The filter of a set of patterns.
+#[derive(Default)]
+pub(super) struct Heads {
+    /// A power of two of them, one or two for each key: fewer than 1 look in 300 finds a candidate in vain.
+    words: Vec<u64>,
+    /// Keeps as many bytes of a head as the shortest pattern has.
+    mask: u64,
+    /// The keys of a pattern are the heads at its first so many bytes, as far as the shortest pattern allows.
+    stride: usize,
+}
+
+impl Heads {
+    pub fn of(patterns: &[Box<[u8]>]) -> Self {
+        let shortest = patterns.iter().map(|pattern| pattern.len()).min().unwrap_or_default();
+        let head_bytes = shortest.min(HEAD_BYTES_MAX);
+        let (mask, stride) = (padded(&[u8::MAX; HEAD_BYTES_MAX][..head_bytes]), (shortest - head_bytes + 1).min(STRIDE_MAX));
+        let mut heads = Self { words: vec![0; (patterns.len() * stride).next_power_of_two()], mask, stride };
+        for head in patterns.iter().flat_map(|pattern| (0..stride).map(|at| padded(&pattern[at..]))) {
+            let (word, bits) = heads.place_of(head);
+            heads.words[word] |= bits;
+        }
+        heads
+    }
+
+    /// The first offsets in `text` at which a pattern may begin; none begins before them. Empty at the end of `text`.
+    pub fn first_candidates(&self, text: &[u8]) -> Range<usize> {
+        let mut end = self.stride;
+        while end <= text.len() {
+            if self.may_contain(padded(&text[end - 1..])) {
+                return end - self.stride..end;
+            }
+            end += self.stride;
+        }
+        text.len()..text.len()
+    }
+
+    fn may_contain(&self, head: u64) -> bool {
+        let (word, bits) = self.place_of(head);
+        self.words[word] & bits == bits
+    }
+
+    /// Fibonacci hashing, of which only the upper bits are well mixed.
+    fn place_of(&self, head: u64) -> (usize, u64) {
+        let hash = (head & self.mask).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        ((hash >> 32) as usize & (self.words.len() - 1), 1 << (hash >> 58) | 1 << (hash >> 52 & 63))
+    }
+}
+
+/// The first bytes as a number, with zeros for those that are missing.
+fn padded(bytes: &[u8]) -> u64 {
+    match bytes.first_chunk() {
+        Some(head) => u64::from_le_bytes(*head),
+        None => bytes.iter().rfold(0, |head, byte| head << 8 | u64::from(*byte)),
+    }
+}
