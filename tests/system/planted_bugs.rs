@@ -15,13 +15,25 @@ use crate::{
 /// A delay of the disk that no test outlasts.
 const STALLED_MS: i64 = 3_600_000;
 
+/// The switch of a bug on all servers. It does nothing while a scenario is to pass.
+struct Bug<'a> {
+    servers: &'a Servers,
+    name: Option<&'a str>,
+}
+
+impl Bug<'_> {
+    fn switch(&self, is_on: bool) {
+        self.name.iter().for_each(|name| (1..=3).for_each(|server| self.servers.inject(server, name, is_on.into())));
+    }
+}
+
 /// `scenario` must pass, and with `bug` fail with one of `symptoms`. An election at the wrong moment hides a bug, so it has five tries.
-fn assert_catches(bug: &str, symptoms: &[&str], scenario: fn(&Servers, &Register) -> Result<(), String>) {
+fn assert_catches(bug: &str, symptoms: &[&str], scenario: fn(&Servers, &Register, &Bug<'_>) -> Result<(), String>) {
     let servers = Servers::start(Setup { links: true, ..Setup::default() });
     let register = Register::create(&servers.at(1));
-    scenario(&servers, &register).unwrap_or_else(|why| panic!("{why}"));
-    (1..=3).for_each(|server| servers.inject(server, bug, 1));
-    let why = (0..5).find_map(|_| scenario(&servers, &register).err()).unwrap_or_else(|| panic!("{bug} is not noticed"));
+    let run = |name| scenario(&servers, &register, &Bug { servers: &servers, name });
+    run(None).unwrap_or_else(|why| panic!("{why}"));
+    let why = (0..5).find_map(|_| run(Some(bug)).err()).unwrap_or_else(|| panic!("{bug} is not noticed"));
     assert!(symptoms.iter().any(|symptom| why.contains(symptom)), "{why}");
 }
 
@@ -35,7 +47,7 @@ fn settle(servers: &Servers, register: &Register) -> u64 {
 
 #[test]
 fn power_loss_of_all_servers_loses_no_acknowledged_write() {
-    assert_catches("bug::acknowledge_before_sync", &["not linearizable"], |servers, register| {
+    assert_catches("bug::acknowledge_before_sync", &["not linearizable"], |servers, register, bug| {
         // A kill leaves what the kernel has not written yet. Only the log is synced, so a power loss may take the rest back to here.
         let synced = tempfile::tempdir().unwrap();
         let folders = |server: u64| {
@@ -47,9 +59,12 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
             servers.restart(server);
         }
         let leader = settle(servers, register);
+        // For this write alone: a single server that lost what it acknowledged would be found out by the others, and stop.
+        bug.switch(true);
         (1..=3).for_each(|server| servers.delay_disk(server, STALLED_MS));
         register.write(&servers.at(leader), None);
         (1..=3).for_each(|server| servers.kill(server));
+        bug.switch(false);
         for server in 1..=3 {
             for (live, kept) in folders(server) {
                 fs::remove_dir_all(&live).unwrap();
@@ -65,7 +80,8 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
 
 #[test]
 fn leader_killed_before_its_own_sync_writes_no_second_entry_in_that_place() {
-    assert_catches("bug::restore_leader", &["event chain"], |servers, register| {
+    assert_catches("bug::restore_leader", &["event chain"], |servers, register, bug| {
+        bug.switch(true);
         let leader = settle(servers, register);
         let [holder, away] = servers.others(leader)[..] else { panic!("a server has ended") };
         servers.links().isolate(away);
@@ -89,7 +105,8 @@ fn leader_killed_before_its_own_sync_writes_no_second_entry_in_that_place() {
 
 #[test]
 fn write_to_a_follower_succeeds_across_the_death_of_the_leader() {
-    assert_catches("bug::forward_once", &["the write failed"], |servers, register| {
+    assert_catches("bug::forward_once", &["the write failed"], |servers, register, bug| {
+        bug.switch(true);
         let leader = settle(servers, register);
         let follower = servers.at(servers.others(leader)[0]);
         let body = json!({ "name": format!("term-{}", follower.get("/v1/cluster")["term"]) });

@@ -46,6 +46,7 @@ impl Replica {
         let held = self.flushed.last().max(progress.last().map(|last| last.index));
         // The leader of a later term may have cut off what an earlier one sent.
         if held < acknowledged
+            && swell_system::crash::setting("bug::acknowledge_before_sync") == 0
             && health.stopped().is_none()
             && raft.with_raft_state(move |state| state.vote_ref().leader_id.term <= term).await.unwrap_or(false)
         {
