@@ -1,0 +1,138 @@
+//! Instances hang, die, are killed or fail their probes.
+
+use super::*;
+
+#[test]
+fn instance_that_does_not_die_holds_nobody_up() {
+    let mut world = World::new();
+    world.desire(Desired::Release(Box::new(release(2, true))));
+    world.rest();
+    // The old api leaves and cannot be cleared away; meanwhile its successor dies, then the worker.
+    world.desire(Desired::Release(Box::new(release(3, true))));
+    for _ in 0..1_000 {
+        match next(&world.view()) {
+            Next::Do(Step::Forget(1)) => break,
+            Next::Do(step) => world.take(step),
+            Next::Wait(_) if world.publish() => {}
+            Next::Wait(at) => {
+                world.now = at.unwrap_or(world.now);
+                world.obey();
+            }
+        }
+    }
+    let staying = world.journal.staying();
+    staying.iter().for_each(|id| world.die(*id));
+    // Nor can one of those be started again.
+    world.undead = [1, staying[0]].into();
+    world.steps.clear();
+    world.now += 120_000;
+    world.reconcile();
+    assert_eq!(world.steps, [Step::Forget(1), Step::Restart(staying[0]), Step::Restart(staying[1])]);
+    // And a release that is desired comes.
+    world.desire(Desired::Release(Box::new(release(4, false))));
+    world.reconcile();
+    assert!(world.steps.contains(&Step::Fetch), "{:?}", world.steps);
+    // Where it needs the port of the one that does not die, that is reported.
+    world.observed.get_mut(&1).unwrap().failed_steps = STUCK_AFTER_FAILED_STEPS;
+    world.obey();
+    world.reconcile();
+    assert_eq!(progress(&world.view()).0, Progress::Failed);
+    // In the end it is tried again.
+    world.mend();
+    world.rest();
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+    assert_eq!(world.journal.instances.len(), 1);
+}
+
+#[test]
+fn failed_release_is_tried_again_while_old_one_serves() {
+    let mut world = World::serving(1);
+    world.broken.insert(2);
+    world.desire(Desired::Release(Box::new(release(2, false))));
+    for _ in 0..60 {
+        if let Some(at) = world.reconcile() {
+            world.now = at;
+        }
+        world.obey();
+        assert!(world.serving_api());
+    }
+    let starts = world.steps.iter().filter(|step| matches!(step, Step::Start { .. })).count();
+    assert!(starts > 2, "{starts}");
+    assert_eq!(progress(&world.view()).0, Progress::Failed);
+    world.broken.clear();
+    world.rest();
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+}
+
+#[test]
+fn instance_that_dies_is_restarted_while_desired_state_is_unknown() {
+    let mut world = World::serving(1);
+    world.desire(Desired::Unknown);
+    world.die(1);
+    world.rest();
+    assert_eq!(world.steps, [Step::Restart(1)]);
+    assert!(is_serving(&world.view()));
+}
+
+#[test]
+fn killed_instance_is_started_again_and_tells_nothing_of_its_release() {
+    let mut world = World::serving(1);
+    world.kill(1);
+    assert_eq!(progress(&world.view()).0, Progress::Starting);
+    assert!(!is_serving(&world.view()));
+    world.rest();
+    assert_eq!((&world.steps[..], progress(&world.view()).0), (&[Step::Restart(1)][..], Progress::Healthy));
+    // One that does not come back tells something.
+    world.broken.insert(1);
+    world.kill(1);
+    world.rest();
+    assert_eq!(progress(&world.view()).0, Progress::Unhealthy);
+}
+
+/// Release 2 is to take the place of 1, and its instance has just been started.
+fn starting_the_next_release() -> World {
+    let mut world = World::serving(1);
+    world.desire(Desired::Release(Box::new(release(2, false))));
+    world.until_up(2);
+    world
+}
+
+#[test]
+fn release_is_switched_to_though_its_new_instance_was_killed() {
+    let mut world = starting_the_next_release();
+    world.kill(2);
+    world.rest();
+    assert!(world.steps.contains(&Step::Restart(2)) && !world.steps.iter().any(|step| matches!(step, Step::Fail { .. })));
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+}
+
+#[test]
+fn release_fails_when_its_new_instance_dies_or_is_killed_again_and_again() {
+    let mut world = starting_the_next_release();
+    world.die(2);
+    world.reconcile();
+    assert_eq!(progress(&world.view()).0, Progress::Failed);
+
+    let mut world = starting_the_next_release();
+    for _ in 0..KILLS_EXCUSED {
+        world.kill(2);
+        world.reconcile();
+        assert_eq!(progress(&world.view()).0, Progress::Starting);
+        world.until_up(2);
+    }
+    world.kill(2);
+    world.reconcile();
+    assert_eq!(progress(&world.view()).0, Progress::Failed);
+}
+
+#[test]
+fn instance_is_unhealthy_after_three_failed_probes_in_a_row() {
+    let mut world = World::serving(1);
+    let mut fail = |failures| {
+        world.observed.get_mut(&1).unwrap().process =
+            Process::Up { since: 0, passing_since: None, failures, passed: true, stopping: false };
+        progress(&world.view()).0
+    };
+    assert_eq!(fail(1), Progress::Healthy);
+    assert_eq!(fail(UNHEALTHY_AFTER_FAILURES), Progress::Unhealthy);
+}

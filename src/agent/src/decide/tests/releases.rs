@@ -1,0 +1,89 @@
+//! Releases are fetched, started, replaced and removed from the disk.
+
+use super::*;
+
+#[test]
+fn first_release_is_fetched_started_proven_and_switched_to() {
+    let world = {
+        let mut world = World::new();
+        world.desire(Desired::Release(Box::new(release(1, false))));
+        assert_eq!(progress(&world.view()).0, Progress::Fetching);
+        world.rest();
+        world
+    };
+    let names: Vec<String> =
+        world.steps.iter().map(|step| format!("{step:?}").split([' ', '(']).next().unwrap().to_owned()).collect();
+    assert_eq!(names, ["Fetch", "Start", "Switch"]);
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+    assert!(is_serving(&world.view()));
+}
+
+#[test]
+fn rollback_reuses_instance_that_is_still_draining() {
+    let mut world = World::serving(1);
+    world.desire(Desired::Release(Box::new(release(2, false))));
+    while !world.steps.contains(&Step::Switch) {
+        if let Some(at) = world.reconcile() {
+            world.now = at;
+        }
+        world.obey();
+    }
+    world.steps.clear();
+    world.desire(Desired::Release(Box::new(release(1, false))));
+    world.reconcile();
+    assert_eq!(world.steps, [Step::Return(1), Step::Switch, Step::Drain(2)]);
+    assert!(world.serving_api());
+    world.rest();
+    assert_eq!(world.journal.instances.len(), 1);
+}
+
+#[test]
+fn release_that_has_the_number_of_another_since_a_restore_replaces_it() {
+    let mut world = World::serving(1);
+    let artifact = digest(9);
+    world.desire(Desired::Release(Box::new(DesiredRelease { artifact, ..release(1, false) })));
+    assert_eq!(progress(&world.view()).0, Progress::Fetching);
+    world.rest();
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+    assert_eq!(world.journal.instances.iter().map(|instance| instance.artifact).collect::<Vec<_>>(), [artifact]);
+}
+
+#[test]
+fn instance_leaves_the_port_to_another_pipeline_that_has_it_from_before_the_target_joined_again() {
+    let mut world = World::new();
+    world.ports_elsewhere.insert(1);
+    world.desire(Desired::Release(Box::new(release(1, false))));
+    world.rest();
+    let ports: Vec<u16> = world.journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
+    assert_eq!(ports, [2]);
+    world.desire(Desired::Release(Box::new(release(2, false))));
+    world.rest();
+    let ports: Vec<u16> = world.journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
+    assert_eq!(ports, [9], "the other pipeline still has one of its ports, and its old instance had the other");
+}
+
+#[test]
+fn target_that_moves_to_another_environment_replaces_its_instance_though_the_release_is_the_same() {
+    let mut world = World::serving(1);
+    let environment: EnvironmentName = "production".parse().unwrap();
+    world.desire(Desired::Release(Box::new(DesiredRelease { environment: environment.clone(), ..release(1, false) })));
+    assert_eq!(progress(&world.view()).0, Progress::Starting);
+    world.rest();
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+    let running: Vec<_> = world.journal.instances.iter().map(|instance| &instance.environment).collect();
+    assert_eq!((running, world.fetches), (vec![&environment], 1), "the release was on the disk");
+}
+
+#[test]
+fn older_releases_than_three_are_removed_from_disk() {
+    let mut world = World::new();
+    for number in 1..=5 {
+        world.desire(Desired::Release(Box::new(release(number, false))));
+        world.rest();
+    }
+    assert_eq!(world.on_disk, [3, 4, 5].map(digest).into());
+    let fetches = world.fetches;
+    world.desire(Desired::Release(Box::new(release(3, false))));
+    world.rest();
+    assert_eq!(world.fetches, fetches, "going back moved bytes");
+}
