@@ -1,10 +1,22 @@
-//! SHA-256 of a reader's bytes. Knows nothing of expected digests.
+//! SHA-256 of a file or of a reader's bytes. Blocking. Knows nothing of expected digests.
 
-use std::io::{self, Read};
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
 
 use sha2::{Digest as _, Sha256};
 
 use swell_model::digest::Digest;
+
+/// Hashes a whole file.
+///
+/// # Errors
+/// When it cannot be opened or read.
+pub fn digest_of_file(path: &Path) -> io::Result<Digest> {
+    of(File::open(path)?).map(|(digest, _)| digest)
+}
 
 /// The digest and the number of all bytes of `reader`.
 pub(super) fn of(mut reader: impl Read) -> io::Result<(Digest, u64)> {

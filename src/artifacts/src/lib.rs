@@ -7,7 +7,7 @@
 pub mod blocking_read;
 pub mod cache;
 pub mod fetch;
-mod hash;
+pub mod hash;
 pub mod image;
 pub mod log;
 pub mod manifest;

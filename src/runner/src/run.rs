@@ -16,9 +16,9 @@ use super::{
     folder::{AttemptKey, Ending, Folder, FolderError, Record, now},
     log::{Found, LogReader, LogWriter},
     report::{Answer, Reporter},
-    transfer::{digest_of_file, stream_of_file, upload},
+    transfer::{stream_of_file, upload},
 };
-use swell_artifacts::log::LogEncoder;
+use swell_artifacts::{hash::digest_of_file, log::LogEncoder};
 use swell_model::{
     build::{
         AttemptEnd, LossReason, Phase, PhaseRecord,

@@ -3,13 +3,12 @@
 
 use std::{
     fs::File,
-    io::{self, Read as _, Seek as _, SeekFrom},
+    io::{self, Seek as _, SeekFrom},
     path::Path,
     time::Duration,
 };
 
 use futures::StreamExt as _;
-use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
 
@@ -93,15 +92,4 @@ pub(super) fn stream_of_file(path: &Path, offset: u64) -> io::Result<ByteStream>
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(offset))?;
     Ok(ReaderStream::with_capacity(tokio::fs::File::from_std(file), READ_BYTES).boxed())
-}
-
-/// Hashes a whole file. Blocking.
-pub(super) fn digest_of_file(path: &Path) -> io::Result<Digest> {
-    let (mut file, mut hasher, mut buffer) = (File::open(path)?, Sha256::new(), vec![0; READ_BYTES]);
-    loop {
-        match file.read(&mut buffer)? {
-            0 => return Ok(Digest(hasher.finalize().into())),
-            count => hasher.update(&buffer[..count]),
-        }
-    }
 }

@@ -20,9 +20,10 @@ use super::{
     folder::now,
     host,
     run::{Run, Stop, lost, new_phase},
-    transfer::{digest_of_file, stream_of_file, upload},
+    transfer::{stream_of_file, upload},
 };
 use swell_artifacts::{
+    hash::digest_of_file,
     manifest::{Manifest, Origin},
     pack::{self, PackError, PackOptions, Packed},
     store::{ByteStream, stream_of},
