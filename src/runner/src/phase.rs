@@ -15,11 +15,10 @@ use super::{
     folder::Running,
     log::last_output,
     run::{Run, Stop, lost},
-    secrets::named_by,
     verdict::{EndedBy, Given, OUTPUT_BYTES_MAX, ended_well, exit_code, in_a_sentence, no_time_left, verdict},
 };
 use swell_model::{
-    build::{Phase, PhaseRecord, Resources, caps::BuildLimits},
+    build::{Phase, PhaseRecord, Resources, caps::BuildLimits, secrets::secrets_of_phase},
     pipeline_file::PipelineFile,
     units::{ByteSize, Millis},
 };
@@ -78,7 +77,7 @@ impl Run {
         let variables = self.variables(env, file, committed_at_s);
         let id_base = self.open_disk().await?;
         let spec = self.spec(phase, script, granted, id_base, variables);
-        let secrets = self.shim_secrets(named_by(file, phase));
+        let secrets = self.shim_secrets(secrets_of_phase(file, phase));
         let spec = self.with_network(spec, phase, file).await?;
         let (exit, ended_by) = match self.start_or_adopt(&dir, &spec, &secrets).await? {
             Begun::Runs(shim) => {

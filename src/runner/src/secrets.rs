@@ -1,7 +1,7 @@
 //! The secrets of an attempt: asked for before its first phase and again after a restart, kept only in memory, and given to the phases
 //! that name them. Must not know who may have which: the server decides that.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
@@ -10,7 +10,7 @@ use super::{
     run::{Run, Stop, lost},
 };
 use swell_model::{
-    build::{AttemptEnd, BuildFailure, LossReason, Phase},
+    build::{AttemptEnd, BuildFailure, LossReason, Phase, secrets::secrets_of},
     pipeline_file::PipelineFile,
     scrub::Scrubber,
 };
@@ -20,21 +20,10 @@ use swell_sandbox::shim::ShimSecrets;
 const PATIENCE: Duration = Duration::from_secs(120);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// The names of the secrets that a phase asks for.
-pub(super) fn named_by(file: &PipelineFile, phase: Phase) -> &[String] {
-    let names = match phase {
-        Phase::Build => file.build.run.as_ref().map(|_| &file.build.secrets),
-        Phase::Test => file.test.as_ref().map(|test| &test.secrets),
-        Phase::Package => file.package.as_ref().map(|package| &package.secrets),
-        _ => None,
-    };
-    names.map(Vec::as_slice).unwrap_or_default()
-}
-
 impl Run {
     /// Gets the secrets of all phases, so that a missing one is named before anything runs.
     pub(super) async fn fetch_secrets(&mut self, file: &PipelineFile) -> Result<(), Stop> {
-        let names: BTreeSet<_> = Phase::ALL.into_iter().flat_map(|phase| named_by(file, phase)).collect();
+        let names: Vec<String> = secrets_of(file).into_iter().map(str::to_owned).collect();
         if names.is_empty() || self.record.artifact.is_some() {
             return Ok(());
         }
@@ -47,7 +36,7 @@ impl Run {
         self.acknowledged().await?;
         let deadline = Instant::now() + PATIENCE;
         self.secrets = loop {
-            let asked = self.inner.cluster.secrets(self.key(), Vec::from_iter(names.iter().copied().cloned()));
+            let asked = self.inner.cluster.secrets(self.key(), names.clone());
             match self.unless_stopped(asked).await? {
                 Ok(secrets) => break secrets,
                 Err(ClusterError::Fenced) => return Err(Stop::Fenced),

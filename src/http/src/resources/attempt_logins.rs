@@ -5,19 +5,22 @@ use axum::extract::State;
 use super::attempts::{runner_of, stale};
 use crate::{app::App, caller::Caller, input::At, problem::Problem};
 use swell_model::{
-    build::assignment::{AttemptKey, assigned_build},
+    build::{
+        assignment::{AttemptKey, assigned_build},
+        secrets::logins_of,
+    },
     interfaces::SecretSource as _,
     pipeline::{OpenLogins, Pipeline},
     tables::{ReadTables as _, key},
 };
 
-/// Returns [`OpenLogins`] in MessagePack. For a fork's pull request it has only the login of the pipeline's own source.
+/// Returns [`OpenLogins`] in MessagePack.
 pub async fn open(State(app): State<App>, caller: Caller, At(attempt): At<AttemptKey>) -> Result<Vec<u8>, Problem> {
     let runner = runner_of(&caller.0)?;
     let read = app.read_latest(move |view| {
         let build = assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;
         let pipeline = view.get::<Pipeline>(&key(build.pipeline.as_str()))?.ok_or_else(|| stale(attempt))?;
-        let logins = if build.is_of_fork() { Vec::from_iter(pipeline.source_login().cloned()) } else { pipeline.access.logins };
+        let logins = logins_of(&build, &pipeline);
         Ok((build.pipeline, logins))
     });
     let (pipeline, logins) = read.await?;

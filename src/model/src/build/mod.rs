@@ -20,6 +20,7 @@ mod release;
 pub mod report;
 pub(crate) mod runner_apply;
 pub mod schedule;
+pub mod secrets;
 mod state;
 pub mod test_results;
 mod transition;

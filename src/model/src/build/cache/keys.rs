@@ -1,12 +1,10 @@
 //! The digests that stand for the inputs of a build and of each of its caches. Knows nothing of git or of images.
 
-use std::collections::BTreeSet;
-
 use sha2::{Digest as _, Sha256};
 
 use super::messages::CacheKey;
 use crate::{
-    build::Build,
+    build::{Build, secrets::secrets_of},
     digest::Digest,
     pipeline_file::{Cache, PathFilter, PipelineFile},
 };
@@ -46,14 +44,4 @@ pub fn cache_key(file: &PipelineFile, cache: &Cache, system: &str, files: &[(Str
     let (setting, has_secrets) = (digest_of([system].into_iter().chain(secrets.iter().copied())), !secrets.is_empty());
     let family = digest_of([setting.0, digest_of(&cache.key).0, digest_of(&cache.paths).0]);
     (CacheKey { family, files: digest_of(named.iter().flat_map(|(path, id)| [path, id])), has_secrets }, named.len())
-}
-
-/// The names of the secrets that phases get. Their values are inputs of which no digest is kept.
-pub(super) fn secrets_of(file: &PipelineFile) -> BTreeSet<&str> {
-    let of_phases = [
-        file.build.run.as_ref().map(|_| &file.build.secrets),
-        file.test.as_ref().map(|test| &test.secrets),
-        file.package.as_ref().map(|package| &package.secrets),
-    ];
-    of_phases.into_iter().flatten().flatten().map(String::as_str).collect()
 }

@@ -2,12 +2,12 @@
 //! record.
 
 use super::{
-    keys::{digest_of, secrets_of},
+    keys::digest_of,
     messages::CacheKey,
     state::{BuildByInputs, SavedCache},
 };
 use crate::{
-    build::{Build, Cause, is_fork_ref},
+    build::{Build, Cause, is_fork_ref, secrets::secrets_of},
     digest::Digest,
     ids::BuildId,
     pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline, Source, considered_key, push::default_ref},
