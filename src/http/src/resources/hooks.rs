@@ -15,7 +15,6 @@ use axum::{
 };
 use futures::{StreamExt as _, future::join_all};
 use hyper::{HeaderMap, StatusCode, http::request::Parts};
-use serde::Deserialize;
 use serde_json::json;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -26,15 +25,15 @@ use crate::{
     app::App, authentication::line, denials::anonymous, input::At, peer::Peer, problem::Problem, request_classes::RequestClass,
 };
 use swell_model::{
-    ids::{ForgeName, PipelineName, SecretName},
+    ids::PipelineName,
     interfaces::{Proposal, ProposeError, SecretSource as _},
     principal::{Origin, Principal},
-    secret::{Purpose, SecretError, SecretValue},
-    tables::{ReadTables, Scan, TablesError, key},
+    secret::{SecretError, SecretValue},
     token::Denial,
     trigger::{
-        FORGES_MAX, Forge, Provider, Trigger, TriggerAction, TriggerByRepository,
+        Provider, TriggerAction,
         delivery::{self, Delivery, ForgeEvent},
+        hook::{Hook, Reach, concerned, secrets_of},
     },
     units::Timestamp,
 };
@@ -51,20 +50,6 @@ const LEADER_WITHIN: Duration = Duration::from_secs(8);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The most pipelines in one command.
 const PIPELINES_AT_ONCE: usize = 250;
-
-/// The parameters in the path of a hook.
-#[derive(Debug, Clone, Deserialize)]
-pub struct Hook {
-    provider: Provider,
-    pipeline: Option<PipelineName>,
-}
-
-/// The pipelines for which the holder of a secret may deliver.
-#[derive(Clone)]
-enum Reach {
-    Forge(ForgeName),
-    Pipeline(PipelineName),
-}
 
 /// Takes a delivery. The answer, which forges show, says how it was understood and which pipelines now ask their repository.
 pub async fn deliver(State(app): State<App>, At(hook): At<Hook>, request: Request) -> Result<Response, Problem> {
@@ -121,27 +106,7 @@ async fn receive(body: Body, large: &Arc<Semaphore>) -> Result<(Vec<u8>, Option<
     Ok((bytes, place))
 }
 
-/// The secrets with which a delivery to `hook` may be signed. A pipeline without one of its own has that of its forge.
-fn secrets_of(tables: &impl ReadTables, hook: &Hook) -> Result<Vec<(Reach, SecretName, Purpose)>, TablesError> {
-    let mut forges: Vec<Forge> = tables.scan(&Scan::all(), FORGES_MAX)?;
-    if let Some(pipeline) = &hook.pipeline {
-        let Some(trigger) = tables.get::<Trigger>(&key(pipeline.as_str()))? else { return Ok(Vec::new()) };
-        if let Some(secret) = trigger.settings.hook_secret {
-            return Ok(vec![(Reach::Pipeline(pipeline.clone()), secret, Purpose::Webhook { pipeline: pipeline.clone() })]);
-        }
-        forges.retain(|forge| trigger.forge.as_ref().is_some_and(|(name, _)| *name == forge.name));
-    }
-    let secret = |forge: Forge| {
-        Some((
-            hook.pipeline.clone().map_or(Reach::Forge(forge.name), Reach::Pipeline),
-            forge.hook_secret?,
-            Purpose::Administration,
-        ))
-    };
-    Ok(forges.into_iter().filter(|forge| forge.provider == hook.provider).filter_map(secret).collect())
-}
-
-/// Returns their values, and whether one is missing for a reason that may pass.
+/// Opens the secrets of `hook`. Also returns whether one is missing for a reason that may pass.
 async fn open_secrets(app: &App, hook: &Hook) -> Result<(Vec<(Reach, SecretValue)>, bool), Problem> {
     let named = app.read_here(|view| Ok(secrets_of(view, hook)?))?;
     let (mut secrets, mut is_incomplete) = (Vec::new(), false);
@@ -215,26 +180,4 @@ async fn pass_on(app: &App, sender: &Principal, reaches: Vec<Reach>, delivery: D
             .await?;
     }
     Ok(pipelines)
-}
-
-fn concerned(tables: &impl ReadTables, reaches: Vec<Reach>, delivery: &Delivery) -> Result<Vec<PipelineName>, TablesError> {
-    let (mut reached, mut concerned) = (Vec::new(), Vec::new());
-    for reach in reaches {
-        match (reach, &delivery.repository) {
-            (Reach::Pipeline(name), _) => reached.push(name),
-            (Reach::Forge(forge), Some(repository)) => {
-                let of_repository = Scan::prefix(key(forge.as_str()).then(repository.as_str()));
-                tables.for_each(of_repository, |entry: TriggerByRepository| reached.push(entry.pipeline))?;
-            }
-            (Reach::Forge(_), None) => {}
-        }
-    }
-    for name in reached {
-        if let Some(trigger) = tables.get::<Trigger>(&key(name.as_str()))?
-            && delivery.event.is_news(tables, &trigger)?
-        {
-            concerned.push(name);
-        }
-    }
-    Ok(concerned)
 }

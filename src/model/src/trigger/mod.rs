@@ -5,6 +5,7 @@ mod action;
 pub(crate) mod apply;
 pub mod delivery;
 mod forge;
+pub mod hook;
 pub mod refs;
 mod state;
 pub mod status;

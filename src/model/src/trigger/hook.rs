@@ -1,0 +1,109 @@
+//! Decides which secrets may sign a delivery to a hook, and which pipelines it then concerns. Knows nothing of HTTP or signatures.
+
+use serde::Deserialize;
+
+use super::{
+    delivery::Delivery,
+    forge::{FORGES_MAX, Forge, Provider},
+    state::{Trigger, TriggerByRepository},
+};
+use crate::{
+    ids::{ForgeName, PipelineName, SecretName},
+    secret::Purpose,
+    tables::{ReadTables, Scan, TablesError, key},
+};
+
+/// The address to which a forge delivers.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Hook {
+    pub provider: Provider,
+    /// None for the hook that all forges of the provider share.
+    pub pipeline: Option<PipelineName>,
+}
+
+/// The pipelines for which the holder of a secret may deliver.
+#[derive(Debug, Clone)]
+pub enum Reach {
+    Forge(ForgeName),
+    Pipeline(PipelineName),
+}
+
+/// The secrets with which a delivery to `hook` may be signed. A pipeline without one of its own has that of its forge.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn secrets_of(tables: &impl ReadTables, hook: &Hook) -> Result<Vec<(Reach, SecretName, Purpose)>, TablesError> {
+    let mut forges: Vec<Forge> = tables.scan(&Scan::all(), FORGES_MAX)?;
+    if let Some(pipeline) = &hook.pipeline {
+        let Some(trigger) = tables.get::<Trigger>(&key(pipeline.as_str()))? else { return Ok(Vec::new()) };
+        if let Some(secret) = trigger.settings.hook_secret {
+            return Ok(vec![(Reach::Pipeline(pipeline.clone()), secret, Purpose::Webhook { pipeline: pipeline.clone() })]);
+        }
+        forges.retain(|forge| trigger.forge.as_ref().is_some_and(|(name, _)| *name == forge.name));
+    }
+    let secret = |forge: Forge| {
+        Some((
+            hook.pipeline.clone().map_or(Reach::Forge(forge.name), Reach::Pipeline),
+            forge.hook_secret?,
+            Purpose::Administration,
+        ))
+    };
+    Ok(forges.into_iter().filter(|forge| forge.provider == hook.provider).filter_map(secret).collect())
+}
+
+/// The pipelines within `reaches` to which `delivery` is news.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn concerned(tables: &impl ReadTables, reaches: Vec<Reach>, delivery: &Delivery) -> Result<Vec<PipelineName>, TablesError> {
+    let (mut reached, mut concerned) = (Vec::new(), Vec::new());
+    for reach in reaches {
+        match (reach, &delivery.repository) {
+            (Reach::Pipeline(name), _) => reached.push(name),
+            (Reach::Forge(forge), Some(repository)) => {
+                let of_repository = Scan::prefix(key(forge.as_str()).then(repository.as_str()));
+                tables.for_each(of_repository, |entry: TriggerByRepository| reached.push(entry.pipeline))?;
+            }
+            (Reach::Forge(_), None) => {}
+        }
+    }
+    for name in reached {
+        if let Some(trigger) = tables.get::<Trigger>(&key(name.as_str()))?
+            && delivery.event.is_news(tables, &trigger)?
+        {
+            concerned.push(name);
+        }
+    }
+    Ok(concerned)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::{
+        apply::testing::{FILE, World, name},
+        trigger::{
+            TriggerAction, TriggerSettings,
+            testing::{at_forge, forge},
+        },
+    };
+
+    fn secret_names(world: &World, provider: Provider) -> Vec<String> {
+        let hook = Hook { provider, pipeline: Some(name("shop")) };
+        secrets_of(&world.tables, &hook).unwrap().iter().map(|(_, secret, _)| secret.to_string()).collect()
+    }
+
+    #[test]
+    fn hook_of_a_pipeline_has_the_secret_of_its_forge_only_without_one_of_its_own() {
+        let (mut world, _) = World::with_fleet(0, FILE);
+        at_forge(&mut world);
+        let hub = Forge { hook_secret: Some(name("shared")), ..forge(Provider::Github, "https://hub") };
+        world.ok(TriggerAction::SetForge(hub.into()));
+        assert_eq!(secret_names(&world, Provider::Github), ["shared"]);
+        assert!(secret_names(&world, Provider::Gitlab).is_empty());
+        let settings = TriggerSettings { hook_secret: Some(name("own")), ..TriggerSettings::default() };
+        world.ok(TriggerAction::Set { pipeline: name("shop"), settings });
+        assert_eq!(secret_names(&world, Provider::Github), ["own"]);
+    }
+}
