@@ -98,6 +98,11 @@ impl Problem {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", detail, hint)
     }
 
+    /// The request needs a deployment of a pipeline, and there is none.
+    pub fn not_deployed(detail: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, "not_deployed", detail, hint)
+    }
+
     /// A failure of this server. The cause goes to its log, not to the client.
     pub fn internal(cause: impl std::fmt::Display) -> Self {
         tracing::error!(%cause, "request failed");

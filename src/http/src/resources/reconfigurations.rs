@@ -70,7 +70,7 @@ fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, P
     let deployment: Option<Deployment> = view.get(&deployment_key(&environment, &pipeline))?;
     let Some(release) = deployment.and_then(|deployment| deployment.stable) else {
         let hint = format!("deploy it first: `swell deploy {pipeline} --env {environment}`");
-        return Err(Problem::new(StatusCode::CONFLICT, "not_deployed", format!("{environment} does not run {pipeline}"), hint));
+        return Err(Problem::not_deployed(format!("{environment} does not run {pipeline}"), hint));
     };
     let mut file = match file {
         Some(text) => releases::parse_file(&text)?,

@@ -120,5 +120,5 @@ fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, P
 }
 
 fn not_deployed(detail: String) -> Problem {
-    Problem::new(StatusCode::CONFLICT, "not_deployed", detail, "`swell status` shows what runs where")
+    Problem::not_deployed(detail, "`swell status` shows what runs where")
 }
