@@ -54,7 +54,7 @@ impl Reconciler for CronReconciler {
         };
         let (cause, resources) = (Cause::Schedule(Some(Timestamp(due))), expected_resources(&context.node.view(), &self.0)?);
         let request = BuildAction::Request { pipeline: self.0.clone(), commit, git_ref, cause, again: true, resources };
-        let _right = context.build_requests.acquire().await;
+        let _permit = context.build_requests.acquire().await;
         match context.propose(Self::NAME, request).await {
             Ok(_) => Ok(Requeue::After(Duration::ZERO)),
             // The queue is full, or the time of state has still to catch up after an outage.

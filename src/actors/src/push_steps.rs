@@ -63,7 +63,7 @@ impl PushSteps {
             PushDecision::Build(resources) => {
                 let request =
                     BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again: false, resources };
-                let _right = context.build_requests.acquire().await;
+                let _permit = context.build_requests.acquire().await;
                 context.propose_for(pusher, ACTOR, request).await?;
             }
             PushDecision::Skip(reason) => {

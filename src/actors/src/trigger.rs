@@ -29,7 +29,7 @@ use swell_system::error_chain;
 const LISTINGS_APART: Duration = Duration::from_secs(1);
 /// News is followed by one more listing: a forge may deliver before its replicas, or the ref of a pull request, show the commit.
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
-/// Time after which other refs give way to a delivery, which may be of the default branch.
+/// Time after which a step stops considering refs, so that a new delivery, perhaps of the default branch, is noticed.
 const STEP_WITHIN: Duration = Duration::from_secs(5);
 /// The delay after a failure doubles from the first to the time between polls, or to the longest where the failure may pass.
 const RETRY_DELAY_FIRST: Duration = Duration::from_secs(2);

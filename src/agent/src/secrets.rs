@@ -57,7 +57,7 @@ impl Delivery {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Secrets {
     deliveries: Vec<Delivery>,
-    /// Whether the file is behind.
+    /// Whether `deliveries` changed since the file was written.
     pub is_unsaved: bool,
 }
 
@@ -76,7 +76,7 @@ impl Secrets {
         Self { deliveries: deliveries.unwrap_or_default(), is_unsaved: false }
     }
 
-    /// Replaces that file. Blocking.
+    /// Replaces the file in a pipeline's `folder`. Blocking.
     pub fn save(&self, data: &Path, folder: &Path) -> Result<(), IdentityError> {
         // Plain fields always serialize.
         let (path, bytes) = (folder.join(FILE), rmp_serde::to_vec_named(&self.deliveries).unwrap_or_default());

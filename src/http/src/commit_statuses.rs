@@ -92,7 +92,7 @@ fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, 
         CommitState::Failure => ("failure", "failed", "FAILED", "FAILED"),
         CommitState::Stopped => ("error", "canceled", "STOPPED", "FAILED"),
     };
-    // Both demand a link.
+    // Both kinds of Bitbucket demand a link.
     let bitbucket = |state: &str, key: &str| json!({ "state": state, "key": key, "name": name, "description": description, "url": forge.url });
     match forge.provider {
         Provider::Gitlab => {

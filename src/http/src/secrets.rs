@@ -55,7 +55,7 @@ impl Secrets {
         Ok(NewVersion { content: Content::Vault(reference), is_text: value.as_text().is_some() })
     }
 
-    /// Makes the digest of a request with a value fit for the log.
+    /// Keys the digest of a request that holds a value, so that nobody who reads the log can test guesses against it.
     pub(crate) fn blind(&self, digest: Digest) -> Digest {
         self.seal_key.blind(digest)
     }
@@ -74,7 +74,7 @@ impl Secrets {
         }
     }
 
-    /// Opens a version for `user`, once an event says so.
+    /// Opens a version for `user`, and returns it only after the read is recorded as an event.
     pub(crate) async fn read(&self, granted: &Granted, by: Principal, user: Subject) -> Result<SecretValue, SecretError> {
         let (name, version, value) = (&granted.name, granted.version.number, self.value(granted).await?);
         let read = Digest::of(format!("{name} {version} {by} {user} {}", unix_ms() / READ_PERIOD_MS).as_bytes());

@@ -89,7 +89,7 @@ impl Run {
     async fn add_layers(&self, image: &Image, missing: Vec<usize>) -> Result<(), Stop> {
         let broken_off = |error: tokio::task::JoinError| Stop::Later(format!("unpacking a layer was broken off: {error}"));
         for index in missing {
-            // It goes with the work on the disk, which outlasts an attempt that is stopped.
+            // The guard moves into the blocking work on the disk, which outlasts an attempt that is stopped.
             let turn = Arc::clone(&self.inner.layers.turn).lock_owned().await;
             let (inner, ids, layer) = (self.inner.clone(), image.chain_ids(), image.layers[index]);
             if inner.layers.has(&ids[index]) {

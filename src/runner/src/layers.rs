@@ -85,7 +85,7 @@ impl Layers {
         Ok(())
     }
 
-    /// Returns an empty file for a layer of `size` stored bytes. The caller has the turn.
+    /// Returns an empty file for a layer of `size` stored bytes. The caller holds the lock `turn`.
     pub fn begin(&self, size: u64) -> Result<File, LayerError> {
         remove_dir(&self.scratch())?;
         [self.scratch().join("layer"), self.root.join("layers")].iter().try_for_each(|folder| make_dir(folder))?;

@@ -70,7 +70,7 @@ pub(super) struct Run {
     pub record: Record,
     pub log: LogWriter,
     pub secrets: AttemptSecrets,
-    /// Masks them in the runner's own words, which may quote the build: the name of a file, say.
+    /// Masks `secrets` in the runner's own messages, which may quote the build: the name of a file, say.
     pub scrubber: Scrubber,
     stopped: watch::Receiver<bool>,
     reporter: Reporter,

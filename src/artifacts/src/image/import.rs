@@ -103,7 +103,7 @@ fn annotated_names(manifest: &Descriptor) -> Vec<String> {
     NAME_ANNOTATIONS.iter().filter_map(|key| manifest.annotations.get(*key)).cloned().collect()
 }
 
-/// Keeps those of `images` that are meant, and returns their name.
+/// Keeps the `images` called `name` if they have several names among them. Returns the name under which to import.
 fn choose<T>(
     images: &mut Vec<T>,
     names_of: impl Fn(&T) -> Vec<String>,

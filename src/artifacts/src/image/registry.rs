@@ -86,7 +86,7 @@ async fn client(registry: &RegistrySettings) -> Result<Client, ImageError> {
         connect_timeout: Some(ANSWER_WITHIN),
         ..ClientConfig::default()
     };
-    // It reads the system's authorities.
+    // Blocking: the client reads the system's authorities from disk.
     tokio::task::spawn_blocking(move || Client::try_from(config).map_err(not_pulled)).await?
 }
 

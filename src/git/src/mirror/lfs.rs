@@ -39,7 +39,7 @@ impl Mirror {
         let _one_at_a_time = self.turns.fetching.acquire().await.ok();
         let had_objects = tokio::fs::try_exists(self.git_dir.join("lfs")).await.unwrap_or(false);
         match self.fetch_lfs(tree, is_lfs_url).await {
-            // Those of earlier commits are gone now.
+            // The failed fetch removed the objects of earlier commits, so this commit's alone may fit.
             Err(GitError::TooLarge { .. }) if had_objects => self.fetch_lfs(tree, is_lfs_url).await?,
             fetched => fetched?,
         }

@@ -55,7 +55,7 @@ impl From<Resources> for RunnerInfo {
     }
 }
 
-/// The part of one runner in fitting its pool to the queue.
+/// Tells one runner whether to grow its pool or to leave it, so that the pool fits the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum PoolAdvice {
     #[default]
@@ -81,7 +81,7 @@ pub enum ServerToRunner {
     Assignments(Vec<Assignment>),
     /// The answer to each heartbeat.
     Heartbeat,
-    /// The answer in its place for a runner of a pool.
+    /// The answer to each heartbeat of a runner that belongs to a pool, in the place of `Heartbeat`.
     Pool(PoolAdvice),
     /// Asks for the next batch of a log. A slow reader asks later, so nothing is queued for it.
     ReadLog {

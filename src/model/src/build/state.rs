@@ -338,7 +338,7 @@ impl Resources {
     }
 }
 
-/// Whether a ref is neither branch nor tag, such as `refs/pull/7/head`. Forges let people write those who may not push.
+/// Whether a ref is neither branch nor tag, such as `refs/pull/7/head`. At a forge, people who may not push can write such refs.
 pub fn is_fork_ref(git_ref: &str) -> bool {
     git_ref.strip_prefix("refs/").is_some_and(|name| !name.starts_with("heads/") && !name.starts_with("tags/"))
 }

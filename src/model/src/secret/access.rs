@@ -150,7 +150,7 @@ pub(super) fn proven_refs<T: ReadTables>(tables: &T, build: &Build) -> Result<BT
     Ok(here.into_iter().map(|here| here.git_ref).chain(own).filter(counts).collect())
 }
 
-/// The secrets of a release's services, each with whether it is the value of a variable.
+/// The secrets of a release's services, each with whether it must be text, as the value of a variable.
 pub(super) fn named_by(release: &Release) -> BTreeMap<&str, bool> {
     let mut named = BTreeMap::<&str, bool>::new();
     for used in release.file.service.values().flat_map(|service| service.secrets.values()) {
@@ -179,8 +179,8 @@ pub(super) fn assigned_releases<T: ReadTables>(tables: &T, deployment: &Deployme
     Ok(releases)
 }
 
-/// Grants `target` the versions of a release. None unless it is a member of `environment`, and that runs the release. Reads the same few
-/// records in any fleet.
+/// Grants `target` the versions of a release. None unless the target is a member of `environment` and the environment runs the
+/// release. Reads the same few records in any fleet.
 ///
 /// # Errors
 /// Names all that were removed or forbidden since the rollout.
@@ -231,7 +231,7 @@ pub struct Usage {
     pub environment: EnvironmentName,
     pub release: ReleaseId,
     pub version: u32,
-    /// Whether a new release would get another version. Not of one that only retained targets run, which no rollout would change.
+    /// Whether a new release would get another version. False for a release that only retained targets run: no rollout would change them.
     pub is_outdated: bool,
 }
 

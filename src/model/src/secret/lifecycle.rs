@@ -31,7 +31,7 @@ pub(crate) fn check_new_source<T: Tables>(context: &Context<'_, T>, pipeline: &P
     }
 }
 
-/// Takes a name that any developer may use next out of all scopes, and puts its `successor` there.
+/// Takes a removed or renamed pipeline out of all scopes, since any developer may reuse its name, and puts its `successor` there.
 pub(crate) fn replace_pipeline<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
@@ -48,7 +48,7 @@ pub(crate) fn replace_pipeline<T: Tables>(
     Ok(())
 }
 
-/// Moves the entries of an environment to its new name. Those that a removed environment left there get the old one.
+/// Moves the entries of an environment to its new name. Entries that a removed environment left under the new name move to the old one.
 pub(crate) fn rename_environment<T: Tables>(
     context: &mut Context<'_, T>,
     from: &EnvironmentName,

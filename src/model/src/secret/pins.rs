@@ -62,7 +62,7 @@ pub(crate) fn pin<T: Tables>(
     announce_replacements(context, rollout, &release.id)
 }
 
-/// Says which revoked versions the targets do not get that `rollout` moves to `release`.
+/// Appends an event for each revoked version that `release` pins, in whose place the targets of `rollout` get the current one.
 pub(crate) fn announce_replacements<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &RolloutHead,

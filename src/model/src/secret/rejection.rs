@@ -62,7 +62,7 @@ impl SecretRejection {
         }
     }
 
-    /// The way out of it.
+    /// Says what to do about it.
     pub fn hint(&self) -> String {
         match self {
             Self::Withheld(_) => {

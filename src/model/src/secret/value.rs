@@ -27,7 +27,7 @@ impl fmt::Debug for SecretValue {
     }
 }
 
-/// The secrets that the phases of an attempt name, by name.
+/// Values by the names of their secrets: those of an attempt for its runner, or those of a release for an agent.
 pub type AttemptSecrets = BTreeMap<String, SecretValue>;
 
 /// Failure to open a secret. No message holds a value.

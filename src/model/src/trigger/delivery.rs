@@ -14,7 +14,7 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// Of a larger payload only the names are read: as a tree it could take thirty times its size.
+/// The largest payload that is parsed whole, which can take thirty times its size. Of a larger one only [`Names`] are read.
 const TREE_BYTES_MAX: usize = 1 << 20;
 /// A push of more refs counts as one of unknown refs.
 const REFS_MAX: usize = 100;

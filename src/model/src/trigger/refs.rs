@@ -15,7 +15,7 @@ pub const PULL_REQUEST_REFS: [&str; 3] = ["refs/pull/*/head", "refs/merge-reques
 
 /// The most branches that are followed besides the default one.
 const BRANCHES_MAX: usize = 10_000;
-/// Refs do not say which pull requests are open. So many of the newest are followed without a delivery.
+/// Refs do not say which pull requests are open. This many of the newest are followed without a delivery.
 const NEWEST_PULL_REQUESTS: usize = 200;
 /// Forks wait while a pipeline has so many open builds, so that strangers cannot fill its queue.
 const OPEN_BUILDS_FOR_FORKS: u32 = 20;

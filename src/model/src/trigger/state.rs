@@ -14,7 +14,7 @@ use crate::{
 /// Forges do not repeat a delivery that was lost.
 const POLL_DEFAULT: Millis = Millis::from_secs(600);
 
-/// The settings of a pipeline's trigger. With any of them it follows its repository, also where no forge has that.
+/// The settings of a pipeline's trigger. With any of them set, it follows its repository even if that is at no registered forge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerSettings {
     /// Time between two comparisons with the repository.
@@ -34,7 +34,7 @@ pub struct PullRequest {
     pub is_of_fork: bool,
 }
 
-/// A pipeline that follows its repository: by its own settings, or since a forge has that.
+/// A pipeline that follows its repository: by its own settings, or because the repository is at a registered forge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trigger {
     pub pipeline: PipelineName,

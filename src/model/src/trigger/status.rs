@@ -1,4 +1,4 @@
-//! Commit statuses that forges have still to get. The command that changes a build queues them, so that none is lost. Knows nothing of
+//! Commit statuses that are still to be sent to forges. The command that changes a build queues them, so that none is lost. Knows nothing of
 //! how they travel.
 
 use std::sync::Arc;

@@ -75,7 +75,8 @@ impl CacheLayers {
         self.take(index, attempt)?.ok_or_else(|| added.err().unwrap_or_else(|| io::ErrorKind::NotFound.into()))
     }
 
-    /// Moves the least recently used layers to `trash` until `bytes` more are within the limit, and leave as much free as all take.
+    /// Moves the least recently used layers to `trash` until `bytes` more fit. The limit is `bytes_max`, and half of the space that
+    /// would be free without any layer.
     fn evict_for(&self, bytes: u64, trash: &Path) -> io::Result<()> {
         let _choosing = self.choosing.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut unused, mut total) = (Vec::new(), 0);

@@ -34,7 +34,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Chunks that are under way at a time.
 const AT_ONCE: usize = 4;
 
-/// The servers, as one attempt has them for a limited time.
+/// One attempt's client for the caches on the servers. Its calls fail after `deadline`, and once it is `stopped`.
 pub(super) struct Remote {
     pub cluster: Arc<dyn Cluster>,
     pub attempt: AttemptKey,

@@ -26,7 +26,7 @@ use crate::{
 /// The most caches of a cluster, however small they are.
 const COUNT_MAX: u64 = 10_000;
 
-/// The most caches that one command forgets. If that is not enough, the new one is not recorded, and the next build goes on there.
+/// The most caches that one command forgets. If that is not enough, the new one is not recorded, and the next save forgets more.
 const EVICTED_AT_ONCE_MAX: usize = 200;
 
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &CacheAction) -> Result<Subject, RuleError> {
@@ -52,7 +52,7 @@ fn make_offer<T: Tables>(
     if lookup.caches.len() > CACHES_MAX {
         return Err(invalid("lookup", format!("a build has at most {CACHES_MAX} caches")));
     }
-    // It must not rely on what it verifies.
+    // A build that verifies an artifact gets no offer: it must reproduce that from the sources alone.
     if build.verification().is_some() {
         return Ok(Subject::Build(build.id));
     }

@@ -39,7 +39,7 @@ impl CacheCall {
 /// Identifies a cache within a pipeline and a branch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheKey {
-    /// Digest of the image and of the `[[cache]]` table. Only caches of one family stand in for each other.
+    /// Digest of the image, the names of the build's secrets and the `[[cache]]` table. Only caches of one family stand in for each other.
     pub family: Digest,
     /// Digest of the files that the table's `key` names.
     pub files: Digest,

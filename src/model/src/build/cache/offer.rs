@@ -27,6 +27,7 @@ pub struct Scopes {
     pub(super) default: Option<String>,
     /// Its own ref, if it may read that beside the default branch.
     pub(super) own: Option<String>,
+    /// The scope in which it saves caches, if it may save any.
     pub(super) written: Option<String>,
 }
 
