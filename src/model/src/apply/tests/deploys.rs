@@ -2,12 +2,12 @@
 
 use crate::{
     apply::testing::*,
-    build::Cause,
+    build::{Build, BuildState, Cause},
     command::*,
     event::{EventKind, Subject},
     fleet::observation::Progress,
     ids::{BuildId, ReleaseId},
-    pipeline::{Pipeline, Retention},
+    pipeline::{Pipeline, Retention, SkipReason},
     pipeline_file::PipelineFile,
     release::{Release, ReleaseUse, release_key},
     rollout::{Gate, Purpose, Verdict},
@@ -41,6 +41,23 @@ fn default_release_is_of_another_branch_only_once_that_is_merged() {
     assert_eq!(default(&world), Some(2), "its commit was taken back before it was built");
     world.retain(Retention { releases: 1, ..Retention::default() });
     assert_eq!(world.get::<ReleaseUse>(key("shop").then(2_u64)).needed, 1, "newer releases do not push its artifact out");
+}
+
+#[test]
+fn queued_build_passes_to_the_branch_that_waits_for_it_when_its_own_moves_on() {
+    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+    let merged = push(&mut world, "topic", 1);
+    assert_eq!(push(&mut world, "main", 1), merged);
+    let next = push(&mut world, "topic", 2);
+    let build: Build = world.get(key(merged.0));
+    assert_eq!((build.state, build.git_ref.as_str()), (BuildState::Queued, "refs/heads/main"));
+    world.built(merged, 1, &file);
+    assert_eq!(world.rollouts().len(), 1);
+
+    let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
+    world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
+    push(&mut world, "topic", 3);
+    assert_eq!(world.get::<Build>(key(next.0)).state, BuildState::Superseded, "a branch that skipped it does not wait");
 }
 
 #[test]
