@@ -8,7 +8,9 @@ use super::{
 use crate::{
     apply::context::{Context, Draft, invalid},
     build::assign::assign,
-    pipeline::{apply::consider, push::default_ref, scheduling_apply::serve_cron},
+    pipeline::{
+        ConsideredRef, ConsideredRefByCommit, apply::consider, considered_key, push::default_ref, scheduling_apply::serve_cron,
+    },
     repository::apply::is_harmless_ref,
 };
 use crate::{
@@ -203,7 +205,7 @@ fn failed_in_checkout(build: &Build) -> bool {
     matches!(end, Some(AttemptEnd::Failed(failure)) if failure.phase == Phase::Checkout)
 }
 
-/// Ends the queued builds of a ref, whose place the newer build `by` takes.
+/// Ends the queued builds of a ref, whose place the newer build `by` takes. One for which another branch waits passes to that.
 fn supersede<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
@@ -213,12 +215,42 @@ fn supersede<T: Tables>(
     let of_ref = Scan::prefix(queued_by_ref_prefix(pipeline, git_ref));
     for queued in context.tables.scan::<QueuedByRef>(&of_ref, SCAN_RECORDS_MAX)? {
         let mut build = context.build(queued.build)?;
-        if !build.cause.is_repetition() {
-            move_to(context, &mut build, BuildState::Superseded)?.data(DataKey::Build, by);
-            save(context, build)?;
+        if build.cause.is_repetition() {
+            continue;
         }
+        let default = default_ref(context.tables, &context.pipeline(pipeline)?)?;
+        if let Some(waiting) = waiting_branch(context, &build, default.as_ref())? {
+            build.is_of_default_branch = default.as_ref() == Some(&waiting);
+            build.git_ref = waiting;
+        } else {
+            move_to(context, &mut build, BuildState::Superseded)?.data(DataKey::Build, by);
+        }
+        save(context, build)?;
     }
     Ok(())
+}
+
+/// Another branch that is at the commit of `build` and has no build of its own, the `default` one first. Nothing would consider it again.
+fn waiting_branch<T: Tables>(
+    context: &Context<'_, T>,
+    build: &Build,
+    default: Option<&String>,
+) -> Result<Option<String>, RuleError> {
+    let commit_key = key(build.pipeline.as_str()).then(build.commit.as_str());
+    let newest: Option<BuildByCommit> = context.tables.get(&commit_key)?;
+    if build.is_of_fork() || newest.is_none_or(|newest| newest.build != build.id) {
+        return Ok(None);
+    }
+    let mut here: Vec<ConsideredRefByCommit> = context.tables.scan(&Scan::prefix(commit_key), SCAN_RECORDS_MAX)?;
+    here.retain(|here| here.git_ref != build.git_ref && !is_fork_ref(&here.git_ref));
+    here.sort_by_key(|here| Some(&here.git_ref) != default);
+    for ConsideredRefByCommit { git_ref, .. } in here {
+        let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &git_ref))?;
+        if considered.is_some_and(|considered| considered.skipped.is_none()) {
+            return Ok(Some(git_ref));
+        }
+    }
+    Ok(None)
 }
 
 fn progress<T: Tables>(
