@@ -61,6 +61,19 @@ fn queued_build_passes_to_the_branch_that_waits_for_it_when_its_own_moves_on() {
 }
 
 #[test]
+fn commit_that_was_taken_back_before_its_build_ended_is_not_deployed() {
+    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+    world.release(1, &file);
+    let withdrawn = push(&mut world, "main", 2);
+    push(&mut world, "main", 1);
+    world.built(withdrawn, 2, &file);
+    assert_eq!(world.rollouts().len(), 1);
+    assert!(world.story().iter().any(|line| line.contains("release.deploy-skipped")), "{:#?}", world.story());
+    push(&mut world, "main", 2);
+    assert_eq!(world.rollouts().len(), 2, "the branch has come back to it");
+}
+
+#[test]
 fn promotion_skips_a_bake_and_needs_force_with_a_reason_for_unhealthy_targets() {
     let (mut world, file) = World::with_fleet(6, FILE);
     world.deployed(1, &file);
