@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::transition::{move_to, save};
 use crate::{
     apply::context::Context,
-    build::{Build, BuildState, Cause},
+    build::{Build, BuildByCommit, BuildState, Cause},
     command::StoredArtifact,
     digest::Digest,
     event::{DataKey, EventKind, Subject},
@@ -85,11 +85,11 @@ pub(super) fn create_release<T: Tables>(
     let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
     let mut here: Vec<ConsideredRefByCommit> = context.tables.scan(&of_commit, SCAN_RECORDS_MAX)?;
     here.retain(|_| !build.reuse.is_bound_to_ref);
-    // A manual build of an older commit does not replace what the branch has now.
+    // Neither a manual build of an older commit nor one that was taken back replaces what the branch has now.
     let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
-    let is_manual = build.cause == Cause::Manual;
+    let is_left_behind = build.cause == Cause::Manual || is_taken_back(context, build, considered.as_ref())?;
     let moved_to = considered.map(|considered| considered.commit).filter(|commit| *commit != build.commit);
-    let head = moved_to.as_ref().filter(|_| is_manual);
+    let head = moved_to.as_ref().filter(|_| is_left_behind);
     let refs = here.iter().map(|here| here.git_ref.as_str()).chain(head.is_none().then_some(build.git_ref.as_str()));
     let branches: BTreeSet<String> = refs.filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect();
     if let Some(head) = &head {
@@ -105,6 +105,13 @@ pub(super) fn create_release<T: Tables>(
     let subject = save(context, build.clone())?;
     rollout_apply::create_automatic_rollouts(context, &release, &branches, &release.by)?;
     Ok(subject)
+}
+
+/// Whether the branch of a pushed `build` has moved to a commit with an earlier build, so that no later one will replace its release.
+fn is_taken_back<T: Tables>(context: &Context<'_, T>, build: &Build, head: Option<&ConsideredRef>) -> Result<bool, RuleError> {
+    let Some(head) = head.filter(|head| build.cause == Cause::Push && head.skipped.is_none()) else { return Ok(false) };
+    let known: Option<BuildByCommit> = context.tables.get(&key(build.pipeline.as_str()).then(head.commit.as_str()))?;
+    Ok(known.is_some_and(|known| known.build < build.id))
 }
 
 /// Records the artifact and returns its manifest. An artifact that is stored already keeps its first manifest, which targets may be
