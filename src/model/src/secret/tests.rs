@@ -4,7 +4,7 @@ use super::{access::*, apply::VERSIONS_MAX, *};
 use crate::{
     apply::testing::{FILE, World, artifact, commit, info, name},
     build::{AttemptEnd, BuildFailure, Cause, Phase},
-    command::{BuildAction, PipelineAction, RolloutAction},
+    command::{BuildAction, EnvironmentAction, PipelineAction, RolloutAction},
     event::{EventKind, Subject},
     ids::ReleaseId,
     pipeline::{PipelineEdit, Source},
@@ -87,6 +87,20 @@ fn rollout_is_refused_without_its_secret_and_takes_a_corrected_value() {
     world.ok(set(None, shop()));
     world.start(&release, Deploy).unwrap();
     assert_eq!(given(&world, &release), Some(3), "the environment's own value comes first");
+}
+
+#[test]
+fn rollout_that_waits_counts_as_a_use_of_the_version_that_it_pins() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, shop()));
+    let release = world.release(1, &file);
+    world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holidays".into() });
+    let environment = name("production");
+    world.ok(RolloutAction::Create { environment, release: release.clone(), purpose: Deploy, why: None, if_plan: None });
+    world.ok(set(None, shop()));
+    let outdated = Usage { environment: name("production"), release, version: 1, is_outdated: true };
+    assert_eq!(usages(&world.tables, &world.get(key("db"))).unwrap(), [outdated]);
+    assert_eq!(world.refused(SecretAction::Remove { name: name("db"), environment: None, force: false }), "in_use");
 }
 
 #[test]
