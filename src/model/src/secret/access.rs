@@ -225,7 +225,7 @@ pub fn replacements<T: ReadTables>(
     Ok(found)
 }
 
-/// A release that runs with a secret.
+/// A release that runs with a secret, or is about to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Usage {
     pub environment: EnvironmentName,
@@ -235,7 +235,7 @@ pub struct Usage {
     pub is_outdated: bool,
 }
 
-/// Lists the running releases that pin `secret`, of the pipelines in its scopes.
+/// Lists the releases that pin `secret` and run or wait for their rollout, of the pipelines in its scopes.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -245,9 +245,16 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
         for deployment in deployments_of(tables, pipeline)? {
             let environment = &deployment.environment;
             let current = choose(secret, Some(environment), |_| false).map(|(_, version)| version.number);
-            for release in assigned_releases(tables, &deployment)? {
+            let mut coming = BTreeSet::new();
+            for id in deployment.open_rollouts() {
+                coming.extend(tables.get::<RolloutHead>(&key(id.0))?.map(|head| head.release));
+            }
+            let mut releases = assigned_releases(tables, &deployment)?;
+            releases.extend(coming.iter().cloned());
+            for release in releases {
                 let Some(version) = ReleaseSecrets::load(tables, &release)?.pinned(environment, &secret.name) else { continue };
-                let counts = deployment.rollout.is_some() || deployment.stable.as_ref() == Some(&release);
+                let counts =
+                    deployment.rollout.is_some() || deployment.stable.as_ref() == Some(&release) || coming.contains(&release);
                 let is_outdated = counts && current != Some(version);
                 found.push(Usage { environment: environment.clone(), release, version, is_outdated });
             }
