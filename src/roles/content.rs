@@ -4,7 +4,9 @@ use std::{io::ErrorKind, path::Path, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow};
 use swell_artifacts::store::{ContentSettings, ContentStore, Embedded, EmbeddedOptions, Replicated, S3Settings, S3Store, Voters};
+use swell_model::digest::Digest;
 use swell_raft::Node;
+use swell_security::ServerIdentity;
 use swell_system::files::{self, Survives};
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +25,7 @@ pub async fn open(
     folder: &Path,
     settings: &ContentSettings,
     node: &Node,
+    identity: &ServerIdentity,
     stop: CancellationToken,
 ) -> Result<Arc<dyn ContentStore>> {
     let options =
@@ -38,7 +41,9 @@ pub async fn open(
         tokio::spawn(stop.run_until_cancelled_owned(store.clone().maintain()));
         return Ok(Arc::new(store));
     };
-    let store = S3Store::new(s3, disk, peers, voters).map_err(|error| misconfigured(error.into()))?;
+    // A restored cluster has the seal key of the original, and another generation.
+    let cluster = identity.seal_key.blind(Digest::of(format!("bucket of generation {}", identity.generation).as_bytes()));
+    let store = S3Store::new(s3, cluster, disk, peers, voters).map_err(|error| misconfigured(error.into()))?;
     files::replace(&noted, s3.location().as_bytes(), Survives::PowerCuts).map_err(files::failed("write", &noted))?;
     tokio::spawn(stop.run_until_cancelled_owned(store.clone().maintain()));
     Ok(Arc::new(store))

@@ -111,7 +111,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         .with_context(|| format!("failed to write the server's address to {}", data.display()))?;
     local_tokens::keep(&member, &data, Role::Admin, "admin", &stop).await?;
     tokio::spawn(local_tokens::warn_of_expiry(node.clone(), stop.clone()));
-    let content = super::content::open(&folder("content"), &options.content, &node, stop.clone()).await?;
+    let content = super::content::open(&folder("content"), &options.content, &node, &member.identity, stop.clone()).await?;
     let proposer: Arc<dyn Proposer> = Arc::new(node.clone());
     if let Some(vault) = vault.clone() {
         tokio::spawn(stop.clone().run_until_cancelled_owned(vault.keep_token()));

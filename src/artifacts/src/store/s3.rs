@@ -2,6 +2,8 @@
 //!
 //! S3 changes no two keys at once. So a user writes the lease and then looks for the object, and a deletion moves the object aside and then
 //! looks at the lease again: one of them sees the other and restores it. The sweep does so for a server that died in between.
+//!
+//! A cluster knows only its own content, so it deletes nothing while another one uses the prefix, such as one that was restored for a trial.
 
 use std::{collections::BTreeMap, convert::Infallible, ops::Range, sync::Arc, time::Duration};
 
@@ -27,6 +29,11 @@ const OBJECTS: &str = "objects";
 const LEASES: &str = "leases";
 const DELETED: &str = "deleted";
 const CORRUPT: &str = "corrupt";
+/// An empty key for each cluster that uses the prefix, written with each sweep.
+const CLUSTERS: &str = "clusters";
+
+/// Time after its last sweep for which another cluster counts as using the prefix.
+const SHARED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// Interval of moving what was left on the disk.
 const MOVE_EVERY: Duration = Duration::from_secs(30);
@@ -38,16 +45,24 @@ pub struct S3Store {
     servers: Arc<Servers>,
     bucket: Arc<Bucket>,
     turns: Arc<Turns>,
+    cluster: Digest,
 }
 
 impl S3Store {
-    /// Sends no request, so a server starts while the bucket is away. [`Self::maintain`] must run beside it.
+    /// Sends no request, so a server starts while the bucket is away. [`Self::maintain`] must run beside it. `cluster` is the same for
+    /// all servers of one generation of a cluster, and for no others.
     ///
     /// # Errors
     /// When the settings or the file of credentials are wrong.
-    pub fn new(settings: &S3Settings, disk: Embedded, peers: Peers, voters: Voters) -> Result<Self, S3SettingsError> {
+    pub fn new(
+        settings: &S3Settings,
+        cluster: Digest,
+        disk: Embedded,
+        peers: Peers,
+        voters: Voters,
+    ) -> Result<Self, S3SettingsError> {
         let bucket = Arc::new(Bucket::new(settings)?);
-        Ok(Self { servers: Servers::new(disk, peers, voters, settings.location()), bucket, turns: Arc::default() })
+        Ok(Self { servers: Servers::new(disk, peers, voters, settings.location()), bucket, turns: Arc::default(), cluster })
     }
 
     /// Watches the other servers, moves what is on the disk, and sweeps, until it is dropped.
@@ -123,8 +138,10 @@ impl S3Store {
         }
     }
 
-    /// Removes deleted objects whose time is over, and restores those that were leased while they were deleted.
+    /// Says that this cluster uses the prefix, removes deleted objects whose time is over, and restores those that were leased while they
+    /// were deleted.
     pub(super) async fn sweep(&self) -> Result<()> {
+        self.bucket.touch(CLUSTERS, self.cluster).await?;
         let (now, options, mut after) = (self.bucket.now().await?, self.servers.disk.options, None);
         loop {
             let page = self.bucket.list(DELETED, after, PAGE).await?;
@@ -145,6 +162,17 @@ impl S3Store {
                 }
             }
         }
+    }
+
+    /// Fails while another cluster uses the prefix. `now` is the bucket's time.
+    async fn check_unshared(&self, now: Duration) -> Result<()> {
+        let clusters = self.bucket.list(CLUSTERS, None, PAGE).await?;
+        if clusters.iter().any(|(cluster, head)| *cluster != self.cluster && head.written_at + SHARED_FOR > now) {
+            let cause =
+                "another cluster, or this one before a restore, has used the prefix within a day; give each a prefix of its own";
+            return Err(StoreError::unavailable("delete from the bucket", cause));
+        }
+        Ok(())
     }
 
     async fn leased_at(&self, digest: Digest) -> Result<Duration> {
@@ -247,6 +275,7 @@ impl ContentStore for S3Store {
                 options.check_unused(digest, now.saturating_sub(leased_at.max(object.written_at)), unused_for)
             };
             check(self.leased_at(digest).await?)?;
+            self.check_unshared(now).await?;
             self.set_aside(Stored { digest, size: object.size }, DELETED).await?;
             if let Err(error) = self.leased_at(digest).await.and_then(check) {
                 self.restore(digest).await?;

@@ -89,7 +89,11 @@ impl World {
     }
 
     async fn start(&self, id: u64, options: EmbeddedOptions) -> S3Store {
-        S3Store::new(&self.settings, self.disk(id, options).await, self.network.start(id), self.voters()).unwrap()
+        self.start_in(Digest::of(b"production"), id, options).await
+    }
+
+    async fn start_in(&self, cluster: Digest, id: u64, options: EmbeddedOptions) -> S3Store {
+        S3Store::new(&self.settings, cluster, self.disk(id, options).await, self.network.start(id), self.voters()).unwrap()
     }
 
     fn inject(&self, faults: impl FnMut(&str) -> Option<Fault> + Send + 'static) {
@@ -175,6 +179,21 @@ async fn lease_during_a_deletion_wins_also_when_the_deleter_is_cut_off() {
     store.put(stream_of("artifact"), None).await.unwrap();
     fs::write(world.file("objects", digest), "rot").unwrap();
     assert!(is_lost(&store, digest).await.unwrap() && world.file("corrupt", digest).exists());
+}
+
+#[tokio::test]
+async fn cluster_deletes_nothing_until_another_one_has_left_its_prefix_for_a_day() {
+    let world = World::new(2).await;
+    let (production, trial) = (world.start(1, options()).await, world.start_in(Digest::of(b"trial"), 2, options()).await);
+    let digest = production.put(stream_of("artifact"), None).await.unwrap().digest;
+    production.sweep().await.unwrap();
+    trial.sweep().await.unwrap();
+    for store in [&production, &trial] {
+        let refusal = store.delete(digest).await.unwrap_err().to_string();
+        assert!(refusal.contains("another cluster") && world.file("objects", digest).exists(), "{refusal}");
+    }
+    age(&world.file("clusters", Digest::of(b"trial")), 25 * HOUR);
+    assert!(production.delete(digest).await.unwrap());
 }
 
 #[tokio::test]
