@@ -42,6 +42,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 type Built = watch::Sender<BTreeMap<String, Instant>>;
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
+    report.versions(&[("swell-loadgen", env!("CARGO_PKG_VERSION").to_owned())]);
     let cluster = Cluster::start(setup, &[]).await?;
     let count = if setup.quick { BUILDS_QUICK } else { BUILDS };
     for number in 0..PIPELINES.min(count + 1) {
