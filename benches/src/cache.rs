@@ -2,6 +2,8 @@
 //!
 //! `SWELL_BENCH_HISTORY` names a git repository, and `SWELL_BENCH_LOCK_FILE` its lock file unless that is `Cargo.lock`. Its newest commits
 //! are pushed one by one with a pipeline file added. None of their code runs: the cache holds a copy of the lock file.
+//!
+//! Needs 40 GiB of free disk.
 
 use std::{
     env, fs,
@@ -37,13 +39,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let git = installed("git", "git")?;
     report.versions(&[("git", version(&git, &["--version"]).await?)]);
-    let folder = folder()?;
+    let history = env::var_os("SWELL_BENCH_HISTORY").map(fs::canonicalize).transpose();
+    let (history, folder) = (history.context("failed to find the folder of SWELL_BENCH_HISTORY")?, folder()?);
     let server = Server::start_with(setup, &["--runner", "--runner-config", "/dev/null", "--cache-size", "40GiB"]).await?;
     let project = |name| Project::create(&server, &git, folder.path(), name);
     restore(setup, &report, project("large").await?, project("small").await?).await?;
-    match env::var("SWELL_BENCH_HISTORY") {
-        Ok(history) => replay(setup, &report, project("history").await?, &fs::canonicalize(history)?).await?,
-        Err(_) => eprintln!("the hit rate is NOT measured: set SWELL_BENCH_HISTORY to a git repository with a lock file"),
+    match history {
+        Some(history) => replay(setup, &report, project("history").await?, &history).await?,
+        None => eprintln!("the hit rate is NOT measured: set SWELL_BENCH_HISTORY to a git repository with a lock file"),
     }
     server.stop().await
 }
@@ -60,11 +63,13 @@ async fn restore(setup: &Setup, report: &Report, mut large: Project<'_>, mut sma
     let (mut restores, mut builds, mut unchanged) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..setup.rounds(ROUNDS) {
         let script = format!("test -s deps/aaaaa # {round}");
-        let (ours, peer) = (large.build("lock", &script).await?, small.build("lock", &script).await?);
+        // Each follows a build that leaves nothing to clear away, so that neither pays for the other.
+        let (ours, again) = (large.build("lock", &script).await?, large.build("lock", &script).await?);
+        let peer = small.build("lock", &script).await?;
+        small.build("lock", &script).await?;
         let checkout = |build: &Value| span(&build["attempts"][0]["phases"][0], "started_at");
         restores.push(Paired { ours: checkout(&ours)?, peer: checkout(&peer)? });
         builds.push(Paired { ours: span(&ours, "created_at")?, peer: span(&peer, "created_at")? });
-        let again = large.build("lock", &script).await?;
         ensure!(again["unchanged_since"] == ours["id"], "the same tree was built again: {again}");
         unchanged.push(span(&again, "created_at")?);
     }
@@ -91,15 +96,16 @@ async fn replay(setup: &Setup, report: &Report, mut project: Project<'_>, histor
     }
     let count = |name: &str| results.iter().filter(|result| *result == name).count();
     let note = format!(
-        "{commits} commits, keyed by {lock}: {} hits, {} fallbacks, {} misses",
+        "{commits} commits of {}, keyed by {lock}: {} hits, {} fallbacks, {} misses; each new lock file is a fallback",
+        history.file_name().unwrap_or_default().to_string_lossy(),
         count("hit"),
         count("fallback"),
         count("miss")
     );
     let share = |builds: usize| [100.0 * builds as f64 / results.len() as f64];
-    report.alone("builds of a real history without a cache", &share(count("miss")), "%", Some(Goal::Max(20.0)), &note)?;
-    let note = "each new lock file is one, so the history decides this";
-    report.alone("the same without an exact hit", &share(results.len() - count("hit")), "%", Some(Goal::Max(20.0)), note)
+    report.alone("hit rate over a real history", &share(count("hit")), "%", Some(Goal::Min(80.0)), &note)?;
+    let note = "on one branch all but the first build, whatever the history";
+    report.alone("the same with fallbacks", &share(count("hit") + count("fallback")), "%", None, note)
 }
 
 /// Milliseconds from the time `start` of a record to its end.
