@@ -149,6 +149,17 @@ async fn output_of_a_failing_fleet_leaves_pushes_their_places() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn caches_and_layers_take_no_place_of_a_push() {
+    let limits = Limits { transfers: 0, ..Limits::default() };
+    let server = Server::with(Options { limits, ..Options::default() }).await;
+    let digest = Digest::default();
+    for path in ["caches/get".to_owned(), format!("layers/{digest}/{digest}/0")] {
+        let (status, body) = answer(server.request(Method::POST, &format!("/v1/attempts/b1/1/{path}"), Role::Runner)).await;
+        assert_problem(status, &body, "stale_attempt");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn idle_connection_gives_way_to_a_new_one() {
     let limits = Limits { waiting: 1, agents: 0, ..Limits::default() };
     let server = Server::with(Options { limits, ..Options::default() }).await;
