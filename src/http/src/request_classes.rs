@@ -37,6 +37,8 @@ pub enum RequestClass {
     Content,
     /// Pushes, uploads and fetches of git, which take as long as they are large.
     Transfer,
+    /// Caches and layers of images, which every build may move at once, and for minutes.
+    BuildInputs,
     /// Joins and renewals, which a whole fleet may ask for at once after an outage.
     Certificates,
     /// Deliveries of forges, whose senders are known only once the body is read.
@@ -62,7 +64,7 @@ impl RequestClass {
             | RequestClass::Runners
             | RequestClass::Content
             | RequestClass::Output => 5,
-            RequestClass::Watch | RequestClass::Transfer => 10,
+            RequestClass::Watch | RequestClass::Transfer | RequestClass::BuildInputs => 10,
         }
     }
 
@@ -77,6 +79,7 @@ impl RequestClass {
             RequestClass::Runners => "sessions of runners",
             RequestClass::Content => "downloads",
             RequestClass::Transfer => "uploads",
+            RequestClass::BuildInputs => "transfers of caches and layers",
             RequestClass::Certificates => "joins and renewals",
             RequestClass::Hook => "deliveries of forges",
             RequestClass::Output => "uploads of output",
@@ -136,6 +139,9 @@ pub struct Machine {
 
 /// Deliveries of forges under way. Their descriptors are among those that a server keeps for other files.
 const HOOKS: usize = 128;
+
+/// Transfers of caches and layers under way. Their descriptors are among those too.
+const BUILD_INPUTS: usize = 64;
 
 /// Half of a fleet of 50,000: what a server has when one of three is lost, and some more.
 const AGENTS_WANTED: usize = 25_600;
@@ -204,6 +210,7 @@ impl Limits {
             RequestClass::Runners => self.runners,
             RequestClass::Content => self.contents,
             RequestClass::Transfer => self.transfers,
+            RequestClass::BuildInputs => BUILD_INPUTS,
             RequestClass::Certificates => self.certificates,
             RequestClass::Hook => HOOKS,
             RequestClass::Output => self.outputs,
@@ -229,8 +236,11 @@ pub struct RequestSlots([Arc<Semaphore>; RequestClass::COUNT]);
 impl RequestSlots {
     /// All places are free.
     pub fn new(limits: &Limits) -> Self {
-        use RequestClass::{Agents, Certificates, Change, Content, Gateways, Hook, Output, Read, Runners, Transfer, Watch};
-        let classes = [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, Certificates, Hook, Output];
+        use RequestClass::{
+            Agents, BuildInputs, Certificates, Change, Content, Gateways, Hook, Output, Read, Runners, Transfer, Watch,
+        };
+        let classes =
+            [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, BuildInputs, Certificates, Hook, Output];
         Self(classes.map(|class| Arc::new(Semaphore::new(limits.of(class)))))
     }
 
