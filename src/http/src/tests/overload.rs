@@ -160,6 +160,14 @@ async fn caches_and_layers_take_no_place_of_a_push() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn secrets_of_a_rollback_wait_for_no_download() {
+    let limits = Limits { contents: 0, ..Limits::default() };
+    let server = Server::with(Options { limits, ..Options::default() }).await;
+    let (status, body) = answer(server.request(Method::GET, "/v1/agents/secrets/production/shop@1", Role::Agent)).await;
+    assert_problem(status, &body, "forbidden");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn idle_connection_gives_way_to_a_new_one() {
     let limits = Limits { waiting: 1, agents: 0, ..Limits::default() };
     let server = Server::with(Options { limits, ..Options::default() }).await;
