@@ -213,7 +213,7 @@ pub fn undocumented() -> Vec<Undocumented> {
             methods: GET,
             path: "/v1/agents/secrets/{environment}/{release}",
             needs: Needs::OneOf(&[Role::Agent]),
-            class: RequestClass::Content,
+            class: RequestClass::Secrets,
             routes: routing::get(secret_deliveries::to_agent),
         },
         Undocumented {

@@ -39,6 +39,8 @@ pub enum RequestClass {
     Transfer,
     /// Caches and layers of images, which every build may move at once, and for minutes.
     BuildInputs,
+    /// Secrets of services. A rollback needs them also where its artifact is on the target.
+    Secrets,
     /// Joins and renewals, which a whole fleet may ask for at once after an outage.
     Certificates,
     /// Deliveries of forges, whose senders are known only once the body is read.
@@ -58,7 +60,11 @@ impl RequestClass {
     /// When a client that finds the class full should come back, in seconds. Clients add jitter.
     fn retry_after_s(self) -> u16 {
         match self {
-            RequestClass::Change | RequestClass::Read | RequestClass::Certificates | RequestClass::Hook => 1,
+            RequestClass::Change
+            | RequestClass::Read
+            | RequestClass::Secrets
+            | RequestClass::Certificates
+            | RequestClass::Hook => 1,
             RequestClass::Agents
             | RequestClass::Gateways
             | RequestClass::Runners
@@ -80,6 +86,7 @@ impl RequestClass {
             RequestClass::Content => "downloads",
             RequestClass::Transfer => "uploads",
             RequestClass::BuildInputs => "transfers of caches and layers",
+            RequestClass::Secrets => "requests for secrets",
             RequestClass::Certificates => "joins and renewals",
             RequestClass::Hook => "deliveries of forges",
             RequestClass::Output => "uploads of output",
@@ -140,8 +147,9 @@ pub struct Machine {
 /// Deliveries of forges under way. Their descriptors are among those that a server keeps for other files.
 const HOOKS: usize = 128;
 
-/// Transfers of caches and layers under way. Their descriptors are among those too.
+/// Transfers of caches and layers under way, and requests of agents for secrets. Their descriptors are among those too.
 const BUILD_INPUTS: usize = 64;
+const SECRETS: usize = 64;
 
 /// Half of a fleet of 50,000: what a server has when one of three is lost, and some more.
 const AGENTS_WANTED: usize = 25_600;
@@ -211,6 +219,7 @@ impl Limits {
             RequestClass::Content => self.contents,
             RequestClass::Transfer => self.transfers,
             RequestClass::BuildInputs => BUILD_INPUTS,
+            RequestClass::Secrets => SECRETS,
             RequestClass::Certificates => self.certificates,
             RequestClass::Hook => HOOKS,
             RequestClass::Output => self.outputs,
@@ -237,10 +246,10 @@ impl RequestSlots {
     /// All places are free.
     pub fn new(limits: &Limits) -> Self {
         use RequestClass::{
-            Agents, BuildInputs, Certificates, Change, Content, Gateways, Hook, Output, Read, Runners, Transfer, Watch,
+            Agents, BuildInputs, Certificates, Change, Content, Gateways, Hook, Output, Read, Runners, Secrets, Transfer, Watch,
         };
         let classes =
-            [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, BuildInputs, Certificates, Hook, Output];
+            [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, BuildInputs, Secrets, Certificates, Hook, Output];
         Self(classes.map(|class| Arc::new(Semaphore::new(limits.of(class)))))
     }
 
