@@ -29,8 +29,9 @@ use swell_sandbox::shim::ImageSpec;
 const READY_WITHIN: Duration = Duration::from_secs(60 * 60);
 /// The longest silence of a server.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// Tries in a row that bring nothing, and the pause between them: longer in all than a server takes to restart.
-const TRIES_MAX: u32 = 60;
+/// Tries in a row that bring nothing, and the pause between them: longer in all than hundreds of runners take to fetch a new image
+/// from a server, which serves only some at a time.
+const TRIES_MAX: u32 = 600;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl Run {
