@@ -1,7 +1,7 @@
 //! Assigns queued builds to runners: by class, then fairly between pipelines, then by age. Says why the others wait.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -114,22 +114,31 @@ pub struct Schedule {
 
 impl SchedulerInput {
     /// Decides which builds are assigned now, and what the others wait for. Takes O(n log n + r m) time for r runners and n queued builds,
-    /// of which m do not wait for their pipeline's concurrency.
+    /// of which m are assigned, reserve, avoid a runner, suit none, or are the first to wait with their labels and size.
     pub fn schedule(&self) -> Schedule {
         let (mut free, mut schedule, mut ahead) = (self.runners.clone(), Schedule::default(), 0);
         let mut queues: BTreeMap<Turn, PipelineQueue<'_>> =
             self.queues().into_values().filter_map(|waiting| Some((waiting.turn()?, waiting))).collect();
+        // Labels and sizes for which no runner has room. Resources only get fewer, so none will have for a later build.
+        let mut without_room = BTreeSet::new();
         while let Some((_, mut waiting)) = queues.pop_first() {
             let Some((priority, queued)) = waiting.builds.pop_front() else { continue };
             let (pipeline, running) = (waiting.pipeline, waiting.running);
             // Else smaller builds would take whatever becomes free, forever.
             let reserves = !waiting.has_reserved && (priority == Priority::Hotfix || self.is_overdue(queued));
-            // Most of a long queue may wait for its pipeline: no runner is looked for then.
-            let placed = if running < pipeline.concurrency {
-                place(&mut free, pipeline, queued, reserves, ahead)
-            } else {
+            let asked = (&pipeline.scheduling.runner_labels, queued.resources.cpu_millis, queued.resources.memory);
+            let is_plain = !reserves && queued.avoided.is_none();
+            // Most of a long queue waits for its pipeline or for room: no runner is looked for then.
+            let placed = if running >= pipeline.concurrency {
                 Err(BuildWait::Concurrency { running })
+            } else if is_plain && without_room.contains(&asked) {
+                Err(BuildWait::Busy { ahead })
+            } else {
+                place(&mut free, pipeline, queued, reserves, ahead)
             };
+            if is_plain && matches!(placed, Err(BuildWait::Busy { .. })) {
+                without_room.insert(asked);
+            }
             match placed {
                 Ok(runner) => {
                     waiting.running += 1;
