@@ -103,3 +103,22 @@ async fn event_that_was_changed_on_the_disk_breaks_the_chain() {
     let (_, chain) = server.get("/v1/audit/chain").await;
     assert_eq!((&chain["head"], &chain["broken_at"]), (&Value::Null, &json!(events[2].seq.to_string())));
 }
+
+/// A name is free again once its token is revoked, and a target keeps its environments until an agent of its name says other labels.
+#[tokio::test(flavor = "multi_thread")]
+async fn agent_with_the_name_of_a_target_and_other_labels_gets_neither_its_secrets_nor_its_artifacts() {
+    let server = rollouts::fleet_with(Options::default(), 2).await;
+    let release = rollouts::release(&server, 1).await;
+    let rollout = server.done("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" })).await;
+    rollouts::carry_out(&server, rollout["id"].as_str().unwrap()).await;
+    let (_, shown) = server.get(&format!("/v1/releases/{release}")).await;
+    let artifact = shown["artifact"].as_str().unwrap();
+    for (tier, expected) in [("production", StatusCode::OK), ("staging", StatusCode::FORBIDDEN)] {
+        let wanted = json!({ "name": "web-1", "role": "agent", "labels": { "tier": tier } });
+        let created = server.done("/v1/tokens", wanted).await;
+        for path in [format!("/v1/agents/secrets/production/{release}"), format!("/v1/artifacts/{artifact}/content")] {
+            let response = get(&server, &path, created["token"].as_str().unwrap()).send().await.unwrap();
+            assert_eq!(response.status(), expected, "{tier} {path}");
+        }
+    }
+}
