@@ -12,6 +12,7 @@ use utoipa::IntoParams;
 
 use crate::{
     app::{Answer, App, existing},
+    authentication::token_of,
     caller::Caller,
     input::{At, Params},
     page::{self, Page},
@@ -147,9 +148,10 @@ pub async fn manifest(
 
 /// The artifact with this digest, if the caller may download it. Other objects of the content store have endpoints and roles of their own.
 async fn known(app: &App, Caller(caller): Caller, digest: Digest) -> Result<Artifact, Problem> {
+    let grant = token_of(app, &caller)?.grant;
     app.read(move |view| {
         let artifact = existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))?;
-        if may_download(view, &caller, &artifact)? {
+        if may_download(view, &grant, &artifact)? {
             return Ok(artifact);
         }
         let detail = format!("the artifact is not deployed to an environment of target {}", caller.name);

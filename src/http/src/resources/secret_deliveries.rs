@@ -6,12 +6,11 @@ use futures::future::try_join_all;
 use hyper::StatusCode;
 
 use super::attempts::{runner_of, stale};
-use crate::{app::App, caller::Caller, input::At, problem::Problem};
+use crate::{app::App, authentication::token_of, caller::Caller, input::At, problem::Problem};
 use swell_model::{
     build::assignment::{AttemptKey, assigned_build},
     event::Subject,
     ids::{EnvironmentName, ReleaseId, SecretName},
-    principal::Role,
     secret::{
         AttemptSecrets, SecretValue,
         access::{self, Granted},
@@ -48,11 +47,11 @@ pub async fn to_agent(
     Caller(by): Caller,
     At((environment, release)): At<(EnvironmentName, ReleaseId)>,
 ) -> Result<Vec<u8>, Problem> {
+    let grant = token_of(&app, &by)?.grant;
     // The latest state, since the agent keeps what it gets, and a version may just have been revoked.
     let granted = app
         .read_latest(move |view| {
-            let granted = if by.role == Role::Agent { access::for_target(view, &by.name, &environment, &release)? } else { None };
-            let Some(granted) = granted else {
+            let Some(granted) = access::for_target(view, &grant, &environment, &release)? else {
                 let detail = format!("{by} is not a target that runs {release} in {environment}");
                 return Err(Problem::new(
                     StatusCode::FORBIDDEN,

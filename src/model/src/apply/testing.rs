@@ -37,6 +37,7 @@ use crate::{
     },
     server::{FeatureLevels, ServerInfo},
     tables::{Key, MemoryTables, ReadTables, Record, Scan, Tables, TablesError, key},
+    token::{Grant, TargetGrant},
     units::{ByteSize, Millis, Timestamp},
 };
 
@@ -507,6 +508,12 @@ pub fn info(number: u32) -> TargetInfo {
         ports: PortRange { first: 20_000, last: 20_099 },
         agent_version: "0".into(),
     }
+}
+
+/// The grant of an agent without labels.
+pub fn agent_grant(name: &str) -> Grant {
+    let TargetInfo { region, zone, labels, address, .. } = info(1);
+    Grant { target: Some(TargetGrant { region, zone, labels, addresses: [address].into() }), ..Grant::new(Role::Agent, name) }
 }
 
 /// A server with a name and addresses of its own.

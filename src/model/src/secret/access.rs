@@ -10,7 +10,7 @@ use super::{
 use crate::{
     build::{Build, Cause, is_fork_ref},
     event::Subject,
-    fleet::{TargetByName, is_member},
+    fleet::is_member,
     ids::{EnvironmentName, ReleaseId, SecretName},
     pipeline::ConsideredRefByCommit,
     pipeline_file::SecretUse,
@@ -19,6 +19,7 @@ use crate::{
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, deployed::deployments_of, deployment_key},
     tables::{ReadTables, Scan, TablesError, key},
+    token::{Grant, target_of},
 };
 
 /// The most refs at one commit that count for it.
@@ -179,18 +180,18 @@ pub(super) fn assigned_releases<T: ReadTables>(tables: &T, deployment: &Deployme
     Ok(releases)
 }
 
-/// Grants `target` the versions of a release. None unless the target is a member of `environment` and the environment runs the
+/// Grants an `agent` the versions of a release. None unless its target is a member of `environment` and the environment runs the
 /// release. Reads the same few records in any fleet.
 ///
 /// # Errors
 /// Names all that were removed or forbidden since the rollout.
 pub fn for_target<T: ReadTables>(
     tables: &T,
-    target: &str,
+    agent: &Grant,
     environment: &EnvironmentName,
     id: &ReleaseId,
 ) -> Result<Option<Vec<Granted>>, RuleError> {
-    let Some(TargetByName { index, .. }) = tables.get(&key(target))? else { return Ok(None) };
+    let Some(index) = target_of(tables, agent)? else { return Ok(None) };
     let Some(deployment) = tables.get::<Deployment>(&deployment_key(environment, &id.pipeline))? else { return Ok(None) };
     if !is_member(tables, environment, index)? || !assigned_releases(tables, &deployment)?.contains(id) {
         return Ok(None);

@@ -2,7 +2,7 @@
 
 use super::{access::*, apply::VERSIONS_MAX, *};
 use crate::{
-    apply::testing::{FILE, World, artifact, commit, info, name},
+    apply::testing::{FILE, World, agent_grant, artifact, commit, name},
     build::{AttemptEnd, BuildFailure, Cause, Phase},
     command::{BuildAction, EnvironmentAction, PipelineAction, RolloutAction},
     event::{EventKind, Subject},
@@ -36,7 +36,7 @@ fn reconfigure(release: &ReleaseId, file: PipelineFile) -> RolloutAction {
 }
 
 fn given(world: &World, release: &ReleaseId) -> Option<u32> {
-    let granted = for_target(&world.tables, info(1).name.as_str(), &name("production"), release).unwrap();
+    let granted = for_target(&world.tables, &agent_grant("web-1"), &name("production"), release).unwrap();
     granted.map(|granted| granted[0].version.number)
 }
 
@@ -58,7 +58,7 @@ fn release_keeps_its_version_until_that_is_revoked() {
     world.begin(rotation);
     world.complete(rotation);
     assert_eq!((given(&world, &first), given(&world, &second)), (None, Some(2)));
-    assert_eq!(for_target(&world.tables, "stranger", &name("production"), &second).unwrap(), None);
+    assert_eq!(for_target(&world.tables, &agent_grant("stranger"), &name("production"), &second).unwrap(), None);
 
     let mut unrevoked = world.clone();
     unrevoked.start(&first, Rollback).unwrap();

@@ -1,22 +1,32 @@
 //! Decides who may download an artifact: an agent only those of pipelines that are deployed to its environments.
 
+use super::grant::Grant;
 use crate::{
-    fleet::{Environment, TargetByName, is_member},
-    principal::{Principal, Role},
+    fleet::{Environment, Target, TargetByName, is_member},
+    principal::Role,
     release::{Artifact, Release, release_key},
     rollout::{Deployment, DeploymentByPipeline, RolloutHead},
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
-/// Whether `principal`, whose role may download artifacts, may download this one.
+/// The number of the target for which the holder of `grant` may fetch. The name is not enough: any joiner can take that of a target whose
+/// token was revoked, and without a session it never says the labels that would take the target out of its environments.
+pub(crate) fn target_of<T: ReadTables>(tables: &T, grant: &Grant) -> Result<Option<u32>, TablesError> {
+    let Some(granted) = &grant.target else { return Ok(None) };
+    let Some(TargetByName { index, .. }) = tables.get(&key(grant.name.as_str()))? else { return Ok(None) };
+    let target: Option<Target> = tables.get(&key(index))?;
+    Ok(target.is_some_and(|target| target.info.labels == granted.labels).then_some(index))
+}
+
+/// Whether the holder of `grant`, whose role may download artifacts, may download this one.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn may_download<T: ReadTables>(tables: &T, principal: &Principal, artifact: &Artifact) -> Result<bool, TablesError> {
-    if principal.role != Role::Agent {
+pub fn may_download<T: ReadTables>(tables: &T, grant: &Grant, artifact: &Artifact) -> Result<bool, TablesError> {
+    if grant.role != Role::Agent {
         return Ok(true);
     }
-    let Some(TargetByName { index, .. }) = tables.get(&key(principal.name.as_str()))? else { return Ok(false) };
+    let Some(index) = target_of(tables, grant)? else { return Ok(false) };
     for deployed in tables.scan::<DeploymentByPipeline>(&Scan::prefix(key(artifact.pipeline.as_str())), SCAN_RECORDS_MAX)? {
         if is_member(tables, &deployed.environment, index)? {
             return Ok(true);

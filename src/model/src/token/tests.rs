@@ -6,14 +6,14 @@ use super::{
     *,
 };
 use crate::{
-    apply::testing::{FILE, World, artifact, info, name},
+    apply::testing::{FILE, World, agent_grant, artifact, info, name},
     cluster::Cluster,
     command::{Command, FleetAction},
     digest::Digest,
     event::follow_chain,
     fleet::{Environment, TargetInfo},
     ids::TokenId,
-    principal::{Origin, Principal, Role},
+    principal::{Origin, Role},
     release::Artifact,
     rollout::Purpose,
     routing::messages::ServedServices,
@@ -181,7 +181,7 @@ fn agent_downloads_only_artifacts_of_pipelines_in_its_environments() {
     let (release, _) = (world.release(1, &file), world.release(2, &file));
     let may = |world: &World, agent: &str, number: u8, built_by: &str| {
         let artifact = Artifact { pipeline: name(built_by), ..world.get(key(artifact(number).digest.hex().as_str())) };
-        may_download(&world.tables, &Principal::new(Role::Agent, agent), &artifact).unwrap()
+        may_download(&world.tables, &agent_grant(agent), &artifact).unwrap()
     };
     assert!(!may(&world, "web-1", 1, "shop"), "nothing is deployed");
     let rollout = world.start(&release, Purpose::Deploy).unwrap();
