@@ -209,4 +209,12 @@ mod tests {
         let masked = secrets().mask("denied: correct-horse-battery, then correct-horse-b".to_owned());
         assert!(masked.starts_with("denied: ") && !masked.contains("horse") && !masked.contains("ttery"), "{masked}");
     }
+
+    #[test]
+    fn answer_to_a_probe_is_masked_also_where_it_was_cut_within_a_character() {
+        let (mut secrets, value) = (secrets(), "correct-horse-battery-€".as_bytes());
+        secrets.deliveries[0].values.insert("db".to_owned(), SecretValue(value.to_vec()));
+        let masked = secrets.mask(format!("denied: {}", String::from_utf8_lossy(&value[..value.len() - 1])));
+        assert!(masked.starts_with("denied: ") && !masked.contains("horse"), "{masked}");
+    }
 }
