@@ -130,10 +130,11 @@ impl Secrets {
             return answer;
         }
         let values = || self.deliveries.iter().flat_map(|delivery| delivery.values.values()).map(|value| value.0.as_slice());
-        // The answer may have been cut within a value.
+        // The answer may have been cut within a value, and there within a character.
+        let answer = answer.trim_end_matches(char::REPLACEMENT_CHARACTER);
         let is_beginning = |place: &usize| values().any(|value| value.starts_with(&answer.as_bytes()[*place..]));
         let cut = answer.char_indices().map(|(place, _)| place).find(is_beginning).map(|place| &answer.as_bytes()[place..]);
-        Scrubber::new(values().chain(cut)).scrub_text(&answer)
+        Scrubber::new(values().chain(cut)).scrub_text(answer)
     }
 }
 
