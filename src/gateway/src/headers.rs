@@ -244,6 +244,15 @@ mod tests {
     }
 
     #[test]
+    fn field_that_becomes_the_proxy_variable_of_a_service_is_never_passed_on() {
+        for trust in [false, true] {
+            let mut headers = request(&[("proxy", "http://192.0.2.1:3128")]).headers().clone();
+            prepare_request(&mut headers, Version::HTTP_11, "[::1]:5".parse().unwrap(), None, trust);
+            assert!(!headers.contains_key("proxy"));
+        }
+    }
+
+    #[test]
     fn host_that_is_invalid_or_ambiguous_is_refused() {
         assert!(host_of(&request(&[("host", "a"), ("host", "b")])).is_err());
         assert!(host_of(&request(&[])).is_err());
