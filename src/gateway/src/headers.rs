@@ -116,6 +116,8 @@ pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: SocketAd
     strip_hop_by_hop(headers);
     // The gateway answers `100-continue` itself, when it begins to read the body.
     headers.remove(header::EXPECT);
+    // No standard has it, and CGI makes it `HTTP_PROXY`, through which a service would send its own requests (httpoxy).
+    headers.remove("proxy");
     if version == Version::HTTP_2 {
         join_cookies(headers);
     }
