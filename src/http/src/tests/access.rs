@@ -86,6 +86,58 @@ async fn role_is_refused_what_it_may_not_do() {
     assert!(since.iter().all(|event| event.kind == swell_model::event::EventKind::AccessDenied), "nothing happened");
 }
 
+/// The other tests follow the table of endpoints, so they would not notice a wrong role in it.
+#[test]
+fn developer_changes_and_machines_reach_only_what_is_listed_here() {
+    let reached = |role: Role| {
+        let is_allowed = |rule: &crate::Rule, role: Role| matches!(rule.needs, Needs::OneOf(roles) if roles.iter().any(|one| role.allows(*one)));
+        // What a viewer may do changes nothing, as the test above shows.
+        let is_read = |rule: &crate::Rule| role.is_person() && is_allowed(rule, Role::Viewer);
+        let rules = rules().into_iter().filter(|rule| is_allowed(rule, role) && !is_read(rule));
+        // Each of these checks that the attempt is live and assigned to the runner.
+        let rules = rules.filter(|rule| role != Role::Runner || !rule.path.starts_with("/v1/attempts/{build}/{attempt}/"));
+        let mut lines: Vec<String> = rules.map(|rule| format!("{} {}", rule.method, rule.path)).collect();
+        lines.sort();
+        lines
+    };
+    let developer = [
+        "GET /v1/pipelines/{name}/logs",
+        "POST /v1/builds",
+        "POST /v1/builds/{id}/cancel",
+        "POST /v1/builds/{id}/retry",
+        "POST /v1/builds/{id}/verify",
+        "POST /v1/environments/{name}/undeploy",
+        "POST /v1/pipelines",
+        "POST /v1/pipelines/{name}/artifacts",
+        "POST /v1/pipelines/{name}/edit",
+        "POST /v1/pipelines/{name}/trigger",
+        "POST /v1/reconfigurations",
+        "POST /v1/repositories",
+        "POST /v1/repositories/{name}/protect",
+        "POST /v1/restarts",
+        "POST /v1/rollbacks",
+        "POST /v1/rollouts",
+        "POST /v1/rollouts/{id}/abort",
+        "POST /v1/rollouts/{id}/pause",
+        "POST /v1/rollouts/{id}/promote",
+        "POST /v1/rollouts/{id}/resume",
+    ];
+    let agent = [
+        "GET /v1/agents/secrets/{environment}/{release}",
+        "GET /v1/agents/session",
+        "GET /v1/artifacts/{digest}/content",
+        "GET /v1/artifacts/{digest}/manifest",
+        "GET /v1/whoami",
+        "POST /v1/agents/logs/{ticket}",
+        "POST /v1/blobs",
+        "POST /v1/targets/{name}/drain",
+    ];
+    assert_eq!(reached(Role::Developer), developer);
+    assert_eq!(reached(Role::Agent), agent);
+    assert_eq!(reached(Role::Gateway), ["GET /v1/gateways/session", "GET /v1/whoami"]);
+    assert_eq!(reached(Role::Runner), ["GET /v1/runners/session", "GET /v1/whoami"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_documented_endpoint_has_one_rule_and_every_rule_an_endpoint() {
     let document = serde_json::to_value(openapi()).unwrap();
