@@ -276,3 +276,35 @@ async fn digest_prefix_must_be_unique() {
         assert!(said.err.contains(code) && said.exit == Exit::Usage, "{word}: {}", said.err);
     }
 }
+
+#[tokio::test]
+async fn events_beyond_one_page_are_listed_once_and_up_to_the_newest() {
+    let server = Fake::start(|seen| {
+        if seen.path == "/v1/cluster" {
+            return Reply::Json(200, json!({ "last_event": "1200.0" }));
+        }
+        let number = |name: &str| -> Option<u64> {
+            seen.query.split('&').find_map(|pair| pair.strip_prefix(name))?.trim_end_matches(".0").parse().ok()
+        };
+        let before = number("after=").xor(number("cursor=")).unwrap();
+        let last = (before + number("limit=").unwrap()).min(1200);
+        let items: Vec<_> = (before + 1..=last).map(|index| json!({ "seq": format!("{index}.0") })).collect();
+        Reply::Json(200, json!({ "items": items, "next": (last < 1200).then(|| format!("{last}.0")) }))
+    })
+    .await;
+    for (words, first) in
+        [(&["events", "-n", "1100", "--json"][..], 101), (&["events", "-n", "1100", "--json", "--after", "7.0"], 8)]
+    {
+        let said = typed(&server.addr, words).run().await;
+        let expected: Vec<_> = (first..first + 1100).map(|index| json!({ "seq": format!("{index}.0") })).collect();
+        assert_eq!(said.json()["items"], json!(expected), "{words:?}");
+    }
+}
+
+#[tokio::test]
+async fn repository_with_more_refs_than_are_shown_says_how_many() {
+    let refs = json!([{ "name": "refs/heads/main", "commit": "0123456789012345" }]);
+    let server = Fake::start(move |_| Reply::Json(200, json!({ "name": "shop", "ref_count": 1500, "refs": refs }))).await;
+    let said = typed(&server.addr, &["repo", "show", "shop"]).run().await;
+    assert!(said.out.contains("and 1499 more"), "{}{}", said.out, said.err);
+}
