@@ -90,6 +90,10 @@ fn service_that_breaks_after_its_rollout_is_seen_read_and_restarted() {
     assert!(!logs.contains('\u{1b}') && !logs.contains("title") && !logs.contains("listens"), "{logs}");
     assert_says(&dev.fails(&["logs", "shop/wroker"], 2), &["no service wroker", "web, worker"]);
 
+    // It stops nothing: starts are counted below. With the first one's port it would end also without the lock on the folder.
+    let (data, api) = (dev.data().display().to_string(), dev.api.to_string());
+    assert_says(&dev.fails(&["dev", "--data", &data, "--listen", &api], 2), &["another `swell dev` is running"]);
+
     outage_is_said_everywhere_and_mended(&dev);
     restart_fails_no_request(&dev);
     dev.wait_until("each start of each instance was followed, once", |_| {
