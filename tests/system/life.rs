@@ -5,7 +5,7 @@ use std::{
     io::{Read as _, Write as _},
     net::{Shutdown, TcpStream},
     path::Path,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use nix::{
@@ -24,6 +24,9 @@ use crate::{
 };
 
 const TARGETS: [&str; 2] = ["web-1", "web-2"];
+
+/// Time after which `status` calls no service healthy that hangs. Its probes take an interval and three time-outs of that.
+const SEEN_BROKEN_WITHIN: Duration = Duration::from_secs(5);
 
 /// A service that answers with the content of its file VERSION.
 struct Kind {
@@ -112,7 +115,7 @@ run = "{package}"
 {service}
 ports = {{ main = "auto" }}
 env = {{ PORT = "${{port.main}}", LISTEN = "127.0.0.1:${{port.main}}" }}
-health = {{ {probe}, interval = "1s", timeout = "1s", min_healthy = "1s" }}
+health = {{ {probe}, interval = "500ms", timeout = "1s", min_healthy = "1s" }}
 stop = {{ timeout = "2s", drain = "200ms" }}
 
 [deploy.production]
@@ -189,8 +192,16 @@ waves = ["100%"]
             descendants(shim).into_iter().for_each(|process| _ = kill(Pid::from_raw(process), Signal::SIGSTOP));
         }
         let broken = Instant::now();
-        wait_for_health(dev, pipeline, "down");
+        dev.wait_until(&format!("status says that {pipeline} is broken"), |dev| {
+            // Taken before the question, so that a slow start of the command does not count.
+            let asked_after = broken.elapsed();
+            let state = health(dev, pipeline);
+            let is_seen = state == "degraded" || state == "down";
+            assert!(is_seen || asked_after < SEEN_BROKEN_WITHIN, "{pipeline} is still {state} after {asked_after:.1?}");
+            is_seen
+        });
         println!("{pipeline} was seen broken after {:.1?}", broken.elapsed());
+        wait_for_health(dev, pipeline, "down");
         dev.ok(&["restart", pipeline, "-e", "production"]);
         wait_for_health(dev, pipeline, "healthy");
         dev.wait_until(&format!("the log of {pipeline} shows its restart"), |_| starts() == 2 * TARGETS.len());
@@ -198,11 +209,14 @@ waves = ["100%"]
 }
 
 fn wait_for_health(dev: &Dev, pipeline: &str, state: &str) {
-    dev.wait_until(&format!("status says that {pipeline} is {state}"), |dev| {
-        let status: Value = serde_json::from_slice(&dev.swell(&["status", "--json"]).stdout).unwrap();
-        let mut deployments = status["deployments"].as_array().into_iter().flatten();
-        deployments.any(|shown| shown["pipeline"] == pipeline && shown["health"]["state"] == state)
-    });
+    dev.wait_until(&format!("status says that {pipeline} is {state}"), |dev| health(dev, pipeline) == state);
+}
+
+/// The state of its health in `status`.
+fn health(dev: &Dev, pipeline: &str) -> Value {
+    let status: Value = serde_json::from_slice(&dev.swell(&["status", "--json"]).stdout).unwrap();
+    let shown = status["deployments"].as_array().into_iter().flatten().find(|shown| shown["pipeline"] == pipeline);
+    shown.map_or(Value::Null, |shown| shown["health"]["state"].clone())
 }
 
 /// The answer of Redis on the first target.
@@ -210,7 +224,7 @@ fn redis(dev: &Dev, pipeline: &str, command: &str) -> Option<String> {
     let target = dev.get("/v1/targets/web-1");
     let seen = target["observations"].as_array()?.iter().find(|seen| seen["pipeline"] == pipeline)?;
     let mut stream = TcpStream::connect(format!("127.0.0.1:{}", seen["instances"][0]["ports"]["main"])).ok()?;
-    stream.set_read_timeout(Some(std::time::Duration::from_secs(10))).ok()?;
+    stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
     stream.write_all(format!("{command}\r\n").as_bytes()).and_then(|()| stream.shutdown(Shutdown::Write)).ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).ok().map(|_| answer)
