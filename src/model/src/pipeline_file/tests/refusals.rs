@@ -279,3 +279,22 @@ fn build_reaches_only_single_hosts() {
         assert!(read(&format!("[{bad:?}]")).is_err(), "{bad}");
     }
 }
+
+#[test]
+fn glob_that_is_nested_deeply_or_very_long_is_refused_and_overflows_no_stack() {
+    for glob in ["{".repeat(32_000) + "a" + &"}".repeat(32_000), "?".repeat(60_000)] {
+        assert!(refused(&format!("paths = ['{glob}']"))[0].contains("bad_glob"));
+        assert!(refused(&format!("paths_ignore = ['{glob}']"))[0].contains("bad_glob"));
+        assert!(refused(&format!("[[cache]]\nkey = ['{glob}']\npaths = ['deps']"))[0].contains("bad_value"));
+    }
+}
+
+#[test]
+fn branch_pattern_that_cannot_be_compiled_matches_nothing_and_does_not_panic() {
+    for (depth, matches) in [(2, true), (300, false), (32_000, false)] {
+        let pattern = "{".repeat(depth) + "main" + &"}".repeat(depth);
+        let text = format!("[service.app]\ncommand = ['app']\n[deploy.production]\nauto = ['{pattern}']");
+        let file = PipelineFile::parse(&text).unwrap();
+        assert_eq!(file.deploy.values().any(|deploy| deploy.deploys_by_itself("main")), matches, "{depth}");
+    }
+}
