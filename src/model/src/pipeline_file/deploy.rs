@@ -1,11 +1,11 @@
 //! `[deploy.NAME]`: settings of rollouts to an environment. Knows nothing of targets; `model::rollout::plan` applies it to them.
 
-use globset::GlobBuilder;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::pipeline_file::{
     gates::{Analysis, Gate, Sticky},
+    paths::glob_set,
     read::Value,
     schema,
 };
@@ -109,9 +109,9 @@ impl Default for Deploy {
 impl Deploy {
     /// Whether releases of `branch`, a short name such as `main`, are deployed automatically.
     pub fn deploys_by_itself(&self, branch: &str) -> bool {
-        let matches = |pattern: &String| match GlobBuilder::new(pattern).literal_separator(true).build() {
-            Ok(glob) => glob.compile_matcher().is_match(branch),
-            Err(_) => pattern == branch,
+        let matches = |pattern: &String| match glob_set(std::slice::from_ref(pattern)) {
+            Ok(Some(globs)) => globs.is_match(branch),
+            _ => pattern == branch,
         };
         self.auto.iter().any(matches)
     }

@@ -4,6 +4,10 @@ use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 
 use crate::pipeline_file::read::Value;
 
+/// The longest glob, and the most braces in it. Its compiler recurses into each, and a stack that overflows ends the process.
+const GLOB_BYTES_MAX: usize = 500;
+const BRACES_MAX: usize = 32;
+
 /// Decides by the names of the changed files whether a push concerns a pipeline.
 ///
 /// Globs are those of the globset crate, where `*` and `?` stay within a folder and `**` crosses folders. A push
@@ -38,11 +42,15 @@ impl PathFilter {
     }
 }
 
-pub(super) fn glob(pattern: &str) -> Result<globset::Glob, globset::Error> {
-    GlobBuilder::new(pattern).literal_separator(true).backslash_escape(true).build()
+pub(super) fn glob(pattern: &str) -> Result<globset::Glob, String> {
+    if pattern.len() > GLOB_BYTES_MAX || pattern.matches('{').count() > BRACES_MAX {
+        return Err(format!("it has more than {GLOB_BYTES_MAX} bytes or {BRACES_MAX} pairs of braces"));
+    }
+    GlobBuilder::new(pattern).literal_separator(true).backslash_escape(true).build().map_err(|error| error.kind().to_string())
 }
 
-fn glob_set(patterns: &[String]) -> Result<Option<GlobSet>, globset::Error> {
+/// Compiles globs. Unlike `Glob::compile_matcher` it does not panic at one that is too complex.
+pub(super) fn glob_set(patterns: &[String]) -> Result<Option<GlobSet>, String> {
     if patterns.is_empty() {
         return Ok(None);
     }
@@ -50,7 +58,7 @@ fn glob_set(patterns: &[String]) -> Result<Option<GlobSet>, globset::Error> {
     for pattern in patterns {
         set.add(glob(pattern)?);
     }
-    set.build().map(Some)
+    set.build().map(Some).map_err(|error| error.kind().to_string())
 }
 
 /// A list of globs, refusing those that no file of a repository can match.
@@ -60,7 +68,7 @@ pub(super) fn read_globs(value: &Value<'_>, most: usize) -> Option<Vec<String>> 
         let text = item.text(r#""services/shop/**""#)?;
         let trimmed = text.trim_start_matches("./").trim_matches('/');
         if let Err(error) = glob(&text) {
-            item.report("bad_glob", format!("`{text}` is not a glob: {}", error.kind()), None);
+            item.report("bad_glob", format!("`{text:.80}` is not a glob: {error}"), None);
             return None;
         }
         if trimmed.len() < text.len() {
