@@ -160,6 +160,21 @@ mod tests {
         }
     }
 
+    #[test]
+    fn globs_that_could_take_too_long_are_not_matched_and_the_push_is_built() {
+        let slow = |length| format!("paths = ['*q{}']", "?".repeat(length));
+        let is_built = |files: &[String]| {
+            let mut affected = AffectedFiles::new(["0".to_owned()].into(), Some(vec!["a".repeat(1000); 3000]));
+            for (path, text) in files.iter().enumerate() {
+                affected.add(&path.to_string(), PushedFile::Text(text));
+            }
+            matches!(affected.decisions()["0"], PushDecision::Build(_))
+        };
+        assert!(is_built(&[slow(400)]));
+        assert!(!is_built(&["paths = ['x']\ndepends_on = ['1']".to_owned(), slow(200)]));
+        assert!(is_built(&["paths = ['x']\ndepends_on = ['1', '2']".to_owned(), slow(200), slow(200)]));
+    }
+
     proptest! {
         #[test]
         fn push_is_built_exactly_when_dependencies_lead_to_the_change_or_to_a_missing_file(

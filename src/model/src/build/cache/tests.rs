@@ -93,6 +93,13 @@ fn key_follows_the_files_that_it_names_and_the_family_the_image() {
 }
 
 #[test]
+fn key_whose_globs_could_take_too_long_follows_all_files() {
+    let file = PipelineFile::parse(&format!("[[cache]]\nkey = ['*q{}']\npaths = ['deps']", "?".repeat(400))).unwrap();
+    let named = |count| cache_key(&file, &file.cache[0], "host", &vec![("a".repeat(1000), String::new()); count]).1;
+    assert_eq!([10, 2000].map(named), [0, 2000]);
+}
+
+#[test]
 fn build_falls_back_to_its_branch_then_the_default_one_and_never_to_another() {
     let world = &mut world();
     assert_eq!(push(world, MAIN, 1, 1), None);
