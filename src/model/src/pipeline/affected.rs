@@ -9,7 +9,7 @@ use crate::{
         SkipReason,
         push::{PushDecision, PushedFile},
     },
-    pipeline_file::PipelineFile,
+    pipeline_file::{PathFilter, PipelineFile},
 };
 
 /// The most times that files are read for a push: once, and once for each level of dependencies that have no pipeline.
@@ -33,6 +33,8 @@ pub struct AffectedFiles {
     unread: Vec<String>,
     rounds: usize,
     dependency_bytes: usize,
+    /// Work of the filters of all dependencies, which together have the bound of one.
+    dependency_steps: u64,
 }
 
 impl AffectedFiles {
@@ -68,7 +70,13 @@ impl AffectedFiles {
         }
         // The build of an invalid file fails with the reason, where people look for it.
         let (Some(file), Some(changed)) = (parsed, &self.changed) else { return };
-        if file.path_filter().concerns(changed) {
+        let filter = file.path_filter();
+        let mut steps = filter.steps(changed);
+        if !self.wanted.contains_key(path) {
+            self.dependency_steps += steps;
+            steps = self.dependency_steps;
+        }
+        if steps > PathFilter::STEPS_MAX || filter.concerns(changed) {
             return;
         }
         for dependency in file.depends_on {

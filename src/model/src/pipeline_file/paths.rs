@@ -20,14 +20,26 @@ pub struct PathFilter {
     /// None: no file.
     ignored: Option<GlobSet>,
     is_broken: bool,
+    /// Bytes of all globs from their first wildcard on.
+    wild_bytes: u64,
 }
 
 impl PathFilter {
+    /// The most [`Self::steps`] that are worth taking: milliseconds for ordinary globs, seconds for those that are made to be slow.
+    pub(crate) const STEPS_MAX: u64 = 1 << 30;
+
     /// A filter from globs. With an invalid glob, every push concerns the pipeline.
     pub fn new(paths: &[String], paths_ignore: &[String]) -> Self {
         let (wanted, ignored) = (glob_set(paths), glob_set(paths_ignore));
         let is_broken = wanted.is_err() || ignored.is_err();
-        Self { wanted: wanted.ok().flatten(), ignored: ignored.ok().flatten(), is_broken }
+        let wild = |glob: &String| glob.find(['*', '?', '[', '{']).map_or(0, |first| (glob.len() - first) as u64);
+        let wild_bytes = paths.iter().chain(paths_ignore).map(wild).sum();
+        Self { wanted: wanted.ok().flatten(), ignored: ignored.ok().flatten(), is_broken, wild_bytes }
+    }
+
+    /// The work of matching `paths` at worst. The author of a commit chooses both them and the globs.
+    pub(crate) fn steps<'a>(&self, paths: impl IntoIterator<Item = &'a String>) -> u64 {
+        self.wild_bytes.saturating_mul(paths.into_iter().map(|path| path.len() as u64).sum())
     }
 
     /// Whether a push that changed these files (relative to the repository, with `/`) concerns the pipeline. An empty list always does:

@@ -38,7 +38,8 @@ pub fn inputs(build: &Build, tree: &str, system: &str, text: &str) -> Digest {
 pub fn cache_key(file: &PipelineFile, cache: &Cache, system: &str, files: &[(String, String)]) -> (CacheKey, usize) {
     let with_all_below: Vec<_> = cache.key.iter().flat_map(|glob| [glob.clone(), format!("{glob}/**")]).collect();
     let filter = PathFilter::new(&with_all_below, &[]);
-    let named: Vec<_> = files.iter().filter(|(path, _)| filter.concerns(std::slice::from_ref(path))).collect();
+    let is_too_slow = filter.steps(files.iter().map(|(path, _)| path)) > PathFilter::STEPS_MAX;
+    let named: Vec<_> = files.iter().filter(|(path, _)| is_too_slow || filter.concerns(std::slice::from_ref(path))).collect();
     // A branch that may not have a secret must not find what was fetched with it.
     let secrets = secrets_of(file);
     let (setting, has_secrets) = (digest_of([system].into_iter().chain(secrets.iter().copied())), !secrets.is_empty());
