@@ -1,7 +1,11 @@
 //! Collects the reports that `[test]` left in the workspace, whether it passed or not. No report fails a build: the log says what was
 //! wrong with it. Must not know their format.
 
-use std::{fs, path::Path, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 use tokio::time::timeout;
@@ -38,6 +42,9 @@ const GLOB_BYTES_MAX: usize = 256;
 /// The most lines of the log about reports that were not read.
 const REMARKS_MAX: usize = 5;
 
+/// Time to find and read all reports. The build chose the globs and the names, and none of its limits holds for this work.
+const COLLECT_WITHIN: Duration = Duration::from_secs(2 * 60);
+
 const STORE_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 impl Run {
@@ -48,7 +55,7 @@ impl Run {
             return Ok(());
         }
         let (workspace, globs, scrubber) = (self.folder.workspace(), globs.to_vec(), self.scrubber.clone());
-        let work = self.aside(move || collect(&workspace, &globs, &scrubber));
+        let work = self.aside(move || collect(&workspace, &globs, &scrubber, Instant::now() + COLLECT_WITHIN));
         let (Results { mut summary, failures }, remarks) = self.unless_stopped(work).await??;
         let TestSummary { passed, failed, skipped, .. } = summary;
         let mut counts = format!("tests: {passed} passed, {failed} failed, {skipped} skipped");
@@ -76,7 +83,7 @@ impl Run {
 }
 
 /// The results of all reports, and lines for the log. Follows no link and opens only plain files.
-fn collect(workspace: &Path, globs: &[String], scrubber: &Scrubber) -> (Results, Vec<String>) {
+fn collect(workspace: &Path, globs: &[String], scrubber: &Scrubber, deadline: Instant) -> (Results, Vec<String>) {
     let (mut results, mut remarks, mut left) = (Results::default(), Vec::new(), ALL_REPORTS_MAX.0);
     let globs: Vec<&str> = globs.iter().map(|glob| glob.trim_start_matches("./")).collect();
     let wanted = match compile(&globs) {
@@ -89,7 +96,14 @@ fn collect(workspace: &Path, globs: &[String], scrubber: &Scrubber) -> (Results,
     let may_match =
         |path: String| beginnings.iter().any(|beginning| path.starts_with(*beginning) || beginning.starts_with(&path));
     let entries = WalkDir::new(workspace).max_depth(DEPTH_MAX).into_iter().filter_entry(|entry| may_match(relative(entry)));
-    for entry in entries.flatten().filter(|entry| !entry.file_type().is_dir() && wanted.is_match(relative(entry))) {
+    for entry in entries.flatten() {
+        if Instant::now() >= deadline {
+            remarks.push("the search for test reports took too long and was ended; narrow [test].reports".to_owned());
+            break;
+        }
+        if entry.file_type().is_dir() || !wanted.is_match(relative(&entry)) {
+            continue;
+        }
         let read = read_file(&entry, &mut left).and_then(|xml| results.read(&xml, scrubber).map_err(|error| error.to_string()));
         let Err(why) = read else { continue };
         results.summary.unread_reports += 1;
@@ -126,4 +140,21 @@ fn read_file(entry: &DirEntry, left: &mut u64) -> Result<Vec<u8>, String> {
     let rest = left.checked_sub(metadata.len().max(BLOCK_BYTES));
     *left = rest.ok_or_else(|| format!("all reports together are larger than {ALL_REPORTS_MAX}"))?;
     fs::read(entry.path()).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn search_for_reports_ends_at_its_deadline_and_says_so() {
+        let workspace = tempfile::tempdir().unwrap();
+        fs::write(workspace.path().join("a.xml"), "<testsuite><testcase/></testsuite>").unwrap();
+        let within =
+            |time: Duration| collect(workspace.path(), &["*.xml".to_owned()], &Scrubber::default(), Instant::now() + time);
+        assert_eq!(within(COLLECT_WITHIN).0.summary.passed, 1);
+        let (results, remarks) = within(Duration::ZERO);
+        assert!(results.summary.passed == 0 && remarks[0].contains("took too long"), "{remarks:?}");
+    }
 }
