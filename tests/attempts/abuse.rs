@@ -143,3 +143,31 @@ async fn checkout_of_a_terabyte_ends_when_its_disk_or_its_time_is_used_up() {
         place.close().await;
     }
 }
+
+/// Builds the head as a fork's pull request.
+async fn build_as_fork(place: &Place) -> Build {
+    let request = BuildAction::Request {
+        pipeline: "shop".parse().unwrap(),
+        commit: place.head().parse().unwrap(),
+        git_ref: "refs/pull/7/head".into(),
+        cause: Cause::Push,
+        again: false,
+        resources: Resources::asked_by(&Default::default()),
+    };
+    let Subject::Build(build) = place.state.say(request).unwrap().subject else { panic!("no build") };
+    place.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
+    place.run_to_end(build).await
+}
+
+#[tokio::test]
+async fn artifact_of_a_fork_is_packed_but_takes_no_space_on_servers() {
+    needs_isolation!();
+    let place = Place::new("[package]\nrun = 'touch $OUT/x'\n").await;
+    let build = build_as_fork(&place).await;
+    let log = place.log_text(&build).await;
+    assert_eq!(build.state, BuildState::Passed, "{log}");
+    let packed = log.lines().find(|line| line.contains("packed 1 file")).unwrap();
+    let digest: Digest = packed.rsplit(' ').next().unwrap().parse().unwrap();
+    assert!(place.content.stat(digest).await.unwrap().is_none());
+    place.close().await;
+}
