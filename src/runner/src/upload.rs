@@ -62,6 +62,10 @@ impl Run {
     }
 
     async fn store(&self, kind: UploadKind, digest: Digest, open: impl Fn(u64) -> io::Result<ByteStream>) -> Result<(), Stop> {
+        // It makes no release, and strangers are not to fill the content store.
+        if self.job.build.is_of_fork() {
+            return Ok(());
+        }
         self.unless_stopped(upload(&*self.inner.cluster, self.key(), kind, digest, open)).await?.map_err(|error| match error {
             ClusterError::Fenced => Stop::Fenced,
             error => lost(format!("the {} could not be stored: {error}", kind.name())),
@@ -89,7 +93,8 @@ impl Run {
         let (digest, size, unpacked_size) = (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
         let manifest = self.store_manifest(packed, file, begun.started_at).await?;
         swell_system::crash::point("attempt::manifest_stored");
-        self.line(Phase::Upload, "stored; the build is done")?;
+        let fate = if self.job.build.is_of_fork() { "not stored, since it is a fork's" } else { "stored" };
+        self.line(Phase::Upload, &format!("{fate}; the build is done"))?;
         let stored = StoredArtifact { digest, size, unpacked_size, manifest, lost_manifest: None, provenance: None };
         self.record.artifact = Some(stored.clone());
         let ended_at = now();

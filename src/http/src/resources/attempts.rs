@@ -78,7 +78,10 @@ pub async fn report(
     // The latest state, since a runner deletes an attempt that it hears is not live.
     let build = app.read_latest(move |view| assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))).await?;
     let mut report = receive_report(&app, body).await?;
-    if let AttemptReport::Succeeded { artifact, file, .. } = &mut report {
+    // The artifact of a fork is not stored, and the rules record nothing of it.
+    if let AttemptReport::Succeeded { artifact, file, .. } = &mut report
+        && !build.is_of_fork()
+    {
         let manifest = check_artifact(&app, &build, artifact).await?;
         artifact.provenance = super::provenance::store(&app, &build, &manifest, file).await?;
         artifact.lost_manifest = lost_manifest(&app, artifact.digest).await?;
