@@ -171,3 +171,12 @@ async fn artifact_of_a_fork_is_packed_but_takes_no_space_on_servers() {
     assert!(place.content.stat(digest).await.unwrap().is_none());
     place.close().await;
 }
+
+#[tokio::test]
+async fn fork_is_not_built_without_isolation() {
+    let place = Place::new("[package]\nrun = 'touch $OUT/x'\n").await;
+    let bare = Place::open(&place.root, Level::None { why: "a test".into() }).await;
+    let failure = failure(&build_as_fork(&bare).await);
+    assert!(failure.phase == Phase::Checkout && failure.reason.contains("builds no pull requests of forks"), "{failure:?}");
+    bare.close().await;
+}
