@@ -8,7 +8,7 @@ use super::{
     GitSource,
     folder::{CheckedOut, now},
     run::{Run, Stop, lost},
-    sources::{Tree, stop_for},
+    sources::{Tree, failed, stop_for},
     verdict::{capped, checkout_timed_out},
 };
 use swell_git::Mirrors;
@@ -33,6 +33,10 @@ impl Run {
         let begun = self.begin(Phase::Checkout).await?;
         let started = Instant::now();
         let build = &self.job.build;
+        if let Some(why) = self.inner.unisolated.as_ref().filter(|_| build.is_of_fork()) {
+            let reason = format!("this runner has no containers ({why}), so it builds no pull requests of forks");
+            return Err(failed(reason, "run it as root; as it is, a stranger could do whatever the runner can"));
+        }
         let line = format!("checking out {} of {}", build.commit.short(), build.git_ref);
         self.line(Phase::Checkout, if is_repeated { "the runner restarted, so the checkout begins anew" } else { &line })?;
         swell_system::crash::point("attempt::before_checkout");

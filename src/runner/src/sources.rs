@@ -128,7 +128,8 @@ impl Run {
     }
 }
 
-fn failed(reason: String, hint: &str) -> Stop {
+/// Ends the build in its checkout.
+pub(super) fn failed(reason: String, hint: &str) -> Stop {
     Stop::End(AttemptEnd::Failed(BuildFailure { phase: Phase::Checkout, reason, hint: hint.to_owned(), output: String::new() }))
 }
 
