@@ -10,7 +10,7 @@ use crate::{
     digest::Digest,
     event::Subject,
     ids::BuildId,
-    pipeline::{Pipeline, Source},
+    pipeline::{Pipeline, Source, SourceAccess},
     pipeline_file::PipelineFile,
     release::Artifact,
     tables::{ReadTables, Scan, key},
@@ -127,6 +127,20 @@ fn fork_tag_and_commit_that_only_claims_a_branch_save_nothing() {
     world.put(&saved);
     let fork = request(world, "refs/pull/7/head", 10, Cause::Push);
     assert_eq!(start(world, fork, 1, 1).caches, [None], "it was made with secrets");
+}
+
+#[test]
+fn fork_reads_no_cache_from_when_the_pipeline_had_private_submodules() {
+    let world = &mut world();
+    let give = |world: &mut World, access| {
+        let pipeline: Pipeline = world.get(key("shop"));
+        world.put(&Pipeline { access, ..pipeline });
+    };
+    give(world, SourceAccess { submodule_repositories: [name("private")].into(), ..SourceAccess::default() });
+    push(world, MAIN, 1, 1);
+    give(world, SourceAccess::default());
+    let fork = request(world, "refs/pull/7/head", 2, Cause::Push);
+    assert_eq!(start(world, fork, 2, 1).caches, [None]);
 }
 
 #[test]
