@@ -76,8 +76,11 @@ impl Scopes {
             Source::Remote(url) => url.as_str(),
         };
         let default = default_ref(tables, &pipeline)?;
+        // Forks read caches once the last login is gone, and must not find those from before.
+        let private = (pipeline.access != Default::default()).then_some("private");
+        let created_at = pipeline.created_at.0.to_string();
         Ok(Self {
-            owner: digest_of([pipeline.name.as_str(), source, pipeline.created_at.0.to_string().as_str()]),
+            owner: digest_of([pipeline.name.as_str(), source, created_at.as_str()].into_iter().chain(private)),
             own: (!is_shared && default.as_ref() != Some(&scope)).then(|| scope.clone()),
             // A tag is built once.
             written: (is_writer && !build.git_ref.starts_with("refs/tags/")).then_some(scope),
