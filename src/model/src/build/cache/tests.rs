@@ -162,6 +162,21 @@ fn fast_forward_takes_no_build_that_had_the_cache_of_its_branch() {
 }
 
 #[test]
+fn new_branch_takes_no_build_that_had_the_cache_of_somebody_who_claimed_its_name() {
+    let (world, release) = (&mut world(), "refs/heads/release");
+    let poisoning = request(world, release, 1, Cause::Manual);
+    start(world, poisoning, 1, 1);
+    world.ok(save(poisoning, 1, 10));
+    succeed(world, poisoning, "");
+    let poisoned = request(world, release, 2, Cause::Manual);
+    assert_eq!(start(world, poisoned, 2, 1).caches[0].unwrap().saved_by, poisoning);
+    succeed(world, poisoned, "");
+    let own = request(world, release, 2, Cause::Push);
+    assert_ne!(own, poisoned);
+    assert_eq!(start(world, own, 2, 1).caches, [None]);
+}
+
+#[test]
 fn least_recently_used_caches_go_at_the_limit_and_all_with_their_pipeline() {
     let world = &mut world();
     for (number, lock) in (1..).zip([1, 2, 3, 4, 1, 5]) {
