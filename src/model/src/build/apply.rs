@@ -132,9 +132,10 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
         let counts = match known.state {
             // The pull request was merged: the commit is built again, with secrets and a release.
             _ if known.is_of_fork() && !is_fork_ref(request.git_ref) => false,
+            // It had the caches of another ref, or of whoever claimed this one before it existed.
             _ if moved_here
                 && known.reuse.is_bound_to_ref
-                && known.git_ref != request.git_ref
+                && (known.git_ref != request.git_ref || known.cause == Cause::Manual)
                 && !is_fork_ref(request.git_ref) =>
             {
                 false
