@@ -128,9 +128,12 @@ fn cache_is_copied_without_mounts_saved_anew_when_lost_and_never_with_a_secret()
     shop.build("main", "1", "hit", "grep two deps/by");
 
     let value = shop.dev.folder.path().join("value");
-    std::fs::write(&value, "correct-horse").unwrap();
+    std::fs::write(&value, "correct\nhorse\n").unwrap();
     shop.dev.ok(&["secret", "set", "npm", "--file", value.to_str().unwrap(), "--pipeline", "shop", "--builds"]);
-    shop.repo.write("swell.toml", &format!("{FILE}secrets = ['npm']\n").replace("echo after", "cat $SWELL_SECRETS/npm"));
+    shop.repo.write(
+        "swell.toml",
+        &format!("{FILE}secrets = ['npm']\n").replace("echo after", "printf %s \"$(cat $SWELL_SECRETS/npm)\""),
+    );
     assert!(shop.build("main", "1", "miss", "mkdir deps")["uploaded_bytes"].is_null());
     assert!(shop.dev.ok(&["logs", "b5"]).contains("not saved: it holds the secret `npm`"));
 }
