@@ -177,10 +177,11 @@ impl Run {
             let (owner, paths, secrets) = (self.record.caches.owner, file.cache[place].paths.clone(), self.secrets.clone());
             let save = move |remote: &Remote, layers: &CacheLayers, folder: &Folder| -> io::Result<(u64, u64)> {
                 let read = || Snapshot::of(&folder.workspace(), &paths, disk);
-                let (names, values): (Vec<_>, Vec<_>) =
-                    secrets.iter().filter(|(_, value)| value.0.len() >= SECRET_BYTES_MIN).unzip();
+                // A key of several lines ends in a line break, which `$(cat …)` drops.
+                let trimmed = secrets.iter().map(|(name, value)| (name, value.0.trim_ascii()));
+                let (names, values): (Vec<_>, Vec<_>) = trimmed.filter(|(_, value)| value.len() >= SECRET_BYTES_MIN).unzip();
                 if !values.is_empty() {
-                    let search = AhoCorasick::new(values.iter().map(|value| &value.0)).map_err(io::Error::other)?;
+                    let search = AhoCorasick::new(values).map_err(io::Error::other)?;
                     let found = search.stream_find_iter(remote.in_time(read()?)).next().transpose()?;
                     if let Some(name) = found.map(|found| names[found.pattern().as_usize()]) {
                         return Err(io::Error::other(format!("it holds the secret `{name}`; keep that out of its paths")));
