@@ -26,7 +26,7 @@ const CALLS: &str = r#"
     }
 "#;
 
-const REFUSED: [(&str, &str); 28] = [
+const REFUSED: [(&str, &str); 33] = [
     ("open(HOME, O_RDONLY)", "ENOENT"),
     ("open(STATE, O_RDONLY)", "ENOENT"),
     (r#"open("/proc/1/root/../.." STATE, O_RDONLY)"#, "ENOENT"),
@@ -41,10 +41,15 @@ const REFUSED: [(&str, &str); 28] = [
     (r#"syscall(SYS_mount, "t", "/tmp", "tmpfs", 0L, 0L)"#, "ENOSYS"),
     (r#"syscall(SYS_fsopen, "tmpfs", 0)"#, "ENOSYS"),
     ("ptrace(PTRACE_SEIZE, SHIM, 0L, 0L)", "ESRCH"),
+    ("syscall(SYS_process_vm_readv, SHIM, 0L, 0L, 0L, 0L, 0L)", "ENOSYS"),
     ("syscall(SYS_pidfd_getfd, 0, 0, 0)", "ENOSYS"),
+    ("syscall(SYS_open_by_handle_at, 0, 0L, 0)", "ENOSYS"),
+    ("syscall(SYS_setns, 0, 0)", "ENOSYS"),
     ("syscall(SYS_bpf, 0, 0L, 0)", "ENOSYS"),
     ("syscall(SYS_keyctl, 0, -3, 0)", "ENOSYS"),
+    ("syscall(SYS_add_key, 0L, 0L, 0L, 0L, 0)", "ENOSYS"),
     ("syscall(SYS_userfaultfd, 1)", "ENOSYS"),
+    (r#"open("/dev/userfaultfd", O_RDONLY)"#, "ENOENT"),
     ("syscall(SYS_io_uring_setup, 0, 0L)", "ENOSYS"),
     ("unshare(CLONE_NEWUSER)", "EPERM"),
     ("syscall(SYS_clone, CLONE_NEWUSER, 0L, 0L, 0L, 0L)", "EPERM"),

@@ -5,6 +5,7 @@ use std::{fs, path::Path, process::Command};
 use crate::{
     harness::{Dev, Repo, example, isolation_is_here, text},
     runners::{gate, gate_processes},
+    service_secrets::unpack_databases,
 };
 
 /// The letters and digits at both ends are the same in every encoding that escapes.
@@ -113,9 +114,15 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     assert_eq!(once_printed(&["logs", &id, "--search", "STAYS"]).lines().count(), 1);
     assert_in_no_file(&dev, &needles);
 
+    let stream = values.path().join("stream");
+    let mut follower = dev.command().args(["logs", &id, "--follow"]).stdout(fs::File::create(&stream).unwrap()).spawn().unwrap();
+    let streamed = || text(&fs::read(&stream).unwrap());
+    dev.wait_until("the follower has the last line", |_| streamed().contains("4000 Z"));
     dev.wait_until("the build waits", |dev| !gate_processes(dev).is_empty());
     gate_processes(&dev).into_iter().for_each(Dev::kill);
     let build = dev.ended_build(&id);
+    follower.wait().unwrap();
+    assert_masked(&streamed(), &needles);
     assert_masked(build["attempts"][0]["failure"]["output"].as_str().unwrap(), &needles);
     assert_masked(&dev.ok(&["logs", &id, "--json"]), &needles);
     let folded = dev.ok(&["logs", &id, "--errors", "-C", "1"]);
@@ -136,7 +143,9 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     dev.ok(&["backup", "keygen", &key]);
     dev.ok(&["backup", "create", &backup, "--to", &format!("{key}.pub")]);
     dev.ok(&["backup", "restore", &backup, "--yes", "--key", &key, "--data", &restored]);
-    let answers = [dev.ok(&["audit", "export"]), dev.ok(&["why", &id, "--json"]), build.to_string(), tests];
+    unpack_databases(Path::new(&restored));
+    let events = dev.get("/v1/events?limit=500").to_string();
+    let answers = [dev.ok(&["audit", "export"]), dev.ok(&["why", &id, "--json"]), events, build.to_string(), tests];
     fs::write(dev.folder.path().join("answers"), answers.concat()).unwrap();
     assert_in_no_file(&dev, &needles);
 }

@@ -59,7 +59,7 @@ fn wait_for_all(client: &Client, password: &str) {
 }
 
 /// Writes the records of each database below `folder` into a file beside its own, which are compressed.
-fn unpack_databases(folder: &Path) {
+pub fn unpack_databases(folder: &Path) {
     let options = rocksdb::Options::default();
     for current in walkdir::WalkDir::new(folder).into_iter().flatten().filter(|file| file.file_name() == "CURRENT") {
         let path = current.path().parent().unwrap();

@@ -55,6 +55,8 @@ fails(CLOSED, datagram, "index.test", 443)
 # Look-ups as a tunnel.
 fails((socket.EAI_NONAME,), socket.getaddrinfo, "leak.index.test", 80)
 fails(CLOSED, datagram, "192.0.2.2", 53)
+fails(CLOSED, get, "192.0.2.2", 53)
+fails(CLOSED, get, "127.0.0.1", 53)
 fails(NO_ROUTE, datagram, "10.9.0.1", 53)
 
 # Another name at a listed address, also after a request that was in order.
