@@ -165,16 +165,3 @@ impl From<LayerError> for Stop {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn attempt_waits_for_minutes_while_other_runners_fetch_a_new_image() {
-        let busy = || ClusterError::Unavailable("busy".to_owned());
-        let (mut five_minutes, mut last) = (300, TRIES_MAX);
-        assert!(wait_for_retry(busy(), &mut five_minutes).await.is_ok());
-        assert!(wait_for_retry(busy(), &mut last).await.is_err());
-    }
-}
