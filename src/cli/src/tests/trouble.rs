@@ -1,0 +1,41 @@
+//! What commands say when a release does not arrive, or arrives and is not healthy.
+
+use serde_json::{Value, json};
+
+use super::{
+    fake::{Fake, Reply, typed},
+    leaves::fine,
+};
+use crate::Exit;
+
+/// A server that gives these answers at their paths, and on which all other requests succeed.
+async fn answering(answers: Vec<(&'static str, Value)>) -> Fake {
+    Fake::start(move |seen| match answers.iter().find(|(path, _)| *path == seen.path) {
+        Some((_, answer)) => Reply::Json(200, answer.clone()),
+        None => fine(seen),
+    })
+    .await
+}
+
+#[tokio::test]
+async fn forced_promotion_fails_while_its_targets_are_not_healthy() {
+    let recovered = json!({ "total": 2, "versions": [{ "release": "shop@12", "targets": 2, "healthy": 2 }] });
+    let cases = [
+        ("overridden", json!({ "changing": 2 }), Value::Null, Exit::Failed),
+        ("overridden", json!({ "changing": 2 }), recovered, Exit::Done),
+        ("overridden", json!({ "healthy": 1, "left_out": 1 }), Value::Null, Exit::Done),
+        // Within `max_failures`.
+        ("pass", json!({ "healthy": 1, "failed": 1 }), Value::Null, Exit::Done),
+    ];
+    for (verdict, counts, health, exit) in cases {
+        let rollout = json!({
+            "id": "r7", "release": "shop@12", "state": "deployed", "ended": true, "total": 2, "counts": counts, "health": health,
+            "verdicts": [{ "gate": "convergence", "verdict": verdict }],
+        });
+        let server = answering(vec![("/v1/rollouts/r7", rollout.clone()), ("/v1/rollouts/r7/promote", rollout)]).await;
+        for words in [&["status", "r7", "--watch"][..], &["promote", "r7", "--force", "--why", "urgent"]] {
+            let said = typed(&server.addr, words).run().await;
+            assert_eq!(said.exit, exit, "{words:?} {verdict}: {said:?}");
+        }
+    }
+}
