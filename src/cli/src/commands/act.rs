@@ -107,5 +107,6 @@ async fn done(context: &Context, kind: ResourceKind, id: &str, action: &str, bod
         let waiting = resource.waiting().map(|waiting| format!("; {waiting}")).unwrap_or_default();
         format!("{}{waiting}\n", resource.sentence())
     })?;
-    Ok(Exit::Done)
+    // A promotion past the last gate ends the rollout. An abort that ends one has done what was asked.
+    Ok(resource.exit().filter(|_| action == "promote").unwrap_or(Exit::Done))
 }

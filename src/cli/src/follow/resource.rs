@@ -11,7 +11,7 @@ use crate::{
 use swell_model::{
     build::BuildState,
     ids::{BuildId, RolloutId},
-    rollout::RolloutState,
+    rollout::{RolloutState, Verdict},
 };
 
 /// The kind of resource that an id names.
@@ -151,6 +151,7 @@ impl FollowedResource {
                 _ => Exit::Failed,
             },
             Self::Rollout(rollout) => match rollout.state.get() {
+                Some(RolloutState::Deployed) if is_forced_and_unhealthy(rollout) => Exit::Failed,
                 Some(RolloutState::Deployed) => Exit::Done,
                 Some(RolloutState::RolledBack) => Exit::RolledBack,
                 Some(RolloutState::Failed) => Exit::RollbackFailed,
@@ -207,16 +208,29 @@ fn rollout_sentence(rollout: &Rollout) -> String {
     format!("{id}: {}: {end}{}", rollout.state, took(rollout.created_at, rollout.ended_at))
 }
 
-/// Counts only the targets that the release has reached: now, or at the rollout's end where another release has followed.
-fn deployed_sentence(rollout: &Rollout) -> String {
-    let Rollout { release, environment, counts, .. } = rollout;
-    let (total, reached, healthy) = match &rollout.health {
+/// The numbers of all targets, of those that the release has reached, and of those that are healthy on it: now, or at the rollout's
+/// end where another release has followed.
+fn coverage(rollout: &Rollout) -> (u64, u64, u64) {
+    let Rollout { release, counts, .. } = rollout;
+    match &rollout.health {
         Some(now) => {
             let version = now.versions.iter().find(|version| version.release == *release);
             version.map_or((now.total, 0, 0), |version| (now.total, version.targets, version.healthy))
         }
         None => (rollout.total, rollout.total.saturating_sub(counts.waiting), counts.healthy),
-    };
+    }
+}
+
+/// Whether a person ended the last gate before the targets were healthy, and they have not all become so since.
+fn is_forced_and_unhealthy(rollout: &Rollout) -> bool {
+    let is_overridden = rollout.verdicts.last().is_some_and(|record| record.verdict.get() == Some(Verdict::Overridden));
+    let (_, reached, healthy) = coverage(rollout);
+    is_overridden && rollout.counts.changing + rollout.counts.failed > 0 && healthy < reached
+}
+
+fn deployed_sentence(rollout: &Rollout) -> String {
+    let Rollout { release, environment, .. } = rollout;
+    let (total, reached, healthy) = coverage(rollout);
     let targets = human::count(reached, "target");
     let missed = if reached < total { format!("; {} not reached", total - reached) } else { String::new() };
     if healthy < total {
