@@ -39,3 +39,17 @@ async fn forced_promotion_fails_while_its_targets_are_not_healthy() {
         }
     }
 }
+
+#[tokio::test]
+async fn failed_first_deploy_is_named_with_its_rollout() {
+    let deployments = json!({ "items": [{
+        "environment": "production", "pipeline": "shop", "health": { "state": "stopped", "summary": "0 of 0 targets healthy" },
+        "history": [{ "release": "shop@1", "rollout": "r7", "end": "rolled-back" }],
+    }] });
+    let server = answering(vec![("/v1/deployments", deployments)]).await;
+    let expected = "shop does not run in production: its first deploy, of shop@1, did not succeed\n  details: swell why r7\n";
+    for words in [&["status"][..], &["why", "shop"]] {
+        let said = typed(&server.addr, words).run().await;
+        assert!(said.out.contains(expected), "{words:?}: {said:?}");
+    }
+}
