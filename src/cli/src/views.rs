@@ -243,7 +243,7 @@ views! {
     /// A release on a target.
     Running { release: String, health: String, restarts: u64, }
     /// A rollout that ended.
-    Past { release: String, rollout: String, end: String, at: u64, }
+    Past { release: String, rollout: String, end: Named<RolloutState>, at: u64, }
     /// A release that was rolled back.
     Quarantined { release: String, rollout: String, why: String, at: u64, }
     /// The effect of a change on dependents.

@@ -2,6 +2,7 @@
 
 use super::or_dash;
 use crate::{context::Context, follow::failed_targets, human, views::Deployment};
+use swell_model::rollout::RolloutState;
 
 /// The columns RELEASE, HEALTH and RESTARTS. Where targets are not all on the stable release, each release has its number of them.
 pub fn columns(context: &Context, deployment: &Deployment) -> [String; 3] {
@@ -27,7 +28,19 @@ pub fn sentence(Deployment { pipeline, environment, health, .. }: &Deployment) -
     format!("{pipeline} in {environment} is {}: {}", health.state, health.summary)
 }
 
-/// A few lines on each deployment that is broken, to follow a table.
+/// Two lines on a deployment that has no release because its last rollout went back, unless another one is open.
+fn failed_first_deploy(deployment: &Deployment) -> Option<String> {
+    let Deployment { pipeline, environment, stable: None, rollout: None, next: None, history, .. } = deployment else {
+        return None;
+    };
+    let last = history.first().filter(|past| past.end.get() == Some(RolloutState::RolledBack))?;
+    Some(format!(
+        "{pipeline} does not run in {environment}: its first deploy, of {}, did not succeed\n  details: swell why {}\n",
+        last.release, last.rollout
+    ))
+}
+
+/// A few lines on each deployment that is broken or never came to run, to follow a table.
 pub fn alerts(deployments: &[Deployment]) -> String {
     let mut out = String::new();
     for deployment in deployments.iter().filter(|deployment| deployment.health.is_broken()) {
@@ -37,11 +50,17 @@ pub fn alerts(deployments: &[Deployment]) -> String {
         }
         out += &format!("  details: swell why {}\n", deployment.pipeline);
     }
+    for lines in deployments.iter().filter_map(failed_first_deploy) {
+        out += &format!("\n{lines}");
+    }
     out
 }
 
 /// The health of a deployment with its releases, and the evidence of its first failure.
 pub fn explanation(deployment: &Deployment) -> String {
+    if let Some(lines) = failed_first_deploy(deployment) {
+        return lines;
+    }
     let Deployment { pipeline, environment, health, .. } = deployment;
     let mut out = sentence(deployment) + "\n";
     for version in &health.versions {

@@ -192,7 +192,7 @@ fn rollout_sentence(rollout: &Rollout) -> String {
         Some(RolloutState::Deployed) => deployed_sentence(rollout),
         Some(RolloutState::RolledBack) => match &rollout.stable {
             Some(stable) => format!("{environment} is back on {stable}; {release} is quarantined there"),
-            None => format!("{release} was stopped in {environment}; there was no earlier release to return to"),
+            None => format!("{release} is not deployed: it was the first release in {environment}, and is quarantined there"),
         },
         Some(RolloutState::Failed) => {
             format!("not every target of {environment} could be returned from {release}; run `swell why {id}`")
