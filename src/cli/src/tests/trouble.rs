@@ -53,3 +53,28 @@ async fn failed_first_deploy_is_named_with_its_rollout() {
         assert!(said.out.contains(expected), "{words:?}: {said:?}");
     }
 }
+
+#[tokio::test]
+async fn skipped_automatic_deploy_is_shown_until_its_release_is_deployed() {
+    let events = json!({ "items": [
+        { "kind": "release.created" },
+        { "kind": "release.deploy-skipped", "why": "secret `db` is not set", "data": { "environment": "production" } },
+    ] });
+    let expected = "shop@12 was not deployed to production automatically: secret `db` is not set\n";
+    for (stable, is_shown) in [("shop@11", true), ("shop@12", false)] {
+        let server = answering(vec![
+            ("/v1/events", events.clone()),
+            ("/v1/pipelines/shop", json!({ "name": "shop", "newest_release": "shop@12" })),
+            ("/v1/why/b3", json!({ "id": "b3", "build": { "id": "b3", "release": "shop@12" } })),
+            ("/v1/deployments", json!({ "items": [{ "environment": "production", "pipeline": "shop", "stable": stable }] })),
+        ])
+        .await;
+        for command in ["status", "why"] {
+            for id in ["shop", "b3", "shop@12"] {
+                let said = typed(&server.addr, &[command, id]).run().await;
+                assert_eq!((said.exit, said.out.contains(expected)), (Exit::Done, is_shown), "{command} {id}: {said:?}");
+            }
+        }
+        assert!(server.seen_at("GET", "/v1/events").iter().all(|seen| seen.query.starts_with("subject=release%2Fshop%4012")));
+    }
+}
