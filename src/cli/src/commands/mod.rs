@@ -26,6 +26,7 @@ pub mod history;
 mod log_excerpt;
 pub mod logs;
 mod members;
+mod skipped_deploys;
 mod source_access;
 pub mod status;
 pub mod test_results;

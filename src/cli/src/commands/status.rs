@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{overview, pipeline::skipped_pushes};
+use super::{overview, pipeline::skipped_pushes, skipped_deploys};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -41,9 +41,10 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         }
         let pipeline = client.get(&["v1", "pipelines", &id], &[]).await?;
         let mut value = overview::overview(&client, Some(&id)).await?;
-        let skipped = views::read::<views::Pipeline>(&pipeline)?.skipped_pushes;
+        let views::Pipeline { skipped_pushes: skipped, newest_release, .. } = views::read(&pipeline)?;
+        let not_deployed = skipped_deploys::text(&client, newest_release.as_deref()).await;
         value["pipeline"] = pipeline;
-        context.output.result(&value, || overview::text(context, &value) + &skipped_pushes(context, &skipped))?;
+        context.output.result(&value, || overview::text(context, &value) + &not_deployed + &skipped_pushes(context, &skipped))?;
         return Ok(Exit::Done);
     };
     let first = client.get(&["v1", kind.collection(), &id], &[]).await?;
@@ -58,7 +59,11 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         return Ok(followed.exit);
     }
     let resource = FollowedResource::read(kind, &first)?;
-    context.output.result(&first, || text(context, &resource))?;
+    let not_deployed = match &resource {
+        FollowedResource::Build(build) => skipped_deploys::text(&client, build.release.as_deref()).await,
+        FollowedResource::Rollout(_) => String::new(),
+    };
+    context.output.result(&first, || text(context, &resource) + &not_deployed)?;
     Ok(Exit::Done)
 }
 
@@ -170,8 +175,11 @@ fn egress(ledger: &views::Egress) -> String {
         .concat()
 }
 
-async fn release(context: &Context, id: &str) -> Result<Exit> {
-    let value: Value = context.client()?.get(&["v1", "releases", id], &[]).await?;
+/// Shows a release.
+pub async fn release(context: &Context, id: &str) -> Result<Exit> {
+    let client = context.client()?;
+    let value: Value = client.get(&["v1", "releases", id], &[]).await?;
+    let not_deployed = skipped_deploys::text(&client, Some(id)).await;
     let release: views::Release = views::read(&value)?;
     context.output.result(&value, || {
         info([
@@ -180,7 +188,7 @@ async fn release(context: &Context, id: &str) -> Result<Exit> {
             ("artifact", release.artifact),
             ("build", release.build),
             ("created", format!("{} by {}", human::ago(release.created_at, context.now_ms()), release.by)),
-        ])
+        ]) + &not_deployed
     })?;
     Ok(Exit::Done)
 }

@@ -1,0 +1,50 @@
+//! Automatic deploys that did not start, as text. No rollout tells of them, only events of their release.
+
+use super::choose;
+use crate::{
+    client::Client,
+    failure::Result,
+    human,
+    views::{self, Deployment, Event},
+};
+use swell_model::event::EventKind;
+
+/// How many events of a release are read.
+const EVENTS_MAX: usize = 100;
+
+/// A line for each environment to which `release` was not deployed automatically, and has not been since.
+pub async fn text(client: &Client, release: Option<&str>) -> String {
+    let Some(release) = release else { return String::new() };
+    // The lines only add to an answer, which is worth showing without them.
+    lines(client, release).await.unwrap_or_default()
+}
+
+async fn lines(client: &Client, release: &str) -> Result<String> {
+    let found = client.list(&["v1", "events"], &[("subject", format!("release/{release}"))], EVENTS_MAX).await?;
+    let mut skipped: Vec<Event> = views::read_all(&found)?;
+    let kind = EventKind::ReleaseDeploySkipped.to_string();
+    skipped.retain(|event| event.kind == kind);
+    let mut out = String::new();
+    if skipped.is_empty() {
+        return Ok(out);
+    }
+    let deployments = choose::deployments(client, release.split_once('@').map(|(pipeline, _)| pipeline)).await?;
+    for event in &skipped {
+        let environment = event.data.get("environment");
+        let is_concerned = |deployment: &Deployment| environment.is_none_or(|name| *name == deployment.environment);
+        if deployments.iter().any(|(deployment, _)| is_concerned(deployment) && has_had(deployment, release)) {
+            continue;
+        }
+        let place = environment.map(|name| format!(" to {name}")).unwrap_or_default();
+        let why = human::printable(event.why.as_deref().unwrap_or_default());
+        out += &format!("{release} was not deployed{place} automatically: {why}\n");
+    }
+    Ok(out)
+}
+
+/// Whether the release runs there, or a rollout has tried it.
+fn has_had(deployment: &Deployment, release: &str) -> bool {
+    deployment.stable.as_deref() == Some(release)
+        || deployment.health.versions.iter().any(|version| version.release == release)
+        || deployment.history.iter().any(|past| past.release == release)
+}
