@@ -78,3 +78,14 @@ async fn skipped_automatic_deploy_is_shown_until_its_release_is_deployed() {
         assert!(server.seen_at("GET", "/v1/events").iter().all(|seen| seen.query.starts_with("subject=release%2Fshop%4012")));
     }
 }
+
+#[tokio::test]
+async fn overview_names_the_release_that_a_rollback_leaves() {
+    let server = answering(vec![
+        ("/v1/deployments", json!({ "items": [{ "pipeline": "shop", "stable": "shop@11", "rollout": "r7" }] })),
+        ("/v1/rollouts", json!({ "items": [{ "id": "r7", "release": "shop@12", "state": "rolling-back" }] })),
+    ])
+    .await;
+    let said = typed(&server.addr, &["status"]).run().await;
+    assert!(said.out.contains("r7 rolling-back from shop@12"), "{said:?}");
+}
