@@ -95,7 +95,8 @@ pub fn text(context: &Context, value: &Value) -> String {
                     true => format!(": {reason}"),
                     false => format!(", waiting for {reason}"),
                 });
-                format!("{id} {} to {}{}", rollout.state, rollout.release, waiting.unwrap_or_default())
+                let direction = if rollout.state.get() == Some(RolloutState::RollingBack) { "from" } else { "to" };
+                format!("{id} {} {direction} {}{}", rollout.state, rollout.release, waiting.unwrap_or_default())
             }
             None => id.to_owned(),
         });
