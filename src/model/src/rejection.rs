@@ -422,3 +422,16 @@ fn id_of(subject: &Subject) -> String {
     let text = subject.to_string();
     text.split_once('/').map_or(text.clone(), |(_, id)| id.to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hint_for_what_is_not_found_names_the_command_that_lists_it() {
+        let repository = Subject::Repository("shop".parse().unwrap());
+        assert!(Rejection::NotFound(repository).hint().contains("`swell repo ls`"));
+        let runner = Subject::Runner("build-1".parse().unwrap());
+        assert!(Rejection::NotFound(runner).hint().contains("`swell runner ls`"));
+    }
+}

@@ -89,3 +89,13 @@ async fn overview_names_the_release_that_a_rollback_leaves() {
     let said = typed(&server.addr, &["status"]).run().await;
     assert!(said.out.contains("r7 rolling-back from shop@12"), "{said:?}");
 }
+
+#[tokio::test]
+async fn name_in_place_of_an_id_is_answered_with_where_to_find_the_id() {
+    let server = answering(Vec::new()).await;
+    for command in ["abort", "pause", "promote"] {
+        let said = typed(&server.addr, &[command, "shop"]).run().await;
+        assert_eq!(said.exit, Exit::Usage);
+        assert!(said.err.contains("`swell status` shows those in progress"), "{said:?}");
+    }
+}
