@@ -326,6 +326,8 @@ impl Rejection {
             Rejection::NotFound(Subject::Environment(_)) => "`swell env ls` lists them; `swell env create` makes one".into(),
             Rejection::NotFound(Subject::Image(_)) => "`swell image ls` lists them".into(),
             Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
+            Rejection::NotFound(Subject::Repository(_)) => "`swell repo ls` lists them; `swell repo create` makes one".into(),
+            Rejection::NotFound(Subject::Runner(_)) => "`swell runner ls` lists them".into(),
             Rejection::NotFound(_) => "`swell status` and `swell history` list what there is".into(),
             Rejection::Exists(_) => "choose another name, or use what is there".into(),
             Rejection::Invalid { .. } => "correct the value and try again".into(),

@@ -39,7 +39,7 @@ impl ResourceKind {
     pub fn named(id: &str) -> Result<Self> {
         Self::of(id).ok_or_else(|| {
             Failure::usage(format!("`{id}` is not the id of a build or rollout"))
-                .hint("write an id such as b42 or r7; `swell history` lists them")
+                .hint("write an id such as b42 or r7; `swell status` shows those in progress, `swell history` all")
         })
     }
 
