@@ -33,7 +33,7 @@ echo "stays: $(cat short) a713f1f09aa98b76fb2a883e896f113d27f6c9bb 123e4567-e89b
 /// The report holds the secret in hex with spaces, since the files of the workspace are searched too.
 const FILE: &str = r#"
 [test]
-secrets = ["token", "lines", "short"]
+secrets = ["token", "lines", "short", "empty"]
 reports = ["*.xml"]
 run = '''
 seq 100; echo 'error: planted'; seq 100
@@ -90,7 +90,7 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     dev.ok(&["env", "create", "production"]);
     dev.ok(&["repo", "create", "shop"]);
     dev.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
-    for (name, value) in [("token", TOKEN), ("lines", LINES), ("short", "abc")] {
+    for (name, value) in [("token", TOKEN), ("lines", LINES), ("short", "abc"), ("empty", "")] {
         let path = values.path().join(name);
         fs::write(&path, value).unwrap();
         dev.ok(&["secret", "set", name, "--file", path.to_str().unwrap(), "--pipeline", "shop", "--builds", "--services"]);
