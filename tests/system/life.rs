@@ -264,8 +264,10 @@ fn five_services_live_from_their_creation_to_their_removal_and_leave_only_their_
         let (agent, data) = (dev.data().join("agents").join(target), dev.data().join("services").join(target));
         assert_eq!([names_in(&agent.join("pipelines")), names_in(&agent.join("current"))].concat(), Vec::<String>::new());
         assert!(shims(&dev, target).is_empty());
-        assert!(data.join("new-redis/db/dump.rdb").exists() && !data.join("new-node").exists(), "{:?}", names_in(&data));
+        let kept = names_in(&data);
+        assert!(data.join("new-redis/db/dump.rdb").exists() && kept.iter().all(|name| name.ends_with("redis")), "{kept:?}");
     }
+    dev.wait_until("the runner has no attempt left", |dev| names_in(&dev.data().join("server/runner/attempts")).is_empty());
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());
     tokio::runtime::Runtime::new().unwrap().block_on(assert_no_content_is_named(&dev.data().join("server")));
