@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::pipeline_file::{
     gates::{Analysis, Gate, Sticky},
-    paths::glob_set,
+    paths::{glob, glob_set},
     read::Value,
     schema,
 };
@@ -107,13 +107,13 @@ impl Default for Deploy {
 }
 
 impl Deploy {
-    /// Whether releases of `branch`, a short name such as `main`, are deployed automatically.
-    pub fn deploys_by_itself(&self, branch: &str) -> bool {
-        let matches = |pattern: &String| match glob_set(std::slice::from_ref(pattern)) {
-            Ok(Some(globs)) => globs.is_match(branch),
-            _ => pattern == branch,
-        };
-        self.auto.iter().any(matches)
+    /// The first of `branches`, short names such as `main`, whose releases are deployed automatically. A pattern that is no glob stands
+    /// for itself.
+    pub fn automatic_branch<'a>(&self, branches: &'a [String]) -> Option<&'a String> {
+        // Compiled once, since `apply` asks, and a push chooses both the patterns and the number of branches.
+        let valid: Vec<String> = self.auto.iter().filter(|pattern| glob(pattern).is_ok()).cloned().collect();
+        let globs = glob_set(&valid).ok().flatten();
+        branches.iter().find(|branch| self.auto.contains(branch) || globs.as_ref().is_some_and(|globs| globs.is_match(branch)))
     }
 
     pub(super) fn read(value: Value<'_>) -> Option<Self> {

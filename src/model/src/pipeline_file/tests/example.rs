@@ -30,8 +30,9 @@ fn the_example_says_what_it_seems_to_say() {
     assert_eq!(deploy.strategy, Strategy::Canary);
     assert_eq!(deploy.waves, [Amount::Count(1), share(1000), share(5000), share(10_000)]);
     assert_eq!((deploy.order, deploy.spread), (Order::Region, Spread::Zone));
-    assert!(deploy.deploys_by_itself("main") && deploy.deploys_by_itself("release/2"));
-    assert!(!deploy.deploys_by_itself("mainly") && !deploy.deploys_by_itself("release/2/x"));
+    let branches = ["main", "mainly", "release/2/x", "release/2"].map(String::from);
+    assert_eq!(deploy.automatic_branch(&branches), Some(&branches[0]));
+    assert_eq!(deploy.automatic_branch(&branches[1..]), Some(&branches[3]));
     let env = file.env_of(&"api".parse().unwrap(), &production);
     assert_eq!((env["LOG"].as_str(), env["LISTEN"].as_str()), ("warn", "0.0.0.0:${port.http}"));
 }

@@ -167,7 +167,7 @@ pub(crate) fn create_automatic_rollouts<T: Tables>(
     by: &Principal,
 ) -> Result<(), RuleError> {
     for (environment, deploy) in &release.file.deploy {
-        let Some(branch) = branches.iter().find(|branch| deploy.deploys_by_itself(branch)) else { continue };
+        let Some(branch) = deploy.automatic_branch(branches) else { continue };
         let reason = StartReason::Branch(branch.clone());
         let newer = newest_there(context, environment, release)?;
         let started = match newer {
