@@ -31,18 +31,21 @@ struct Kind {
     build: &'static str,
     test: &'static str,
     package: &'static str,
+    /// The elements of a TOML array.
     command: &'static str,
+    health_path: &'static str,
 }
 
 /// In order of precedence: a Makefile usually wraps the other tools.
-const KINDS: [Kind; 5] = [
+const KINDS: [Kind; 7] = [
     Kind {
         name: "make",
         marker_file: "Makefile",
         build: "make",
         test: "make check",
         package: "make install prefix=$OUT",
-        command: "bin/app",
+        command: r#""bin/app""#,
+        health_path: "/healthz",
     },
     Kind {
         name: "Rust",
@@ -50,7 +53,8 @@ const KINDS: [Kind; 5] = [
         build: "cargo build --release --offline",
         test: "cargo test --release --offline",
         package: "mkdir -p $OUT/bin && cp target/release/app $OUT/bin/",
-        command: "bin/app",
+        command: r#""bin/app""#,
+        health_path: "/healthz",
     },
     Kind {
         name: "Go",
@@ -58,7 +62,8 @@ const KINDS: [Kind; 5] = [
         build: "go build -o app .",
         test: "go test ./...",
         package: "mkdir -p $OUT/bin && cp app $OUT/bin/",
-        command: "bin/app",
+        command: r#""bin/app""#,
+        health_path: "/healthz",
     },
     Kind {
         name: "Node.js",
@@ -66,7 +71,26 @@ const KINDS: [Kind; 5] = [
         build: "npm ci --offline",
         test: "npm test",
         package: "cp -r . $OUT/",
-        command: "bin/start",
+        command: r#""/usr/bin/node", ".""#,
+        health_path: "/healthz",
+    },
+    Kind {
+        name: "Python",
+        marker_file: "requirements.txt",
+        build: "python3 -m pip install --target vendor -r requirements.txt",
+        test: "PYTHONPATH=vendor python3 -m unittest",
+        package: "cp -r . $OUT/",
+        command: r#""/usr/bin/env", "PYTHONPATH=vendor", "python3", "app.py""#,
+        health_path: "/healthz",
+    },
+    Kind {
+        name: "static site",
+        marker_file: "index.html",
+        build: "true",
+        test: "test -s index.html",
+        package: "cp -r * $OUT/",
+        command: r#""/usr/bin/python3", "-m", "http.server", "--bind", "${address}", "${port.http}""#,
+        health_path: "/",
     },
     Kind {
         name: "unknown",
@@ -74,7 +98,8 @@ const KINDS: [Kind; 5] = [
         build: "echo build",
         test: "echo test",
         package: "cp -r . $OUT/",
-        command: "bin/app",
+        command: r#""bin/app""#,
+        health_path: "/healthz",
     },
 ];
 
@@ -108,17 +133,18 @@ pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
 }
 
 fn text(kind: &Kind) -> String {
-    let Kind { build, test, package, command, .. } = kind;
+    let Kind { build, test, package, command, health_path, .. } = kind;
     format!(
         r##"# How Groundswell builds, runs and deploys this repository. `swell validate` checks this file,
 # `swell schema` prints its JSON Schema. Unknown keys are errors.
 
-# Each phase is a shell script, run in a container without network, in a clean checkout of the commit.
+# Each phase is a shell script, run in a container, in a clean checkout of the commit.
 [build]
 run = "{build}"
 cpu = 1.0
 memory = "1GiB"
 timeout = "15m"
+# network = ["packages.example.com:443"]     # hosts that it may reach, such as an index of packages
 
 # A failing test fails the build. Remove the section to skip the phase.
 [test]
@@ -130,12 +156,13 @@ run = "{package}"
 
 # A service that runs on each target. A pipeline may have several.
 [service.app]
-command = ["{command}"]                      # relative to the artifact
+# The program is a file of the artifact, or an absolute path on the target.
+command = [{command}]
 ports = {{ http = "auto" }}                    # a free port, chosen by each target
 start = "beside"                             # start the new instance beside the old one; or "in-place"
 env = {{ LISTEN = "0.0.0.0:${{port.http}}" }}
 limits = {{ memory = "512MiB" }}
-health = {{ port = "http", http = "/healthz", interval = "2s", timeout = "1s", start_timeout = "60s" }}
+health = {{ port = "http", http = "{health_path}", interval = "2s", timeout = "1s", start_timeout = "60s" }}
 stop = {{ signal = "TERM", timeout = "30s", drain = "5s" }}
 
 # How releases are deployed to the environment `production`. Each wave must be healthy before the next begins;
