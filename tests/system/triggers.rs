@@ -157,6 +157,10 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     server.ok(&["trigger", "set", "shop", "--hook-secret=hook", "--forks"]);
     built(&server, "shop", &first, "ready-to-deploy");
     assert_eq!(deliver(&server, "github/shop", push_event("github", &first)), Some(200), "no news");
+    // The next poll is ten minutes away, and the leader stays.
+    let pushed = commit(trunk, "echo pushed");
+    assert_eq!(deliver(&server, "github/shop", push_event("github", &pushed)), Some(202));
+    built(&server, "shop", &pushed, "ready-to-deploy");
     let form = format!("payload=%7B%22ref%22:+%22{trunk}%22,%22after%22:%22{old_fork}%22%7D");
     assert_eq!(deliver(&server, "github/shop", ("push", form)), Some(202), "a lie, which builds nothing");
     assert!(matches!(deliver(&server, "github/shop", ("push", " ".repeat((25 << 20) + 1))), Some(413) | None));
@@ -181,7 +185,7 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     has_status(&fork, "success");
     git(&forges.repository("github"), &["update-ref", trunk, &fork]);
     assert_eq!(built(&server, "shop", &fork, "ready-to-deploy")["git_ref"], trunk, "once merged it is built again");
-    assert_eq!(all_builds(&server).len(), 5);
+    assert_eq!(all_builds(&server).len(), 6);
     let trigger = server.get("/v1/pipelines/shop/trigger");
     assert!(
         trigger["default_ref"] == trunk && trigger["poll_failure"].is_null() && trigger["status_failure"].is_null(),
