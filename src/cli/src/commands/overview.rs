@@ -1,17 +1,17 @@
-//! `swell status` without an id: what runs in each environment and how healthy it is, open rollouts and open builds.
+//! `swell status` without an id: what runs in each environment and how healthy it is, freezes, open rollouts and open builds.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{choose, health, or_dash};
+use super::{LIST_MAX, choose, health, or_dash};
 use crate::{
     client::Client,
     context::Context,
     failure::{Exit, Result},
     human,
     output::table,
-    views::{self, Build, Deployment, Rollout},
+    views::{self, Build, Deployment, Environment, Rollout},
 };
 use swell_model::{
     rollout::{RestartState, RolloutState},
@@ -75,7 +75,9 @@ pub async fn overview(client: &Client, pipeline: Option<&str>) -> Result<Value> 
     let rollouts = client.list(&["v1", "rollouts"], &open, OPEN_MAX).await?;
     let builds = client.list(&["v1", "builds"], &open, OPEN_MAX).await?;
     let deployments: Vec<Value> = choose::deployments(client, pipeline).await?.into_iter().map(|(_, value)| value).collect();
-    Ok(json!({ "deployments": deployments, "rollouts": rollouts, "builds": builds }))
+    let mut frozen = client.list(&["v1", "environments"], &[], LIST_MAX).await?;
+    frozen.retain(|environment| environment["frozen"].is_object());
+    Ok(json!({ "deployments": deployments, "frozen": frozen, "rollouts": rollouts, "builds": builds }))
 }
 
 fn part<T: serde::de::DeserializeOwned>(value: &Value, name: &str) -> Vec<T> {
@@ -121,6 +123,9 @@ pub fn text(context: &Context, value: &Value) -> String {
     let mut out =
         table(header, deployments.iter().map(row), "nothing is deployed; run `swell deploy PIPELINE --env ENVIRONMENT`");
     out += &health::alerts(&deployments);
+    for Environment { name, frozen, .. } in part(value, "frozen") {
+        out.extend(frozen.map(|freeze| format!("\n{name} is frozen {}\n", freeze.sentence())));
+    }
     let builds: Vec<Build> = part(value, "builds");
     if !builds.is_empty() {
         let row = |build: Build| {

@@ -91,6 +91,14 @@ async fn overview_names_the_release_that_a_rollback_leaves() {
 }
 
 #[tokio::test]
+async fn overview_says_who_froze_an_environment_and_why() {
+    let frozen = json!({ "name": "production", "frozen": { "by": "admin:ada", "why": "holidays" } });
+    let server = answering(vec![("/v1/environments", json!({ "items": [{ "name": "staging", "frozen": null }, frozen] }))]).await;
+    let said = typed(&server.addr, &["status"]).run().await;
+    assert!(said.out.contains("production is frozen by admin:ada: holidays") && !said.out.contains("staging"), "{said:?}");
+}
+
+#[tokio::test]
 async fn name_in_place_of_an_id_is_answered_with_where_to_find_the_id() {
     let server = answering(Vec::new()).await;
     for command in ["abort", "pause", "promote"] {
