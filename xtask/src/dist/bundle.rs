@@ -20,6 +20,16 @@ pub struct Bundle {
     pub version: String,
 }
 
+impl Bundle {
+    /// Writes the archive beside the folder, and returns its path.
+    pub fn archive(&self) -> Result<PathBuf> {
+        let (out, name) = self.folder.parent().zip(self.folder.file_name()).context("the bundle's folder has no name")?;
+        let archive = self.folder.with_added_extension("tar.gz");
+        steps::run(steps::command_in(out, "tar --sort=name --owner=0 --group=0 -czf").arg(&archive).arg(name))?;
+        Ok(archive)
+    }
+}
+
 /// Bundles `binary`, which consists of `crates`, below `out`. Cargo's `metadata` says where their sources are.
 pub fn create(binary: &Path, crates: &str, metadata: &serde_json::Value, key: &Path, out: &Path) -> Result<Bundle> {
     let said = steps::output(Command::new(binary).arg("--version"))?;
@@ -41,7 +51,6 @@ pub fn create(binary: &Path, crates: &str, metadata: &serde_json::Value, key: &P
     fs::write(folder.join("SHA256SUMS"), steps::output(inside("sha256sum").args(files))? + "\n")?;
     sign(&folder.join("SHA256SUMS"), key)?;
     steps::run(&mut inside("chmod -R u=rwX,go=rX ."))?;
-    steps::run(&mut steps::command_in(out, &format!("tar --sort=name --owner=0 --group=0 -czf {name}.tar.gz {name}")))?;
     Ok(Bundle { folder, version })
 }
 

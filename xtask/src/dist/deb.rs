@@ -14,7 +14,7 @@ const ROLES: [&str; 4] = ["server", "runner", "agent", "gateway"];
 const DOCUMENTS: [&str; 7] = ["README.md", super::licenses::FILE, "CHANGELOG.md", "sbom.cdx.json", "config", "docs", "examples"];
 
 /// Writes the package and its signature into `out`, and returns its path.
-pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path) -> Result<PathBuf> {
+pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path, is_uncompressed: bool) -> Result<PathBuf> {
     let root = out.join("unfinished-package");
     steps::empty_folder(&root)?;
     let inside = |line: &str| steps::command_in(&root, line);
@@ -44,7 +44,8 @@ pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path) -> Re
     fs::write(root.join("DEBIAN/control"), control)?;
     let package = out.join(format!("swell_{version}_{architecture}.deb"));
     steps::run(&mut inside("chmod -R u=rwX,go=rX,g-s ."))?;
-    steps::run(inside("dpkg-deb --root-owner-group -Zgzip -z6 --build .").arg(&package))?;
+    let compression = if is_uncompressed { "-Znone" } else { "-Zgzip -z6" };
+    steps::run(inside(&format!("dpkg-deb --root-owner-group {compression} --build .")).arg(&package))?;
     fs::remove_dir_all(&root)?;
     sign(&package, key)?;
     Ok(package)

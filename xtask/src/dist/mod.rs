@@ -32,6 +32,8 @@ pub struct Options {
     /// Private key of Ed25519, in PEM.
     pub key: Option<PathBuf>,
     pub out: Option<PathBuf>,
+    /// For a package that is installed once: saves the time to compress and to expand it, and leaves the bundle a folder.
+    pub is_uncompressed: bool,
 }
 
 impl Options {
@@ -61,8 +63,9 @@ pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
         steps::output(&mut steps::cargo(&format!("metadata --locked --format-version 1 --filter-platform {platform}"))?)?;
     let bundle =
         bundle::create(&binary, &steps::output(&mut steps::cargo(&tree)?)?, &serde_json::from_str(&metadata)?, &key, &out)?;
-    let package = deb::create(&bundle, &key, &out)?;
-    println!("\n{}.tar.gz\n{}", bundle.folder.display(), package.display());
+    let package = deb::create(&bundle, &key, &out, options.is_uncompressed)?;
+    let shipped = if options.is_uncompressed { bundle.folder.clone() } else { bundle.archive()? };
+    println!("\n{}\n{}", shipped.display(), package.display());
     Ok((bundle.folder, package))
 }
 

@@ -29,7 +29,9 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
     );
     let zstd = json!({ "name": "zstd-sys", "version": "2.0.1+zstd.1", "manifest_path": folder.0.join("crate/Cargo.toml") });
     let metadata = json!({ "packages": [zstd] });
-    deb::create(&bundle::create(&folder.0.join("program"), CRATES, &metadata, &key, &out).unwrap(), &key, &out).unwrap();
+    let bundle = bundle::create(&folder.0.join("program"), CRATES, &metadata, &key, &out).unwrap();
+    bundle.archive().unwrap();
+    deb::create(&bundle, &key, &out, false).unwrap();
 
     sh("tar -xf out/*.tar.gz; cd swell-1.2.0-rc.1-*; sha256sum --strict -c SHA256SUMS
         test $(find . -type f ! -name 'SHA256SUMS*' | wc -l) = $(wc -l < SHA256SUMS)
