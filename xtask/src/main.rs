@@ -1,5 +1,6 @@
-//! Development commands: `cargo xtask setup | test | demo | bench | simulate | chaos | torture | fuzz-api | mutants`. The first thing that a fresh clone compiles, so it
-//! stays tiny (the standard library, anyhow and serde_json) and must not depend on the product's crate.
+//! Development commands: `cargo xtask setup | test | demo | dist | vm | bench | simulate | chaos | torture | fuzz-api | mutants`. The first
+//! thing that a fresh clone compiles, so it stays tiny (the standard library, anyhow and serde_json) and must not depend on the
+//! product's crate.
 
 mod bench;
 mod chaos;
@@ -15,6 +16,7 @@ mod table;
 mod test;
 mod tools;
 mod torture;
+mod vm;
 
 use std::process::ExitCode;
 
@@ -27,6 +29,8 @@ Development commands of Groundswell
   cargo xtask bench [NAME]             run a benchmark beside its peer and write docs/BENCHMARKS.md; without a name: list them
   cargo xtask dist [--key FILE] [--binary FILE] [--out DIR]
                                        make the signed bundle and the .deb, of a release build or of the given program
+  cargo xtask vm [--binary FILE] [--short]
+                                       install the .deb on an emulated Debian 12; check units, limits, purge and, unless short, reboot and upgrade
   cargo xtask history DIR [--days 30] [--builds 500000] [--events 20000000] [--releases 50000] [--seed 1]
                                        write the data folder of a server that has been at work for so long
   cargo xtask simulate [--seed N] [--histories M]
@@ -61,6 +65,7 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["test"] => test::run(),
         ["demo", options @ ..] => demo::run(&demo::Options::parse(options)?),
         ["dist", options @ ..] => dist::run(&dist::Options::parse(options)?).map(drop),
+        ["vm", options @ ..] => vm::run(&vm::Options::parse(options)?),
         ["bench"] => bench::list(),
         ["bench", name] => bench::run(name),
         ["history", arguments @ ..] if !arguments.is_empty() => bench::make_history(arguments),

@@ -1,0 +1,209 @@
+# What `cargo xtask vm` checks, run as root by a unit of the guest at each boot. It uses the package as the README says, and knows nothing
+# of the emulator. The sample is in hello/. With next.deb beside it, this is the long form.
+set -eu
+. /mnt/support.sh
+trap explain EXIT
+export HOME=/root DEBIAN_FRONTEND=noninteractive NO_COLOR=1
+mkdir -p /var/lib/check /home/ada
+cd /home/ada
+
+ADDRESS=https://10.0.0.1:7400
+
+# Runs a command as the README's developer, who comes over TLS with a token of her own.
+ada() { HOME=/home/ada SWELL_ADDR=$ADDRESS "$@"; }
+
+apt() { apt-get -qq -o Dpkg::Use-Pty=0 "$@" > /run/apt 2>&1 || fail "apt $*: $(cat /run/apt)"; }
+
+serves() { [ "$(busybox wget -q -O - --header 'Host: hello.example.com' http://10.0.0.1/)" = "$1" ]; }
+
+# push BRANCH TEXT: a commit with that text in index.html, which also tells build.sh what to do
+push() {
+    echo "$2" > index.html
+    ada git add .
+    ada git -c user.name=Ada -c user.email=ada@example.com commit -q -m "$2"
+    eventually "$1 is pushed" ada git push -q "$ADDRESS/git/hello" "HEAD:refs/heads/$1"
+}
+
+# ends ID CODE: waits for the end of a build or rollout, which `swell status` must give this exit code
+ends() {
+    eventually "$1 has ended" has_ended "$1"
+    [ "$code" = "$2" ] || fail "$1 ended with exit code $code, not $2: $(swell why "$1")"
+}
+
+has_ended() {
+    code=0
+    result=$(swell status "$1" --watch --timeout 60s) || code=$?
+    echo "$result"
+    # An error prints no result, and 6 and 9 say that the end is still to come.
+    [ -n "$result" ] && [ "$code" != 6 ] && [ "$code" != 9 ]
+}
+
+# The oldest: httpd forks for each request.
+instance() { pgrep -o -f '^busybox httpd'; }
+
+is_healthy() { swell status | grep 'healthy 1/1'; }
+
+# A unit that crashed would be back in two seconds, unnoticed.
+check_units() {
+    states=$(systemctl show --value -p ActiveState -p NRestarts $UNITS | xargs)
+    equal 'restarts and states of the units' "$states" '0 active 0 active 0 active 0 active'
+}
+
+check_install() {
+    step 'Debian 12 with systemd and pure cgroup v2'
+    contains release "$(cat /etc/debian_version)" '^12\.'
+    equal 'first process' "$(cat /proc/1/comm)" systemd
+    equal 'control groups' "$(grep cgroup /proc/mounts | cut -d ' ' -f 2,3)" '/sys/fs/cgroup cgroup2'
+    equal 'network devices' "$(ls /sys/class/net)" lo
+    files > /var/lib/check/files
+
+    step 'install and join'
+    apt install /mnt/swell.deb
+    printf 'listen = "0.0.0.0:7400"\nadvertise = "10.0.0.1:7400"\n' >> /etc/swell/server.toml
+    swell cluster init
+    systemctl enable --quiet --now swell-server
+    eventually 'the server is ready' busybox wget -q -O - http://127.0.0.1:7400/readyz
+    eventually 'it knows its administrator' swell whoami
+    swell env create production --select tier=web
+    join runner 'build_pids_max = 32'
+    join agent 'address = "10.0.0.1"\nlabel = { tier = "web" }' --label tier=web
+    join gateway 'listen = ["0.0.0.0:80"]\nhost = { "hello.example.com" = "hello/production/web" }' --env production
+
+    hash=$(swell cluster ca show | grep -o 'sha256:[0-9a-f]*')
+    token=$(swell token create ada --role developer)
+    echo "$token" | ada swell login --ca-hash "$hash"
+    cp -r /mnt/hello/. .
+    echo .config > .gitignore
+    git init -q -b main
+    ada swell repo create hello 2> /run/advice
+    eval "$(grep -o 'git config [^`]*' /run/advice)"
+    ada swell pipeline create hello --repo hello > /dev/null
+    eventually 'the target is there' has_target
+}
+
+# join ROLE LINES FLAG...
+join() {
+    role=$1 lines=$2
+    shift 2
+    token=$(swell cluster token --role "$role" "$@")
+    printf "join = \"%s\"\n$lines\n" "$token" >> "/etc/swell/$role.toml"
+    systemctl enable --quiet --now "swell-$role"
+}
+
+has_target() { swell fleet ls | grep guest; }
+
+check_build() {
+    step 'a push is built within its limits, and served'
+    push main first
+    eventually 'the build waits' runs 'busybox sleep 1000'
+    eventually 'its daemon runs' runs 'busybox sleep 2000'
+    equal "the daemon's limits" "$(limits "$(processes 'busybox sleep 2000')")" 'memory 67108864, swap 0, pids 32, cpu 90000 100000'
+    # So that their absence means something later.
+    contains 'its control group' "$(traces_of_builds)" '/groundswell/builds/.*/b1-'
+    contains 'its mount' "$(traces_of_builds)" '^/dev/loop'
+    contains 'its loop device' "$(loop_devices)" '/b1-.*/disk.img'
+    kill "$(processes 'busybox sleep 1000')"
+    ends b1 0
+    equal 'daemons after the build' "$(processes 'busybox sleep 2000')" ''
+    ends r1 0
+    eventually 'the gateway serves it' serves first
+}
+
+check_build_limits() {
+    step 'a build that takes too much memory'
+    push memory memory
+    ends b2 1
+    contains 'reported' "$(swell why b2)" 'out of memory \(limit 64MiB, peak 6[34](\.[0-9])?MiB\)'
+
+    step 'a build that starts too many processes'
+    push pids pids
+    ends b3 1
+    contains 'reported' "$(swell why b3)" 'run out of processes'
+    equal 'its last words' "$(swell logs b3 | grep -o '[0-9]* processes run' | tail -n 1)" '32 processes run'
+    equal 'processes after the build' "$(processes 'busybox sleep')" ''
+    eventually 'builds have left no control group, mount, loop device or folder' is_empty traces_of_builds
+}
+
+check_service_limits() {
+    step 'limits of a service'
+    equal 'its limits' "$(limits "$(instance)")" 'memory 33554432, swap 0, pids 24, cpu 80000 100000'
+    ada swell reconfigure hello -e production --set GREEDY=yes --detach
+    ends r2 3
+    why=$(swell why r2)
+    contains 'reported' "$why" 'killed for lack of memory'
+    contains 'its end' "$why" 'signal 9 \(out of memory\)'
+    eventually 'the former release serves' serves first
+    check_units
+}
+
+check_reboot() {
+    step 'after the reboot'
+    eventually 'the gateway serves again' serves first
+    eventually 'the deployment is healthy' is_healthy
+    equal 'its limits' "$(limits "$(instance)")" 'memory 33554432, swap 0, pids 24, cpu 80000 100000'
+    push other rebooted
+    ends b4 0
+    check_units
+}
+
+check_upgrade() {
+    step 'upgrade'
+    former=$(instance)
+    before=$(stat -c %i /usr/bin/swell)
+    apt install /mnt/next.deb
+    contains version "$(dpkg-query -W swell)" '\+next$'
+    [ "$(stat -c %i /usr/bin/swell)" != "$before" ] || fail 'the program was not replaced'
+    systemctl try-restart 'swell-*'
+    for unit in $UNITS; do
+        equal "$unit runs" "$(readlink "/proc/$(systemctl show --value -p MainPID "$unit")/exe")" /usr/bin/swell
+    done
+    eventually 'the gateway serves' serves first
+    # A build lets all four roles work for a while, so that an agent that replaced the instance would have done so.
+    push other upgraded
+    ends b5 0
+    eventually 'the deployment is healthy' is_healthy
+    equal 'the instance is still' "$(instance)" "$former"
+    push main second
+    eventually 'the next push is served' serves second
+    ends r3 0
+    check_units
+}
+
+check_removal() {
+    step undeploy
+    contains "the service's control group" "$(traces)" '/groundswell/agent/.*/hello/'
+    swell undeploy hello -e production --yes
+    eventually 'no control group, mount, loop device or process is left' is_empty traces
+
+    step 'purge, while a service and a build run'
+    ada swell deploy hello -e production --release hello@1 --detach
+    push waiting 'first again'
+    eventually 'the service runs' runs 'busybox httpd'
+    eventually 'the build waits' runs 'busybox sleep 1000'
+    apt purge swell
+    eventually 'no control group, mount, loop device, process, unit or file in /run is left' is_empty traces_of_package
+    equal 'files that came or went' "$(files | diff /var/lib/check/files - 2>&1 || true)" ''
+}
+
+if [ -e /var/lib/check/rebooted ]; then
+    check_reboot
+    check_upgrade
+else
+    check_install
+    check_build
+    check_build_limits
+    check_service_limits
+    if [ -e /mnt/next.deb ]; then
+        step reboot
+        touch /var/lib/check/rebooted
+        trap - EXIT
+        # It complains that the guest has no D-Bus, and then asks systemd directly.
+        systemctl reboot
+        exec sleep infinity
+    fi
+fi
+check_removal
+trap - EXIT
+echo 'all checks passed'
+# The host switches the machine off when it has read that.
+exec sleep infinity

@@ -1,0 +1,103 @@
+# Waiting, comparing and looking at the machine, for check.sh. Knows nothing of the order of the checks.
+
+# For any one wait, by the guest's clock, which a busy host hardly advances. It only ends a run that has failed.
+PATIENCE_S=180
+UNITS='swell-server swell-runner swell-agent swell-gateway'
+
+step() { echo "== $*"; }
+fail() { echo "FAILED: $*" >&2; exit 1; }
+
+# Runs at every end of the script but the good one.
+explain() {
+    set +e
+    echo 'FAILED: the state of the guest follows'
+    journalctl --no-pager --lines 120 --output short-monotonic
+    ps -e -o pid,user,stat,args | grep -v ' \['
+    traces
+    timeout 60 swell status
+    timeout 60 swell events | tail -n 30
+    # The machine is switched off next, so let the serial line empty.
+    stty -F /dev/ttyS1 drain -echo
+}
+
+# equal WHAT FOUND EXPECTED
+equal() {
+    [ "$2" = "$3" ] || fail "$1: expected '$3', found '$2'"
+    echo "$1: ${2:-none}"
+}
+
+# contains WHAT TEXT PATTERN, and prints the first line that matches
+contains() {
+    line=$(printf '%s\n' "$2" | grep -E -m 1 -e "$3") || fail "$1: expected '$3' in: $2"
+    echo "$1: $line"
+}
+
+# eventually WHAT COMMAND...
+eventually() {
+    awaited=$1
+    shift
+    read_clock
+    deadline=$((now + PATIENCE_S))
+    until "$@" > /run/last-try 2>&1; do
+        read_clock
+        [ "$now" -lt "$deadline" ] || fail "waited in vain until $awaited: $(cat /run/last-try)"
+        sleep 0.5
+    done
+    echo "$awaited"
+}
+
+read_clock() { IFS=. read -r now _ < /proc/uptime; }
+
+# is_empty COMMAND...: whether it succeeds and prints nothing
+is_empty() {
+    printed=$("$@" 2>&1) || printed="$printed ($1 failed)"
+    echo "$printed"
+    [ -z "$printed" ]
+}
+
+# The processes whose command line begins so, in the order of their ids.
+processes() { pgrep -f "^$1" || true; }
+runs() { [ -n "$(processes "$1")" ]; }
+
+# limits PID: memory, swap, processes and CPU of its control group, which must be one of ours
+limits() (
+    group=$(cat "/proc/$1/cgroup")
+    cd "/sys/fs/cgroup/groundswell/${group#0::/groundswell/}"
+    echo "memory $(cat memory.max), swap $(cat memory.swap.max), pids $(cat pids.max), cpu $(cat cpu.max)"
+)
+
+# The mounts of swell that any process sees: the runner and the agent have mount namespaces of their own.
+mounts() { cat /proc/[0-9]*/mounts 2> /dev/null | grep -E "^/dev/loop|^[^ ]* [^ ]*$1" | sort -u; }
+loop_devices() { cat /sys/block/loop*/loop/backing_file 2> /dev/null || true; }
+groups() { find /sys/fs/cgroup -type d -path "$1" 2> /dev/null || true; }
+
+traces_of_builds() {
+    groups '*/groundswell/builds*'
+    mounts /swell/runner/attempts
+    loop_devices
+    ls -A /var/lib/swell/runner/attempts
+}
+
+# Of builds and services. The units' own folders are mounted for as long as they run.
+traces() {
+    groups '*/groundswell*'
+    mounts '/swell/(runner|agent|data)/'
+    loop_devices
+    processes 'busybox (httpd|sleep)'
+    pgrep -fa 'swell shim' || true
+}
+
+traces_of_package() {
+    traces
+    groups '*swell*'
+    mounts swell
+    pgrep -fa swell || true
+    systemctl list-units --all --no-legend 'swell*'
+    find /run -name '*swell*'
+}
+
+# Every file of the root disk, but for those that apt, dpkg, systemd and these checks keep for themselves.
+files() {
+    find / -xdev \( -path /home/ada -o -path /var/lib/check -o -path /var/log -o -path /var/cache/apt -o -path /var/lib/apt \) \
+        -prune -o -print | grep -vxE '/var/lib/(dpkg/[a-z]*-old|private)' | sort
+}
