@@ -8,7 +8,7 @@ use crate::{
     product::{self, RocksDbBuilds, SELECTION},
     setup,
     steps::{self, Steps},
-    tools,
+    tools, vm,
 };
 
 /// Runs all steps and stops at the first that fails.
@@ -30,6 +30,7 @@ pub fn run() -> Result<()> {
         rocksdb.expect_at_most_one()
     })?;
     steps.step("examples in documentation", || run_tests(&format!("test {SELECTION} --doc")))?;
+    steps.step("package in a virtual machine", vm::run_as_test)?;
     // Last, so that the runner's closing lines stand near the end of the output.
     steps.step("tests", || run_tests(&format!("nextest run {SELECTION} --no-fail-fast")))?;
     println!("\nall passed: {}", steps.summary());
