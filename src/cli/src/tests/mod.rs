@@ -7,5 +7,5 @@ mod hints;
 mod leaves;
 mod output;
 mod tree;
-mod trouble;
+mod unhealthy;
 mod units;

@@ -28,9 +28,8 @@ async fn session(server: &Server, path: &str, role: Role) -> Result<impl Sized +
 }
 
 /// A connection on which a download was asked for and is not read.
-async fn stuck_download(server: &Server, digest: &str) -> TcpStream {
+async fn stuck_download(server: &Server, token: &str, digest: &str) -> TcpStream {
     let mut stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
-    let token = server.token(Role::Agent);
     let request = format!("GET /v1/artifacts/{digest}/content HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut status = [0; 12];
@@ -70,7 +69,9 @@ async fn rollout_is_aborted_while_sessions_downloads_and_silent_connections_take
     assert_eq!(rollout["ended"], false);
 
     let digest = large_artifact(&server).await;
-    let _downloads = [stuck_download(&server, &digest).await, stuck_download(&server, &digest).await];
+    let agent = server.done("/v1/tokens", json!({ "name": "web-0", "role": "agent", "labels": { "tier": "production" } })).await;
+    let token = agent["token"].as_str().unwrap();
+    let _downloads = [stuck_download(&server, token, &digest).await, stuck_download(&server, token, &digest).await];
     let path = format!("/v1/artifacts/{digest}/content");
     let refused = server.request(Method::GET, &path, Role::Agent).send().await.unwrap();
     assert_busy(refused.status(), refused.headers().get("retry-after"));

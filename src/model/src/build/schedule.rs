@@ -119,8 +119,8 @@ impl SchedulerInput {
         let (mut free, mut schedule, mut ahead) = (self.runners.clone(), Schedule::default(), 0);
         let mut queues: BTreeMap<Turn, PipelineQueue<'_>> =
             self.queues().into_values().filter_map(|waiting| Some((waiting.turn()?, waiting))).collect();
-        // Labels and sizes for which no runner has room. Resources only get fewer, so none will have for a later build.
-        let mut without_room = BTreeSet::new();
+        // Labels and sizes for which no runner has capacity. Resources only get fewer, so none will have for a later build.
+        let mut without_capacity = BTreeSet::new();
         while let Some((_, mut waiting)) = queues.pop_first() {
             let Some((priority, queued)) = waiting.builds.pop_front() else { continue };
             let (pipeline, running) = (waiting.pipeline, waiting.running);
@@ -128,16 +128,16 @@ impl SchedulerInput {
             let reserves = !waiting.has_reserved && (priority == Priority::Hotfix || self.is_overdue(queued));
             let asked = (&pipeline.scheduling.runner_labels, queued.resources.cpu_millis, queued.resources.memory);
             let is_plain = !reserves && queued.avoided.is_none();
-            // Most of a long queue waits for its pipeline or for room: no runner is looked for then.
+            // Most of a long queue waits for its pipeline or for capacity: no runner is looked for then.
             let placed = if running >= pipeline.concurrency {
                 Err(BuildWait::Concurrency { running })
-            } else if is_plain && without_room.contains(&asked) {
+            } else if is_plain && without_capacity.contains(&asked) {
                 Err(BuildWait::Busy { ahead })
             } else {
                 place(&mut free, pipeline, queued, reserves, ahead)
             };
             if is_plain && matches!(placed, Err(BuildWait::Busy { .. })) {
-                without_room.insert(asked);
+                without_capacity.insert(asked);
             }
             match placed {
                 Ok(runner) => {

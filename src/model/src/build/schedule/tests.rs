@@ -116,7 +116,7 @@ fn pool_grows_by_the_builds_that_it_could_start_and_keeps_its_oldest_runner() {
 }
 
 #[test]
-fn builds_that_find_no_room_wait_in_their_order() {
+fn builds_that_find_no_capacity_wait_in_their_order() {
     let mut input = input(9, &[1; 20], &[("a", "main", 1, 0); 50]);
     input.runners.iter_mut().for_each(|capacity| capacity.left = cpus(0));
     let waits = input.schedule().waits;
