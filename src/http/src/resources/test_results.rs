@@ -22,7 +22,8 @@ pub async fn get(State(app): State<App>, At(id): At<BuildId>) -> Result<Json<Tes
     let build = builds::live_or_archived(&app, id).await?;
     let summary = build.attempts.last().and_then(|attempt| attempt.facts.tests).ok_or_else(|| {
         let hint = "a build has them at its end, if it ran [test] and `reports` there names its JUnit files";
-        Problem::new(StatusCode::NOT_FOUND, "no_tests", format!("{id} has no test results"), hint)
+        // Not 404, which says that there is no such build.
+        Problem::new(StatusCode::CONFLICT, "no_tests", format!("{id} has no test results"), hint)
     })?;
     let failures = match summary.failures {
         Some(digest) => failures(&app, digest).await?,

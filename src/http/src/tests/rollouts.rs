@@ -409,6 +409,15 @@ async fn reconfiguration_changes_variables_of_what_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn build_without_test_results_is_told_from_a_missing_one() {
+    let server = fleet(0).await;
+    server.apply(swell_model::apply::testing::request(1)).await;
+    let (status, body) = server.get("/v1/builds/b1/tests").await;
+    assert_problem(StatusCode::CONFLICT, &body, "no_tests");
+    assert_eq!((status, server.get("/v1/builds/b2/tests").await.0), (StatusCode::CONFLICT, StatusCode::NOT_FOUND));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reason_of_a_canceled_build_is_shown_by_why() {
     let server = fleet(0).await;
     server.apply(swell_model::apply::testing::request(1)).await;
