@@ -21,6 +21,7 @@ mod floods;
 mod forges;
 mod harness;
 mod health;
+mod hostile_clients;
 mod identities;
 mod images;
 mod life;
