@@ -409,7 +409,7 @@ async fn reconfiguration_changes_variables_of_what_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn build_without_test_results_is_told_from_a_missing_one() {
+async fn build_without_test_results_differs_from_a_missing_one() {
     let server = fleet(0).await;
     server.apply(swell_model::apply::testing::request(1)).await;
     let (status, body) = server.get("/v1/builds/b1/tests").await;
