@@ -208,7 +208,7 @@ async fn the_sandbox_is_closed() {
     fs::write("/tmp/groundswell-host-file", "x").unwrap();
     let script = r#"
         echo interfaces: $(tail -n +3 /proc/net/dev | cut -d: -f1)
-        grep -E '^(CapEff|CapPrm|CapBnd|CapInh|CapAmb|NoNewPrivs|Seccomp|Groups):' /proc/self/status
+        grep -E '^(CapEff|CapPrm|CapBnd|CapInh|CapAmb|NoNewPrivs|Seccomp|Groups|THP_enabled):' /proc/self/status
         echo uid: $(id -u) host: $(hostname) map: $(cat /proc/self/uid_map)
         for path in /root /home /sys /opt /srv /work /mnt; do [ -e $path ] && echo visible: $path; done
         ls -A /tmp
@@ -246,6 +246,8 @@ async fn the_sandbox_is_closed() {
     has("NoNewPrivs:\t1");
     has("Seccomp:\t2");
     has("Groups:");
+    // The shim has turned huge pages off for itself alone.
+    fs::read_to_string("/proc/self/status").unwrap().lines().filter(|line| line.starts_with("THP_enabled")).for_each(has);
     has("uid: 0 host: build map: 0 100000 65536");
     has("unshare: unshare failed: Operation not permitted");
     assert!(printed.contains("personality"), "randomisation was not refused by the filter: {printed}");
@@ -493,7 +495,7 @@ async fn a_shim_killed_at_any_step_leaves_nothing_after_reap() {
             assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(9), "{kind} {point}");
             runtime::clear(&dir).await.unwrap();
             place.assert_nothing_left();
-            assert!(!dir.join("state").exists() && !dir.join("bundle").exists(), "{kind} {point}");
+            assert!(fs::read_dir(&dir).unwrap().all(|entry| !entry.unwrap().path().is_dir()), "{kind} {point}");
             let status = runtime::status(&dir).await.unwrap();
             let told = match point {
                 "before_pid" => status == ShimStatus::NotStarted,

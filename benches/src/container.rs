@@ -2,12 +2,13 @@
 //! and limits.
 //!
 //! The peer's configuration is our own: it is read from a container that was started for that, and what only its shim can see (the staged
-//! root and the folders bound into it) is laid out once more for runc.
+//! root and the folders bound into it) is laid out once more for runc. The rules of our filter are added to it.
 
 use std::{
     fs,
     os::unix::fs::{chown, symlink},
     path::{Path, PathBuf},
+    process::Stdio,
     time::Duration,
 };
 
@@ -17,6 +18,10 @@ use nix::{
     unistd::{Pid, geteuid},
 };
 use serde_json::{Value, json};
+use swell_sandbox::{
+    shim,
+    syscalls::{self, Condition, Rule},
+};
 use tokio::{
     process::{Child, Command},
     time::{Instant, sleep, timeout},
@@ -105,8 +110,8 @@ impl Place {
         let dir = self.folder.join(name);
         fs::create_dir(&dir)?;
         fs::write(dir.join("spec.json"), self.spec(name, command).to_string())?;
-        let mut shim = Command::new(&self.swell);
-        let child = shim.arg("shim").arg(&dir).env_clear().stdin(std::process::Stdio::null()).stdout(std::process::Stdio::null());
+        let mut child = Command::new(&self.swell);
+        child.arg("shim").arg(&dir).env_clear().envs(shim::ENVIRONMENT).stdin(Stdio::null()).stdout(Stdio::null());
         Ok((dir, child.spawn().context("failed to start a shim")?))
     }
 
@@ -168,6 +173,7 @@ impl Place {
         config["root"]["path"] = json!(rootfs);
         config["process"]["args"] = json!(["/bin/true"]);
         config["linux"]["cgroupsPath"] = json!(cgroup("runc"));
+        config["linux"]["seccomp"] = seccomp();
         let resources = &mut config["linux"]["resources"];
         resources["memory"] = json!({ "limit": MEMORY_BYTES });
         resources["cpu"] = json!({ "quota": CPU_CORES * CPU_PERIOD_US, "period": CPU_PERIOD_US });
@@ -188,14 +194,39 @@ impl Place {
     }
 }
 
+/// Our filter of system calls, as the OCI runtime specification writes one.
+fn seccomp() -> Value {
+    let condition = |condition: &Condition| match condition {
+        Condition::Equal { index, value } => json!({ "index": index, "value": value, "op": "SCMP_CMP_EQ" }),
+        Condition::NotEqual { index, value } => json!({ "index": index, "value": value, "op": "SCMP_CMP_NE" }),
+        Condition::MaskedEqual { index, mask, value } => {
+            json!({ "index": index, "value": mask, "valueTwo": value, "op": "SCMP_CMP_MASKED_EQ" })
+        }
+    };
+    let rule = |rule: &Rule| {
+        let action = if rule.errno.is_some() { "SCMP_ACT_ERRNO" } else { "SCMP_ACT_ALLOW" };
+        let args = Value::from_iter(rule.conditions.iter().map(condition));
+        json!({ "names": [rule.name], "action": action, "errnoRet": rule.errno, "args": args })
+    };
+    // One entry for all calls without conditions, as Docker's profile has it: runc would be slower with an entry for each.
+    let (plain, narrowed): (Vec<_>, Vec<_>) = syscalls::rules().into_iter().partition(|rule| rule.conditions.is_empty());
+    let plain = json!({ "names": Value::from_iter(plain.iter().map(|rule| rule.name)), "action": "SCMP_ACT_ALLOW" });
+    let rules = Value::from_iter(narrowed.iter().map(rule).chain([plain]));
+    json!({ "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": nix::libc::ENOSYS, "syscalls": rules })
+}
+
 /// The configuration of the container that the shim in `dir` runs, and its root as seen from here.
 fn running(dir: &Path) -> Option<(Value, PathBuf)> {
-    let child: Value = serde_json::from_slice(&fs::read(dir.join("child.pid")).ok()?).ok()?;
-    let pid = child["pid"].as_i64()?;
+    let process = |file| Some(PathBuf::from(format!("/proc/{}", shim::read_process(dir, file).ok()??.pid)));
+    let (shim, child) = (process(shim::SHIM_PID_FILE)?, process(shim::CHILD_PID_FILE)?);
     // Not before it has become the command: until then its root is still being made.
-    let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
-    let config = serde_json::from_slice(&fs::read(dir.join("bundle/config.json")).ok()?).ok()?;
-    (name.trim() == "sleep").then(|| (config, PathBuf::from(format!("/proc/{pid}/root"))))
+    if fs::read_to_string(child.join("comm")).ok()?.trim() != "sleep" {
+        return None;
+    }
+    // The shim covers one of the machine's top folders with a tmpfs of its own.
+    let mut places = fs::read_dir(shim.join("root")).ok()?.flatten();
+    let config = places.find_map(|place| fs::read(place.path().join("bundle/config.json")).ok())?;
+    Some((serde_json::from_slice(&config).ok()?, child.join("root")))
 }
 
 /// The folders and links of a root, and the files of its `/etc`.

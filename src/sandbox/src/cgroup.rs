@@ -6,6 +6,7 @@
 use std::{
     collections::BTreeSet,
     fs, io,
+    os::unix::fs::MetadataExt,
     path::{Component, Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -381,11 +382,12 @@ impl Cgroup {
 
 /// `dir` and all folders below it, parents first. Groups are shallow: ours have no children unless a service made some.
 fn tree(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    if !dir.is_dir() {
+    let Ok(metadata) = dir.metadata() else { return Vec::new() };
+    let mut found = vec![dir.to_owned()];
+    // Each folder in it is one more link to it. That spares listing its thirty files.
+    if metadata.nlink() == 2 {
         return found;
     }
-    found.push(dir.to_owned());
     let mut next = 0;
     while next < found.len() {
         let children = fs::read_dir(&found[next]).into_iter().flatten().flatten();

@@ -19,5 +19,5 @@ pub mod overlay;
 pub mod runtime;
 pub mod shim;
 pub mod spool;
-mod syscalls;
+pub mod syscalls;
 pub mod volume;

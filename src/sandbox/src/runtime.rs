@@ -26,8 +26,8 @@ use tokio::{
 };
 
 use super::shim::{
-    CHILD_PID_FILE, ExitRecord, ProcessRef, READY_LINE, ReapError, RecordError, SHIM_PID_FILE, ShimSecrets, ShimSpec, SpecError,
-    read_exit, read_process, reap, write_spec,
+    CHILD_PID_FILE, ENVIRONMENT, ExitRecord, ProcessRef, READY_LINE, ReapError, RecordError, SHIM_PID_FILE, ShimSecrets,
+    ShimSpec, SpecError, read_exit, read_process, reap, write_spec,
 };
 use swell_model::units::ByteSize;
 use swell_system::disk_space::{self, DiskSpace};
@@ -161,7 +161,7 @@ impl ShimRuntime {
     pub fn command_beside(&self, dir: &Path, command: &[String]) -> Command {
         let mut beside = Command::new(&self.executable);
         // It begins as root, so the instance's variables, such as LD_PRELOAD, must come later.
-        beside.arg0("swell").arg("shim").arg(dir).args(command).env_clear();
+        beside.arg0("swell").arg("shim").arg(dir).args(command).env_clear().envs(ENVIRONMENT);
         beside.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         beside
     }
@@ -200,6 +200,7 @@ impl ShimRuntime {
             .arg("shim")
             .arg(dir)
             .env_clear()
+            .envs(ENVIRONMENT)
             .envs(swell_system::crash::inherited_env())
             .stdin(secrets.to_input().map_err(|source| RuntimeError::Spawn(self.executable.clone(), source))?)
             .stdout(Stdio::piped())

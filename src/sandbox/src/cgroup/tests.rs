@@ -55,3 +55,17 @@ fn version_2_limits_are_written_as_documented() {
     fs::write(dir.join("memory.peak"), "99\n").unwrap();
     assert_eq!(group.usage(), Usage { memory_peak_bytes: Some(99), cpu_ms: Some(4), oom_kills: 2, refused_forks: 0 });
 }
+
+#[test]
+fn processes_are_found_in_groups_below() {
+    let root = tempfile::tempdir().unwrap();
+    let group = Cgroup::with_hierarchies("/groundswell/a", Hierarchies::V2(root.path().to_owned())).unwrap();
+    let mut expected = BTreeSet::new();
+    for (pid, below) in [(7, ""), (8, "b/c")] {
+        let dir = root.path().join("groundswell/a").join(below);
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join("cgroup.procs"), format!("{pid}\n")).unwrap();
+        expected.insert(pid);
+        assert_eq!(group.pids(), expected);
+    }
+}

@@ -17,7 +17,7 @@ use nix::{
 
 use super::{
     record::{CHILD_PID_FILE, Failure, write_process},
-    reset_signals,
+    reset_inherited,
     spec::ShimSpec,
 };
 use crate::egress::RelayProcess;
@@ -109,7 +109,7 @@ pub(super) fn execute(spec: &ShimSpec, env: &[(String, String)]) -> Result<std::
     let argv = spec.command.iter().map(|arg| text(arg)).collect::<Result<Vec<_>, _>>()?;
     let envp = env.iter().map(|(name, value)| text(&format!("{name}={value}"))).collect::<Result<Vec<_>, _>>()?;
     let program_text = text(&program.to_string_lossy())?;
-    reset_signals().map_err(|errno| format!("resetting signals: {errno}"))?;
+    reset_inherited().map_err(|errno| format!("resetting signals and huge pages: {errno}"))?;
     unistd::execve(&program_text, &argv, &envp).map_err(|errno| format!("executing {}: {errno}", program.display()))
 }
 

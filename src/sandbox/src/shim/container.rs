@@ -38,9 +38,10 @@ use nix::{
 use super::{
     chain,
     child::Child,
+    filters,
     oci::{self, ResolvedBind},
     record::{CHILD_PID_FILE, Failure, write_process},
-    reset_signals,
+    reset_inherited,
     secrets::{SECRETS_FOLDER, ShimSecrets, not_written},
     spec::{Bind, ContainerSpec, ImageSpec, ShimSpec},
 };
@@ -60,8 +61,7 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secr
         way_out: "mounting needs root and a kernel that allows it; `swell doctor` says what this machine allows".to_owned(),
     })?;
     if secrets.gives_any() {
-        // On the staging tmpfs, beside the root.
-        let source = staged.root.with_file_name("secrets");
+        let source = staged.place.join("secrets");
         secrets.write(&source, container.id_base).map_err(not_written)?;
         staged.binds.push(ResolvedBind { source, destination: SECRETS_FOLDER.into(), read_only: true });
     }
@@ -70,7 +70,7 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secr
     let (stderr, child_stderr) = pipe()?;
     // The container's root cannot change its user, so the last of its ids is free.
     let (egress, relay_id) = (container.egress.as_deref(), container.id_base + (ContainerSpec::ID_COUNT - 1));
-    let mut container = create(dir, spec, container, &staged, child_stdout, child_stderr)?;
+    let mut container = create(spec, container, &staged, child_stdout, child_stderr)?;
     swell_system::crash::point("shim::after_create");
     let pid = container.pid().ok_or_else(|| failure("libcontainer gave no process id".to_owned()))?;
     let pid = Pid::from_raw(pid.as_raw());
@@ -95,7 +95,6 @@ fn failure(why: String) -> Failure {
 }
 
 fn create(
-    dir: &Path,
     spec: &ShimSpec,
     container: &ContainerSpec,
     staged: &Staged,
@@ -108,7 +107,7 @@ fn create(
     if let Err(errno) = setrlimit(Resource::RLIMIT_CORE, oci::NO_CORE_DUMPS, oci::NO_CORE_DUMPS) {
         tracing::warn!(%errno, "failed to turn off core dumps to piped handlers");
     }
-    let (bundle, state) = (dir.join("bundle"), dir.join("state"));
+    let (bundle, state) = (staged.place.join("bundle"), staged.place.join("state"));
     let prepare = || {
         fs::DirBuilder::new().mode(0o700).create(&bundle)?;
         fs::DirBuilder::new().mode(0o700).create(&state)?;
@@ -126,7 +125,7 @@ fn create(
         .map_err(|error| failure(chain(&error)))
 }
 
-/// libcontainer's own way of executing, after undoing what the shim did to its signals, and bound to the shim's life.
+/// libcontainer's own way of executing, after undoing the shim's own settings: filtered, and bound to the shim's life.
 #[derive(Clone)]
 struct Execute(DefaultExecutor);
 
@@ -141,7 +140,8 @@ impl Executor for Execute {
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
         // Process 1 dies with the shim, and its pid namespace with it: a build whose output nobody reads is of no use.
-        let prepared = prctl::set_pdeathsig(Signal::SIGKILL).and_then(|()| reset_signals());
+        let prepared =
+            prctl::set_pdeathsig(Signal::SIGKILL).and_then(|()| reset_inherited()).and_then(|()| filters::install_in_container());
         let error = match prepared {
             Ok(()) => match self.0.exec(spec) {
                 Ok(()) => return Ok(()),
@@ -157,6 +157,8 @@ impl Executor for Execute {
 
 /// The container's root as the shim's mount namespace sees it.
 struct Staged {
+    /// The tmpfs, which also takes secrets and the files of libcontainer.
+    place: &'static Path,
     root: PathBuf,
     binds: Vec<ResolvedBind>,
 }
@@ -228,7 +230,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
     if let Some(ImageSpec { layers, scratch }) = &container.image {
         Overlay { lower: layers, upper: &root, scratch, id_base: container.id_base }.mount(&mounted)?;
     }
-    Ok(Staged { root: mounted, binds })
+    Ok(Staged { place, root: mounted, binds })
 }
 
 /// Makes the folder that takes the writes to an image. All mount points are in it before it is mounted: they hide whatever the image has

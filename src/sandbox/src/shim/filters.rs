@@ -1,15 +1,20 @@
-//! The kernel's filters around an instance: system calls (seccomp) and ports (Landlock). Must not know who the instance is.
+//! The kernel's filters around an instance or a container: system calls (seccomp) and ports (Landlock). Must not know what runs in them.
 
 use landlock::{AccessNet, NetPort, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError};
 use libseccomp::{ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall, error::SeccompError};
-use nix::sys::{
-    prctl,
-    resource::{Resource, setrlimit},
+use nix::{
+    errno::Errno,
+    sys::{
+        prctl,
+        resource::{Resource, setrlimit},
+    },
 };
-use serde_json::json;
 
 use super::oci;
-use swell_system::error_chain::chain;
+use crate::syscalls;
+
+/// The filter of every container, as the build script compiled it: instructions of the type `sock_filter`.
+const CONTAINER_FILTER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/container.bpf"));
 
 /// SMC and Multipath TCP take the ports of TCP, and Landlock does not see them. Programs that try them fall back to TCP.
 const PROTOCOLS_OVER_TCP: [u64; 2] = [256, 262];
@@ -32,7 +37,15 @@ pub(super) fn install(granted: &[String], binding: Binding<'_>) -> Result<(), St
         restrict_ports(ports).map_err(|error| format!("restricting ports: {error}"))?;
     }
     close_other_ways_to_ports(binding).map_err(|error| format!("filtering sockets: {error}"))?;
-    restrict_calls(granted).map_err(|why| format!("filtering system calls: {why}"))
+    restrict_calls(granted).map_err(|error| format!("filtering system calls: {error}"))
+}
+
+/// Filters the system calls of a container's first process and all that it starts, for good.
+pub(super) fn install_in_container() -> nix::Result<()> {
+    let len = u16::try_from(CONTAINER_FILTER.len() / size_of::<libc::sock_filter>()).map_err(|_| Errno::E2BIG)?;
+    let program = libc::sock_fprog { len, filter: CONTAINER_FILTER.as_ptr().cast_mut().cast() };
+    // SAFETY: the kernel only copies the `len` instructions, which needs no alignment, as seccomp(2) documents.
+    Errno::result(unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program) }).map(drop)
 }
 
 /// Restricts as much as this kernel can; the agent warns at its start where that is nothing.
@@ -55,15 +68,10 @@ fn close_other_ways_to_ports(binding: Binding<'_>) -> Result<(), SeccompError> {
     filter.load()
 }
 
-fn restrict_calls(granted: &[String]) -> Result<(), String> {
-    let mut filter = oci::seccomp();
-    if let Some(rules) = filter["syscalls"].as_array_mut() {
-        // A call that is granted is so with all arguments.
-        rules.retain(|rule| !granted.iter().any(|name| rule["names"] == json!([name])));
-        rules.push(json!({ "names": granted, "action": "SCMP_ACT_ALLOW" }));
-    }
-    let filter = serde_json::from_value(filter).map_err(|error| error.to_string())?;
-    libcontainer::seccomp::initialize_seccomp(&filter).map(drop).map_err(|error| chain(&error))
+fn restrict_calls(granted: &[String]) -> Result<(), SeccompError> {
+    let mut filter = syscalls::empty_filter()?;
+    syscalls::add_rules(&mut filter, granted)?;
+    filter.load()
 }
 
 /// Whether `name` is that of a system call which a filter can allow.

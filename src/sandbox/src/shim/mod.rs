@@ -15,7 +15,6 @@
 //! | `cgroup.claimed` | the control group is ours: made by this shim, or about to be |
 //! | `confined` | the namespaces of an instance are whole, and probes may join them |
 //! | `secrets` | without isolation: a link to the folder in memory that holds them |
-//! | `bundle/`, `state/` | the container while it exists |
 //!
 //! Signals to the shim: SIGTERM or SIGINT stop politely (`stop` in the spec), SIGUSR1 kills at once; both end with an exit
 //! record. SIGKILL leaves things behind that [`reap`] removes.
@@ -76,6 +75,8 @@ use swell_system::error_chain::chain;
 
 /// What the shim writes to its standard output once `shim.pid` is recorded; whoever started it waits for this line.
 pub const READY_LINE: &str = "ready\n";
+/// What a shim is started with. Huge pages would cost it megabytes of memory, and 2.6 ms to clear and to copy them.
+pub const ENVIRONMENT: [(&str, &str); 1] = [("MIMALLOC_ALLOW_THP", "0")];
 /// Bound of `shim.log` in bytes.
 const LOG_BYTES_MAX: usize = 64 * 1024;
 
@@ -192,9 +193,10 @@ fn detach_stdio() -> nix::Result<()> {
     Ok(())
 }
 
-/// Before a command is executed in a forked child: no signal blocked, none ignored. Rust programs ignore SIGPIPE, and an
-/// ignored or blocked signal is inherited through exec.
-fn reset_signals() -> nix::Result<()> {
+/// Before a command is executed, undoes what it would inherit of the shim: blocked signals, SIGPIPE, which Rust programs ignore, and the
+/// effect of [`ENVIRONMENT`].
+fn reset_inherited() -> nix::Result<()> {
+    prctl::set_thp_disable(false)?;
     // SAFETY: restores the default disposition, installs no handler.
     unsafe { signal::signal(signal::Signal::SIGPIPE, signal::SigHandler::SigDfl) }?;
     signal::SigSet::empty().thread_set_mask()

@@ -14,7 +14,6 @@ use super::{
     child,
     spec::{ContainerSpec, ShimSpec},
 };
-use crate::syscalls;
 
 /// A bind whose source the container's root can reach.
 pub(super) struct ResolvedBind {
@@ -23,7 +22,7 @@ pub(super) struct ResolvedBind {
     pub read_only: bool,
 }
 
-/// What `config.json` says.
+/// What `config.json` says. The filter of system calls is not in it: `filters` has it compiled already.
 pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, binds: &[ResolvedBind]) -> Value {
     let env = child::environment(spec, &[("HOME", "/tmp")]);
     // For an empty HOME libcontainer would look up the user, with libraries of the image's choice in the shim's program.
@@ -66,7 +65,6 @@ pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, bi
                 "/proc/sched_debug", "/proc/scsi", "/proc/timer_list", "/proc/timer_stats", "/sys/firmware",
             ],
             "readonlyPaths": ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"],
-            "seccomp": seccomp(),
         },
     })
 }
@@ -107,54 +105,6 @@ fn within_own_limit(resource: Resource, wanted: u64) -> u64 {
 
 /// The only size of core dumps at which the kernel does not start a piped handler, which would run as the machine's root.
 pub(super) const NO_CORE_DUMPS: u64 = 1;
-/// Flags of clone(2) and unshare(2) that make a namespace: NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET, and
-/// NEWTIME, which in clone(2) is a bit that no exit signal has.
-const NAMESPACE_FLAGS: [u64; 8] =
-    [0x0002_0000, 0x0200_0000, 0x0400_0000, 0x0800_0000, 0x1000_0000, 0x2000_0000, 0x4000_0000, 0x80];
-/// Arguments of personality(2) that weaken nothing: Linux, 32-bit Linux, and the question for the current one.
-const PERSONALITIES: [u64; 3] = [0, 8, 0xffff_ffff];
-/// Each other address family is a protocol of the kernel that few have read, loaded on demand.
-const SOCKET_FAMILIES: [i32; 4] = [libc::AF_UNIX, libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
-/// The number of resources that setrlimit(2) knows.
-const RESOURCES: u64 = 16;
-
-/// The filter of system calls. It names no architectures, so a call by the 32-bit conventions kills its thread: each
-/// architecture more would be compiled at every start, and is a second way into the kernel.
-pub(super) fn seccomp() -> Value {
-    let mut rules = narrowed_calls();
-    let is_narrowed = |name: &str| rules.iter().any(|rule| rule["names"][0] == name);
-    let plain = syscalls::ALLOWED.iter().filter(|name| !is_narrowed(name)).collect::<Vec<_>>();
-    rules.push(json!({ "names": plain, "action": "SCMP_ACT_ALLOW" }));
-    json!({ "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": libc::ENOSYS, "syscalls": rules })
-}
-
-/// Rules for the calls that are allowed with some arguments only. They list what is allowed: the kernel ignores the upper half
-/// of many arguments, so a rule that allowed all but one value could be passed.
-fn narrowed_calls() -> Vec<Value> {
-    let allow = |name: &str, args: &[Value]| json!({ "names": [name], "action": "SCMP_ACT_ALLOW", "args": args });
-    let answer = |name: &str, errno: i32, args: &[Value]| json!({ "names": [name], "action": "SCMP_ACT_ERRNO", "errnoRet": errno, "args": args });
-    let equal = |index: u32, value: u64| json!({ "index": index, "value": value, "op": "SCMP_CMP_EQ" });
-    // The specification has the mask in `value`; libcontainer 0.7 reads it from `valueTwo`. `the_sandbox_is_closed` fails
-    // when that changes.
-    let flags = |mask: u64, value: u64| json!({ "index": 0, "value": value, "valueTwo": mask, "op": "SCMP_CMP_MASKED_EQ" });
-    let mut rules = Vec::from(PERSONALITIES.map(|personality| allow("personality", &[equal(0, personality)])));
-    for name in ["clone", "unshare"] {
-        rules.push(allow(name, &[flags(NAMESPACE_FLAGS.iter().sum(), 0)]));
-        rules.extend(NAMESPACE_FLAGS.map(|flag| answer(name, libc::EPERM, &[flags(flag, flag)])));
-    }
-    rules.extend(SOCKET_FAMILIES.map(|family| allow("socket", &[equal(0, family as u64)])));
-    rules.push(allow("socketpair", &[equal(0, libc::AF_UNIX as u64)]));
-    let core = Resource::RLIMIT_CORE as u64;
-    for resource in (0..RESOURCES).filter(|resource| *resource != core) {
-        rules.extend([allow("setrlimit", &[equal(0, resource)]), allow("prlimit64", &[equal(1, resource)])]);
-    }
-    // Lowering the size of core dumps to 0 would turn piped handlers on again. gpg and ssh-agent do that and stop if it
-    // fails, so it succeeds without effect.
-    rules.push(allow("prlimit64", &[equal(1, core), equal(2, 0)]));
-    rules.push(answer("prlimit64", 0, &[equal(1, core), json!({ "index": 2, "value": 0, "op": "SCMP_CMP_NE" })]));
-    rules.push(answer("setrlimit", 0, &[equal(0, core)]));
-    rules
-}
 
 /// Files of the machine's `/etc` that programs need and that tell nothing of the machine's users or network.
 const ETC_FILES: &[&str] = &[

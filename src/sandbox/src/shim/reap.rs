@@ -1,7 +1,7 @@
 //! Removing what a shim made, from what is on disk alone: at the shim's own end, and after it was killed. Idempotent.
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -43,7 +43,7 @@ pub enum ReapError {
     Undead(PathBuf),
 }
 
-/// Ends the shim in `dir` if it still lives, and everything it started; removes control groups and the container's folders.
+/// Ends the shim in `dir` if it still lives, and everything it started; removes its control groups.
 /// Mounts need no removing: they exist only in namespaces of the shim and its container. What remains are the files that
 /// say what happened (`spec.json`, `exit.json`, spool, log): remove the folder when they are no longer wanted.
 /// Blocks for up to ten seconds or so when processes hang: call it from a thread that may.
@@ -93,13 +93,6 @@ pub(super) fn clean(dir: &Path) -> Result<(), ReapError> {
             if !bare::kill_marked(dir, child.as_ref(), PATIENCE) {
                 return Err(ReapError::Undead(dir.to_owned()));
             }
-        }
-    }
-    for name in ["state", "bundle"] {
-        let path = dir.join(name);
-        match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(ReapError::Remove(path, error)),
-            _ => {}
         }
     }
     Ok(())
