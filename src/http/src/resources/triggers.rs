@@ -16,7 +16,6 @@ use swell_model::{
     ids::{PipelineName, SecretName},
     interfaces::SecretSource as _,
     pipeline::{Pipeline, Source},
-    principal::Role,
     secret::Purpose,
     tables::{ReadTables as _, key},
     trigger::{Trigger, TriggerAction, TriggerSettings},
@@ -103,16 +102,18 @@ pub async fn set(
     Body(wanted): Body<SetTrigger>,
 ) -> Result<Answer<TriggerView>, Problem> {
     let SetTrigger { poll, hook_secret, forks } = wanted;
+    let settings = TriggerSettings { poll, hook_secret, forks };
     let by_name = key(name.as_str());
     let before: Option<Trigger> = app.read_latest(move |view| Ok(view.get(&by_name)?)).await?;
-    if forks && caller.0.role != Role::Admin && !before.is_some_and(|before| before.settings.forks) {
+    // Asked here for the status 403. `apply` asks again, since an admin may turn forks off meanwhile.
+    if !settings.may_replace(&before.map(|before| before.settings).unwrap_or_default(), caller.0.role) {
         let detail = "only an admin may let the code of strangers onto the runners";
         return Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "ask an admin to turn on forks"));
     }
-    if let Some(secret) = &hook_secret {
+    if let Some(secret) = &settings.hook_secret {
         app.secrets.open(secret, Purpose::Webhook { pipeline: name.clone() }).await?;
     }
-    let action = TriggerAction::Set { pipeline: name.clone(), settings: TriggerSettings { poll, hook_secret, forks } };
+    let action = TriggerAction::Set { pipeline: name.clone(), settings };
     let outcome = app.propose(caller, guards, action).await?;
     Ok(get(State(app), At(name)).await?.after(&outcome))
 }

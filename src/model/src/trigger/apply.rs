@@ -152,6 +152,9 @@ fn set<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName, settings: &
         [("poll", text(of.poll)), ("hook_secret", text(of.hook_secret.as_ref())), ("forks", of.forks.to_string())]
     };
     let before = context.tables.get::<Trigger>(&pipeline.key())?.map(|trigger| trigger.settings).unwrap_or_default();
+    if !settings.may_replace(&before, context.principal.role) {
+        return Err(invalid("forks", "they are off, and only an admin turns them on"));
+    }
     context.edited(&subject, EventKind::PipelineEdited, shown(&before), shown(settings));
     store(context, &pipeline, |trigger| {
         trigger.settings = settings.clone();

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     change::Change,
     ids::{ForgeName, PipelineName, SecretName},
+    principal::Role,
     tables::{Key, Record, Table, key},
     units::{Millis, Timestamp},
 };
@@ -23,6 +24,13 @@ pub struct TriggerSettings {
     pub hook_secret: Option<SecretName>,
     /// Whether pull requests of forks are built.
     pub forks: bool,
+}
+
+impl TriggerSettings {
+    /// Whether `role` may put these settings in the place of `before`. Only an admin turns on forks.
+    pub fn may_replace(&self, before: &Self, role: Role) -> bool {
+        !self.forks || before.forks || role.allows(Role::Admin)
+    }
 }
 
 /// A pull request after any action on it. Its state counts, not the action, of which each forge has its own list.

@@ -9,8 +9,9 @@ use super::{
 use crate::{
     apply::testing::{FILE, World, commit, name},
     build::{BuildState, Cause, PipelineLoad},
-    command::{BuildAction, PipelineAction},
+    command::{BuildAction, Command, PipelineAction},
     pipeline::ConsideredRef,
+    principal::{Principal, Role},
     tables::{ReadTables, Record, Scan, key},
 };
 
@@ -22,6 +23,24 @@ fn world() -> World {
 
 fn all<R: Record>(world: &World) -> Vec<R> {
     world.tables.scan(&Scan::all(), 100).unwrap()
+}
+
+fn set_forks(forks: bool) -> TriggerAction {
+    TriggerAction::Set { pipeline: name("shop"), settings: TriggerSettings { forks, ..Default::default() } }
+}
+
+fn set_forks_as_admin(world: &mut World, forks: bool) {
+    let command = Command { principal: Principal::new(Role::Admin, "grace"), ..world.command(set_forks(forks)) };
+    world.propose(command).unwrap();
+}
+
+#[test]
+fn developer_leaves_forks_on_but_does_not_turn_them_on_again() {
+    let mut world = world();
+    set_forks_as_admin(&mut world, true);
+    world.ok(set_forks(true));
+    set_forks_as_admin(&mut world, false);
+    assert_eq!(world.refused(set_forks(true)), "invalid");
 }
 
 #[test]
@@ -97,7 +116,7 @@ fn listing_leads_to_moved_branches_and_to_pull_requests_that_are_new_or_were_ann
     let considered = [("heads/gone", 1), ("heads/same", 2)].map(at).map(seen);
     let branches = [("heads/a", 3), ("heads/a b", 3), ("heads/same", 2), ("heads/trunk", 4), ("tags/v1", 5)];
     let mut refs = Vec::from_iter(branches.into_iter().chain([("pull/1/head", 6), ("pull/2/head", 7)]).map(at));
-    world.ok(TriggerAction::Set { pipeline: name("shop"), settings: TriggerSettings { forks: true, ..Default::default() } });
+    set_forks_as_admin(&mut world, true);
     let first = compare(&world.get(key("shop")), &considered, Some("refs/heads/trunk"), &refs);
     let names = Vec::from_iter(first.moved.iter().map(|moved| moved.git_ref.as_str()));
     assert_eq!(names, ["refs/heads/trunk", "refs/heads/gone", "refs/heads/a"]);
