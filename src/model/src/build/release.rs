@@ -9,7 +9,7 @@ use crate::{
     command::StoredArtifact,
     digest::Digest,
     event::{DataKey, EventKind, Subject},
-    pipeline::{ConsideredRef, ConsideredRefByCommit, Retention, considered_key},
+    pipeline::{ConsideredRef, ConsideredRefByCommit, Retention, SkipReason, considered_key},
     pipeline_file::PipelineFile,
     rejection::RuleError,
     release::{Artifact, ArtifactExpiry, REF_MOVED, Release, default, put_artifact, uses},
@@ -88,13 +88,19 @@ pub(super) fn create_release<T: Tables>(
     // Neither a manual build of an older commit nor one that was taken back replaces what the branch has now.
     let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
     let is_left_behind = build.cause == Cause::Manual || is_taken_back(context, build, considered.as_ref())?;
+    // A push makes its ref a considered one until that is deleted. Other builds may be of refs that nothing follows.
+    let is_deleted = build.cause == Cause::Push && considered.is_none();
     let moved_to = considered.map(|considered| considered.commit).filter(|commit| *commit != build.commit);
     let head = moved_to.as_ref().filter(|_| is_left_behind);
-    let refs = here.iter().map(|here| here.git_ref.as_str()).chain(head.is_none().then_some(build.git_ref.as_str()));
+    let own = (head.is_none() && !is_deleted).then_some(build.git_ref.as_str());
+    let refs = here.iter().map(|here| here.git_ref.as_str()).chain(own);
     let branches: BTreeSet<String> = refs.filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect();
     if let Some(head) = &head {
         let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
         event.data(DataKey::Reason, REF_MOVED).data(DataKey::Ref, &build.git_ref).data(DataKey::Commit, head);
+    } else if is_deleted && branches.is_empty() {
+        let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
+        event.data(DataKey::Reason, SkipReason::RefDeleted.name()).data(DataKey::Ref, &build.git_ref);
     }
     let branches = Vec::from_iter(branches);
     // Whoever imports artifacts without naming branches has only one line of releases.

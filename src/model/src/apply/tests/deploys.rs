@@ -74,6 +74,23 @@ fn commit_that_was_taken_back_before_its_build_ended_is_not_deployed() {
 }
 
 #[test]
+fn build_of_a_deleted_branch_is_deployed_only_if_it_was_merged() {
+    for is_merged in [false, true] {
+        let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\", \"topic\"]\n"));
+        let build = push(&mut world, "topic", 1);
+        if is_merged {
+            push(&mut world, "main", 1);
+        }
+        let pipelines = [(name("shop"), SkipReason::RefDeleted)].into();
+        world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/topic".into(), commit: None, pipelines });
+        world.built(build, 1, &file);
+        assert_eq!(world.rollouts().len(), usize::from(is_merged));
+        let is_skipped = world.story().iter().any(|line| line.contains("release.deploy-skipped"));
+        assert_eq!(is_skipped, !is_merged, "{:#?}", world.story());
+    }
+}
+
+#[test]
 fn promotion_skips_a_bake_and_needs_force_with_a_reason_for_unhealthy_targets() {
     let (mut world, file) = World::with_fleet(6, FILE);
     world.deployed(1, &file);
