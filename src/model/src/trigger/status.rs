@@ -109,9 +109,11 @@ pub(crate) fn queue<T: Tables>(tables: &mut T, before: Option<&Build>, build: &B
     if !is_news || !matches!(build.cause, Cause::Push | Cause::Manual) || destination(tables, &build.pipeline)?.is_none() {
         return Ok(());
     }
-    // An older build may end after the one that took its place.
+    // An older build may end after the one that took its place. An import sends no status, so the older one must end its own.
     let newest: Option<BuildByCommit> = tables.get(&key(build.pipeline.as_str()).then(build.commit.as_str()))?;
-    if newest.is_some_and(|newest| newest.build != build.id) {
+    if let Some(newest) = newest.filter(|newest| newest.build != build.id)
+        && tables.get::<Build>(&key(newest.build.0))?.is_none_or(|newest| newest.cause != Cause::Import)
+    {
         return Ok(());
     }
     let (pipeline, commit, git_ref) = (build.pipeline.clone(), build.commit.clone(), build.git_ref.clone());

@@ -7,10 +7,11 @@ use super::{
     *,
 };
 use crate::{
-    apply::testing::{FILE, World, commit, name},
+    apply::testing::{FILE, World, artifact, commit, name},
     build::{BuildState, Cause, PipelineLoad},
     command::{BuildAction, Command, PipelineAction},
     pipeline::ConsideredRef,
+    pipeline_file::PipelineFile,
     principal::{Principal, Role},
     tables::{ReadTables, Record, Scan, key},
 };
@@ -106,6 +107,16 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
     assert_eq!(all::<PendingStatus>(&world)[0].state, BuildState::Queued, "the newest build speaks for the commit");
     world.ok(TriggerAction::RemoveForge { name: name("hub") });
     assert!(all::<PendingStatus>(&world).is_empty() && all::<Trigger>(&world).is_empty());
+}
+
+#[test]
+fn build_ends_its_status_although_its_commit_was_imported_meanwhile() {
+    let mut world = world();
+    let build = world.request(1);
+    let (git_ref, file) = ("HEAD".into(), Box::new(PipelineFile::parse(FILE).unwrap()));
+    world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(1), git_ref, artifact: artifact(1), file });
+    world.ok(BuildAction::Cancel { build, why: None });
+    assert_eq!(all::<PendingStatus>(&world)[0].state, BuildState::Canceled);
 }
 
 #[test]
