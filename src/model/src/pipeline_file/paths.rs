@@ -54,15 +54,24 @@ impl PathFilter {
     }
 }
 
-pub(super) fn glob(pattern: &str) -> Result<globset::Glob, String> {
+/// Reason for which a pattern is no glob.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GlobError {
+    #[error("it has more than {GLOB_BYTES_MAX} bytes or {BRACES_MAX} pairs of braces")]
+    TooLarge,
+    #[error("{}", .0.kind())]
+    Invalid(#[from] globset::Error),
+}
+
+pub(super) fn glob(pattern: &str) -> Result<globset::Glob, GlobError> {
     if pattern.len() > GLOB_BYTES_MAX || pattern.matches('{').count() > BRACES_MAX {
-        return Err(format!("it has more than {GLOB_BYTES_MAX} bytes or {BRACES_MAX} pairs of braces"));
+        return Err(GlobError::TooLarge);
     }
-    GlobBuilder::new(pattern).literal_separator(true).backslash_escape(true).build().map_err(|error| error.kind().to_string())
+    Ok(GlobBuilder::new(pattern).literal_separator(true).backslash_escape(true).build()?)
 }
 
 /// Compiles globs. Unlike `Glob::compile_matcher` it does not panic at one that is too complex.
-pub(super) fn glob_set(patterns: &[String]) -> Result<Option<GlobSet>, String> {
+pub(super) fn glob_set(patterns: &[String]) -> Result<Option<GlobSet>, GlobError> {
     if patterns.is_empty() {
         return Ok(None);
     }
@@ -70,7 +79,7 @@ pub(super) fn glob_set(patterns: &[String]) -> Result<Option<GlobSet>, String> {
     for pattern in patterns {
         set.add(glob(pattern)?);
     }
-    set.build().map(Some).map_err(|error| error.kind().to_string())
+    Ok(Some(set.build()?))
 }
 
 /// A list of globs, refusing those that no file of a repository can match.
@@ -142,6 +151,12 @@ mod tests {
         assert!(concerns(&[], &["docs/**", "*.md"], &["docs/a.txt", "main.c"]));
         assert!(concerns(&[], &["*.md"], &["src/NOTES.md"]), "`*` stays within a folder");
         assert!(!concerns(&["src/**"], &["**/*.md"], &["src/NOTES.md"]));
+    }
+
+    #[test]
+    fn refused_glob_has_a_typed_reason() {
+        assert!(matches!(glob(&"a".repeat(GLOB_BYTES_MAX + 1)), Err(GlobError::TooLarge)));
+        assert!(matches!(glob("a["), Err(GlobError::Invalid(_))));
     }
 
     #[test]
