@@ -22,17 +22,23 @@ fn is_up(world: &World, id: u64) -> bool {
     matches!(world.observed[&id].process, Process::Up { stopping: false, .. })
 }
 
-#[test]
-fn replaced_instance_keeps_running_until_its_departure_is_routed() {
-    let mut world = switched_without_servers();
-    world.rest();
-    world.now += 3_600_000;
+/// Both instances run on, and the replaced one leaves once a server is back.
+#[track_caller]
+fn assert_departs_only_with_a_server(mut world: World) {
     world.rest();
     assert_eq!(world.steps, []);
     assert!(is_up(&world, 1) && is_up(&world, 2));
     world.has_server = true;
     world.rest();
     assert_eq!(world.steps, [Step::Drain(1), Step::Stop(1), Step::Forget(1)]);
+}
+
+#[test]
+fn replaced_instance_keeps_running_until_its_departure_is_routed() {
+    let mut world = switched_without_servers();
+    world.rest();
+    world.now += 3_600_000;
+    assert_departs_only_with_a_server(world);
 }
 
 #[test]
@@ -52,12 +58,7 @@ fn drain_begins_when_departure_is_confirmed() {
 fn replaced_instance_keeps_running_across_agent_restart_without_servers() {
     let mut world = switched_without_servers();
     world.restart_agent();
-    world.rest();
-    assert_eq!(world.steps, []);
-    assert!(is_up(&world, 1) && is_up(&world, 2));
-    world.has_server = true;
-    world.rest();
-    assert_eq!(world.steps, [Step::Drain(1), Step::Stop(1), Step::Forget(1)]);
+    assert_departs_only_with_a_server(world);
 }
 
 #[test]
