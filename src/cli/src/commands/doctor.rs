@@ -10,7 +10,7 @@ use crate::{
     failure::{Exit, Failure, Result},
     human,
     output::Tone,
-    views::{self, Cluster, Ready},
+    views::{self, Cluster, Deployment, Ready},
 };
 use swell_model::token::EXPIRY_WARNING;
 
@@ -90,20 +90,28 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
     checks
 }
 
-/// A failed check for each deployment that is broken, or one that passed.
+/// A failed check for each deployment that is broken or never came to run, or one that passed.
 async fn services(client: &Client) -> Vec<Check> {
     let deployments = match choose::deployments(client, None).await {
         Ok(deployments) => deployments,
         Err(failure) => return vec![Check::from_failure("services", &failure)],
     };
-    let broken = deployments.iter().map(|(deployment, _)| deployment).filter(|deployment| deployment.health.is_broken());
-    let failed: Vec<Check> =
-        broken.map(|one| Check::failed("services", health::sentence(one), format!("run `swell why {}`", one.pipeline))).collect();
+    let failed: Vec<Check> = deployments.iter().filter_map(|(deployment, _)| failed_service(deployment)).collect();
     if failed.is_empty() {
         vec![Check::passed("services", format!("{} deployed, none broken", deployments.len()))]
     } else {
         failed
     }
+}
+
+fn failed_service(deployment: &Deployment) -> Option<Check> {
+    let Deployment { pipeline, environment, .. } = deployment;
+    if deployment.health.is_broken() {
+        return Some(Check::failed("services", health::sentence(deployment), format!("run `swell why {pipeline}`")));
+    }
+    let (detail, rollout) = health::failed_first_deploy(deployment)?;
+    let hint = format!("run `swell why {rollout}`; if it is not to run there, `swell undeploy {pipeline} --env {environment}`");
+    Some(Check::failed("services", detail, hint))
 }
 
 async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {

@@ -28,16 +28,18 @@ pub fn sentence(Deployment { pipeline, environment, health, .. }: &Deployment) -
     format!("{pipeline} in {environment} is {}: {}", health.state, health.summary)
 }
 
-/// Two lines on a deployment that has no release because its last rollout went back, unless another one is open.
-fn failed_first_deploy(deployment: &Deployment) -> Option<String> {
+/// A sentence on a deployment that has no release because its last rollout went back, with that rollout, unless another one is open.
+pub fn failed_first_deploy(deployment: &Deployment) -> Option<(String, &str)> {
     let Deployment { pipeline, environment, stable: None, rollout: None, next: None, history, .. } = deployment else {
         return None;
     };
     let last = history.first().filter(|past| past.end.get() == Some(RolloutState::RolledBack))?;
-    Some(format!(
-        "{pipeline} does not run in {environment}: its first deploy, of {}, did not succeed\n  details: swell why {}\n",
-        last.release, last.rollout
-    ))
+    let text = format!("{pipeline} does not run in {environment}: its first deploy, of {}, did not succeed", last.release);
+    Some((text, last.rollout.as_str()))
+}
+
+fn failed_first_deploy_lines(deployment: &Deployment) -> Option<String> {
+    failed_first_deploy(deployment).map(|(text, rollout)| format!("{text}\n  details: swell why {rollout}\n"))
 }
 
 /// A few lines on each deployment that is broken or never came to run, to follow a table.
@@ -50,7 +52,7 @@ pub fn alerts(deployments: &[Deployment]) -> String {
         }
         out += &format!("  details: swell why {}\n", deployment.pipeline);
     }
-    for lines in deployments.iter().filter_map(failed_first_deploy) {
+    for lines in deployments.iter().filter_map(failed_first_deploy_lines) {
         out += &format!("\n{lines}");
     }
     out
@@ -58,7 +60,7 @@ pub fn alerts(deployments: &[Deployment]) -> String {
 
 /// The health of a deployment with its releases, and the evidence of its first failure.
 pub fn explanation(deployment: &Deployment) -> String {
-    if let Some(lines) = failed_first_deploy(deployment) {
+    if let Some(lines) = failed_first_deploy_lines(deployment) {
         return lines;
     }
     let Deployment { pipeline, environment, health, .. } = deployment;

@@ -52,6 +52,9 @@ async fn failed_first_deploy_is_named_with_its_rollout() {
         let said = typed(&server.addr, words).run().await;
         assert!(said.out.contains(expected), "{words:?}: {said:?}");
     }
+    let said = typed(&server.addr, &["doctor"]).run().await;
+    assert_eq!(said.exit, Exit::Failed);
+    assert!(said.out.contains("services: shop does not run in production") && said.out.contains("`swell why r7`"), "{said:?}");
 }
 
 #[tokio::test]
