@@ -1,7 +1,10 @@
 //! Masks credentials that nobody declared, by their format: a keyword, which stays, and then a word that is long and varied enough.
 //! Nothing is compiled at run time, since every container starts with this filter.
 
-use super::color::{ESCAPE, code_len};
+use super::{
+    color::{ESCAPE, code_len},
+    hidden::Hidden,
+};
 
 /// One kind of credential.
 struct Format {
@@ -98,13 +101,24 @@ enum Place {
 #[derive(Clone, Default)]
 pub(super) struct FormatMasker {
     /// The input that is not written yet.
-    pub pending: Vec<u8>,
+    pending: Vec<u8>,
+    hidden: Hidden,
     /// The last 16 bytes outside of credentials and color codes, the newest lowest.
     recent: u128,
     place: Place,
 }
 
 impl FormatMasker {
+    pub fn push(&mut self, text: &[u8]) {
+        self.pending.extend_from_slice(text);
+    }
+
+    /// Adds a byte that is read like any other, and not written.
+    pub fn push_hidden(&mut self, byte: u8, needs_replacement: bool) {
+        self.hidden.add(self.pending.len(), needs_replacement);
+        self.pending.push(byte);
+    }
+
     /// Writes as much of the input as can be judged.
     pub fn drain(&mut self, is_last: bool, out: &mut Vec<u8>) {
         let pending = std::mem::take(&mut self.pending);
@@ -113,12 +127,6 @@ impl FormatMasker {
             rest = &rest[len..];
         }
         self.pending = rest.to_vec();
-    }
-
-    /// Writes all of the input: what comes next is not a part of its last word.
-    pub fn end_word(&mut self, out: &mut Vec<u8>) {
-        self.drain(true, out);
-        self.recent = 0;
     }
 
     /// Writes a color code, a word or a stretch of other text, and returns its length in `text`. None if it needs more input.
@@ -139,9 +147,10 @@ impl FormatMasker {
             }
             (code, _) => (code, None),
         };
-        match masked_as {
-            Some(kind) => out.extend_from_slice(format!("[masked {kind}]").as_bytes()),
-            None => out.extend_from_slice(&text[..len]),
+        let masked_as = masked_as.filter(|_| !self.hidden.covers(len));
+        self.hidden.write(&text[..len], masked_as.is_none(), out);
+        if let Some(kind) = masked_as {
+            out.extend_from_slice(format!("[masked {kind}]").as_bytes());
         }
         Some(len)
     }
@@ -158,12 +167,21 @@ impl FormatMasker {
             }
             self.recent = self.recent_after(&text[at..=at]);
             at += 1;
-            if let Some(format) = keyword_at_end(self.recent, candidates) {
+            if let Some(format) = self.keyword_at_end(at, candidates) {
                 self.place = if format.keyword == PEM.keyword { Place::InLabel(0) } else { Place::AfterKeyword(format) };
                 self.recent = 0;
                 return at;
             }
         }
+    }
+
+    /// The format whose keyword ends `ahead` bytes into the input, among those with a bit in `candidates`. One may follow a value directly.
+    fn keyword_at_end(&self, ahead: usize, candidates: u64) -> Option<&'static Format> {
+        let mut formats = FORMATS.iter().enumerate().filter(|(at, _)| candidates >> at & 1 == 1).map(|(_, format)| format);
+        formats.find(|format| {
+            let begins = |before: &[u8]| is_boundary(before) || self.hidden.touches(ahead, format.keyword.len() + 1);
+            self.recent.to_be_bytes().strip_suffix(format.keyword).is_some_and(begins)
+        })
     }
 
     fn recent_after(&self, text: &[u8]) -> u128 {
@@ -204,12 +222,6 @@ fn pass_plain_text(before: u16, text: &[u8]) -> (usize, u64) {
         (with_next, with_second) = (with_second & second[byte as usize], third[byte as usize]);
     }
     (text.len(), 0)
-}
-
-/// The format whose keyword ends `recent`, among those with a bit in `candidates`.
-fn keyword_at_end(recent: u128, candidates: u64) -> Option<&'static Format> {
-    let mut formats = FORMATS.iter().enumerate().filter(|(at, _)| candidates >> at & 1 == 1).map(|(_, format)| format);
-    formats.find(|format| recent.to_be_bytes().strip_suffix(format.keyword).is_some_and(is_boundary))
 }
 
 /// Whether a word can begin after `before`, also in a string of JSON.

@@ -6,6 +6,7 @@ mod color;
 mod encodings;
 mod formats;
 mod heads;
+mod hidden;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -16,8 +17,6 @@ use self::{
     formats::FormatMasker,
     values::{Part, ValueMasker},
 };
-
-const REPLACEMENT: &[u8] = b"[masked secret]";
 
 /// The filter of one stream. Clones share the patterns, whose size is the only cost of making one.
 #[derive(Clone, Default)]
@@ -56,12 +55,8 @@ impl Scrubber {
 
     fn filter(&mut self, bytes: &[u8], is_last: bool, out: &mut Vec<u8>) {
         self.values.push(bytes, is_last, &mut |part| match part {
-            Part::Text(text) => self.formats.pending.extend_from_slice(text),
-            // Around the second stage, which could take it for a part of a color code or of a key.
-            Part::Secret => {
-                self.formats.end_word(out);
-                out.extend_from_slice(REPLACEMENT);
-            }
+            Part::Text(text) => self.formats.push(text),
+            Part::Secret { byte, needs_replacement } => self.formats.push_hidden(byte, needs_replacement),
         });
         self.formats.drain(is_last, out);
     }

@@ -134,6 +134,26 @@ fn replacement_is_not_taken_for_a_part_of_a_credential() {
 }
 
 #[test]
+fn value_does_not_hide_the_format_of_another_credential() {
+    let (ours, other) = ("Zz".repeat(32), varied(64));
+    for label in ["PRIVATE KEY", "OPENSSH PRIVATE KEY"] {
+        let key =
+            |line: &str| format!("-----BEGIN {label}-----\nMIIEvQIBADANBgkqhkiG9w0BAQEF{line}\n{line}\n-----END {label}-----\n");
+        assert_eq!(scrubbed(&[&key(&ours)], &key(&ours)), format!("{MASK}\n").repeat(4));
+        // Each length of the name cuts the value into other pieces.
+        for name in (0..32).map(|len| "n".repeat(len)) {
+            let in_json = |line: &str| format!("{{\"{name}\": {:?}}}", key(line));
+            let out = Scrubber::new([in_json(&ours)]).scrub_text(&in_json(&other));
+            assert!(!out.contains("Q7W2"), "{out}");
+        }
+        assert!(!scrubbed(&[&key(&ours)], &key(&other)).contains("Q7W2"));
+    }
+    let token = |claims: &str| format!("eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9.{claims}");
+    assert_eq!(scrubbed(&[&token(&ours)], &token(&other)), format!("{MASK}[masked jwt]"));
+    assert_eq!(scrubbed(&[&token(&ours)], &token(&ours)), MASK);
+}
+
+#[test]
 fn value_is_masked_at_every_place_around_the_end_of_a_block() {
     let scrubber = Scrubber::new([SECRET, "'ab'cd"]);
     for before in (16 << 10) - 2 * SECRET.len()..(16 << 10) + 2 {

@@ -35,8 +35,11 @@ static IS_SIGNIFICANT: [bool; 256] = {
 /// A stretch of output after this stage.
 pub(super) enum Part<'a> {
     Text(&'a [u8]),
-    /// The place of a value that was left out.
-    Secret,
+    /// A byte of a value. One replacement stands for those that follow each other in a line.
+    Secret {
+        byte: u8,
+        needs_replacement: bool,
+    },
 }
 
 /// The pieces of all forms of all values.
@@ -159,9 +162,7 @@ impl ValueMasker {
             let masked = self.masked_left.max(patterns.longest_at(&text[at..]));
             if masked > 0 {
                 self.copy(&raw[copied..offset(at)], write);
-                if !std::mem::replace(&mut self.is_replaced, true) {
-                    write(Part::Secret);
-                }
+                write(Part::Secret { byte: text[at], needs_replacement: !std::mem::replace(&mut self.is_replaced, true) });
                 (copied, self.masked_left) = (offset(at) + 1, masked - 1);
             }
             at += 1;
@@ -176,8 +177,10 @@ impl ValueMasker {
             write(Part::Text(between));
             self.is_replaced &= between.is_empty();
         } else {
-            let kept = between.iter().filter(|byte| **byte == b'\n' || IS_SIGNIFICANT[usize::from(**byte)]);
-            kept.for_each(|byte| write(Part::Text(&[*byte])));
+            for &byte in between {
+                let is_shown = byte == b'\n' || IS_SIGNIFICANT[usize::from(byte)];
+                if is_shown { write(Part::Text(&[byte])) } else { write(Part::Secret { byte, needs_replacement: false }) }
+            }
             self.is_replaced &= !between.contains(&b'\n');
         }
     }
