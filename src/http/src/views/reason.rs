@@ -215,7 +215,7 @@ fn event_sentence(event: &Event) -> Option<String> {
             format!("{} is at {commit} by now: deploy the release by hand if it is meant", data(DataKey::Ref))
         }
         EventKind::ReleaseDeploySkipped if data(DataKey::Reason) == SkipReason::RefDeleted.name() => {
-            format!("{} was deleted: deploy the release by hand if it is meant", data(DataKey::Ref))
+            format!("{} was deleted, or the source changed: deploy the release by hand if it is meant", data(DataKey::Ref))
         }
         EventKind::PipelinePushSkipped => super::skipped_push::why(SkipReason::named(data(DataKey::Reason))?).to_owned(),
         _ => match LossReason::named(data(DataKey::Reason))? {
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(note(EventKind::BuildAttemptLost, LossReason::NotOnRunner.name()), "the runner no longer has the attempt");
         assert_eq!(note(EventKind::RolloutPaused, "none-healthy"), "none healthy");
         assert!(note(EventKind::ReleaseDeploySkipped, REF_MOVED).contains("deploy the release by hand"));
-        assert!(note(EventKind::ReleaseDeploySkipped, SkipReason::RefDeleted.name()).contains("was deleted: deploy"));
+        assert!(note(EventKind::ReleaseDeploySkipped, SkipReason::RefDeleted.name()).contains("was deleted"));
         let frozen = Rejection::Frozen(Subject::Environment("production".parse().expect("a name")));
         let refused = Event { rejection: Some(Box::new(frozen)), ..event(EventKind::RolloutCanceled, "rejected") };
         assert_eq!(

@@ -247,7 +247,7 @@ fn waiting_branch<T: Tables>(
     here.sort_by_key(|here| Some(&here.git_ref) != default);
     for ConsideredRefByCommit { git_ref, .. } in here {
         let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &git_ref))?;
-        if considered.is_some_and(|considered| considered.skipped.is_none()) {
+        if considered.is_some_and(|considered| considered.built_commit().is_some()) {
             return Ok(Some(git_ref));
         }
     }

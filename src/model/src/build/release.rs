@@ -84,7 +84,7 @@ pub(super) fn create_release<T: Tables>(
     // Other branches may have moved to the commit while it was built.
     let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
     let mut here: Vec<ConsideredRefByCommit> = context.tables.scan(&of_commit, SCAN_RECORDS_MAX)?;
-    here.retain(|_| !build.reuse.is_bound_to_ref);
+    here.retain(|here| here.git_ref != build.git_ref && !build.reuse.is_bound_to_ref);
     // Neither a manual build of an older commit nor one that was taken back replaces what the branch has now.
     let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
     let is_left_behind = build.cause == Cause::Manual || is_taken_back(context, build, considered.as_ref())?;
@@ -115,8 +115,8 @@ pub(super) fn create_release<T: Tables>(
 
 /// Whether the branch of a pushed `build` has moved to a commit with an earlier build, so that no later one will replace its release.
 fn is_taken_back<T: Tables>(context: &Context<'_, T>, build: &Build, head: Option<&ConsideredRef>) -> Result<bool, RuleError> {
-    let Some(head) = head.filter(|head| build.cause == Cause::Push && head.skipped.is_none()) else { return Ok(false) };
-    let known: Option<BuildByCommit> = context.tables.get(&key(build.pipeline.as_str()).then(head.commit.as_str()))?;
+    let Some(head) = head.and_then(ConsideredRef::built_commit).filter(|_| build.cause == Cause::Push) else { return Ok(false) };
+    let known: Option<BuildByCommit> = context.tables.get(&key(build.pipeline.as_str()).then(head.as_str()))?;
     Ok(known.is_some_and(|known| known.build < build.id))
 }
 

@@ -197,12 +197,13 @@ pub(crate) fn consider<T: Tables>(
     if stood.as_ref() == commit {
         return Ok(stood);
     }
+    let before_skips = skipped.and_then(|_| before.as_ref()?.built_commit().cloned());
     if let Some(before) = before {
         forget(context, before)?;
     }
     if let Some(commit) = commit {
         let (pipeline, git_ref, commit) = (pipeline.clone(), git_ref.to_owned(), commit.clone());
-        let considered = ConsideredRef { pipeline, git_ref, commit, skipped };
+        let considered = ConsideredRef { pipeline, git_ref, commit, skipped, before_skips };
         context.tables.put(&considered)?;
         context.tables.put(&ConsideredRefByCommit::from(considered))?;
     }

@@ -93,7 +93,13 @@ mod tests {
     };
 
     fn seen(git_ref: &str, number: u8) -> ConsideredRef {
-        ConsideredRef { pipeline: name("shop"), git_ref: git_ref.into(), commit: commit(number), skipped: None }
+        ConsideredRef {
+            pipeline: name("shop"),
+            git_ref: git_ref.into(),
+            commit: commit(number),
+            skipped: None,
+            before_skips: None,
+        }
     }
 
     fn ada() -> Principal {

@@ -190,6 +190,16 @@ pub struct ConsideredRef {
     pub commit: CommitId,
     /// Reason why the push of that commit led to no build, if it did not.
     pub skipped: Option<SkipReason>,
+    /// After a skipped push, the ref's last commit that was not skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before_skips: Option<CommitId>,
+}
+
+impl ConsideredRef {
+    /// The commit whose build stands for the ref, if there was one.
+    pub fn built_commit(&self) -> Option<&CommitId> {
+        if self.skipped.is_none() { Some(&self.commit) } else { self.before_skips.as_ref() }
+    }
 }
 
 impl Record for ConsideredRef {
@@ -210,7 +220,7 @@ pub fn considered_key(pipeline: &PipelineName, git_ref: &str) -> Key {
     key(pipeline.as_str()).then(git_ref)
 }
 
-/// A [`ConsideredRef`], found by its commit.
+/// A [`ConsideredRef`], found by the commit whose build stands for it, or else by its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsideredRefByCommit {
     pub pipeline: PipelineName,
@@ -228,7 +238,7 @@ impl Record for ConsideredRefByCommit {
 }
 
 impl From<ConsideredRef> for ConsideredRefByCommit {
-    fn from(ConsideredRef { pipeline, git_ref, commit, .. }: ConsideredRef) -> Self {
-        Self { pipeline, commit, git_ref }
+    fn from(ConsideredRef { pipeline, git_ref, commit, before_skips, .. }: ConsideredRef) -> Self {
+        Self { pipeline, commit: before_skips.unwrap_or(commit), git_ref }
     }
 }

@@ -54,8 +54,7 @@ fn queued_build_passes_to_the_branch_that_waits_for_it_when_its_own_moves_on() {
     world.built(merged, 1, &file);
     assert_eq!(world.rollouts().len(), 1);
 
-    let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
-    world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
+    skip(&mut world, "main", 2);
     push(&mut world, "topic", 3);
     assert_eq!(world.get::<Build>(key(next.0)).state, BuildState::Superseded, "a branch that skipped it does not wait");
 }
@@ -71,6 +70,39 @@ fn commit_that_was_taken_back_before_its_build_ended_is_not_deployed() {
     assert!(world.story().iter().any(|line| line.contains("release.deploy-skipped")), "{:#?}", world.story());
     push(&mut world, "main", 2);
     assert_eq!(world.rollouts().len(), 2, "the branch has come back to it");
+}
+
+fn skip(world: &mut World, branch: &str, number: u8) {
+    let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
+    world.ok(PipelineAction::SkipPush { git_ref: format!("refs/heads/{branch}"), commit: Some(commit(number)), pipelines });
+}
+
+#[test]
+fn merged_commit_is_deployed_although_skipped_pushes_follow_it() {
+    for does_topic_move in [false, true] {
+        let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+        let merged = push(&mut world, "topic", 1);
+        push(&mut world, "main", 1);
+        skip(&mut world, "main", 2);
+        skip(&mut world, "main", 3);
+        if does_topic_move {
+            push(&mut world, "topic", 4);
+        }
+        world.built(merged, 1, &file);
+        assert_eq!(world.rollouts().len(), 1, "{:#?}", world.story());
+    }
+}
+
+#[test]
+fn commit_that_was_taken_back_is_not_deployed_although_a_skipped_push_follows() {
+    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+    world.release(1, &file);
+    let withdrawn = push(&mut world, "main", 2);
+    push(&mut world, "main", 1);
+    skip(&mut world, "main", 3);
+    world.built(withdrawn, 2, &file);
+    assert_eq!(world.rollouts().len(), 1);
+    assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(1));
 }
 
 #[test]
