@@ -276,14 +276,14 @@ pub fn undocumented() -> Vec<Undocumented> {
             methods: POST,
             path: "/v1/attempts/{build}/{attempt}/layers/{image}/{digest}/{offset}",
             needs: Needs::OneOf(&[Role::Runner]),
-            class: RequestClass::BuildInputs,
+            class: RequestClass::Layers,
             routes: routing::post(images::layer),
         },
         Undocumented {
             methods: POST,
             path: "/v1/attempts/{build}/{attempt}/caches/{call}",
             needs: Needs::OneOf(&[Role::Runner]),
-            class: RequestClass::BuildInputs,
+            class: RequestClass::Caches,
             routes: routing::post(caches::call),
         },
         Undocumented {

@@ -37,8 +37,10 @@ pub enum RequestClass {
     Content,
     /// Pushes, uploads and fetches of git, which take as long as they are large.
     Transfer,
-    /// Caches and layers of images, which every build may move at once, and for minutes.
-    BuildInputs,
+    /// Caches of builds, which give up on them within seconds.
+    Caches,
+    /// Layers of images, which every runner may fetch at once, and for minutes.
+    Layers,
     /// Secrets of services. A rollback needs them also where its artifact is on the target.
     Secrets,
     /// Joins and renewals, which a whole fleet may ask for at once after an outage.
@@ -70,7 +72,7 @@ impl RequestClass {
             | RequestClass::Runners
             | RequestClass::Content
             | RequestClass::Output => 5,
-            RequestClass::Watch | RequestClass::Transfer | RequestClass::BuildInputs => 10,
+            RequestClass::Watch | RequestClass::Transfer | RequestClass::Caches | RequestClass::Layers => 10,
         }
     }
 
@@ -85,7 +87,8 @@ impl RequestClass {
             RequestClass::Runners => "sessions of runners",
             RequestClass::Content => "downloads",
             RequestClass::Transfer => "uploads",
-            RequestClass::BuildInputs => "transfers of caches and layers",
+            RequestClass::Caches => "transfers of caches",
+            RequestClass::Layers => "downloads of layers",
             RequestClass::Secrets => "requests for secrets",
             RequestClass::Certificates => "joins and renewals",
             RequestClass::Hook => "deliveries of forges",
@@ -148,7 +151,8 @@ pub struct Machine {
 const HOOKS: usize = 128;
 
 /// Transfers of caches and layers under way, and requests of agents for secrets. Their descriptors are among those too.
-const BUILD_INPUTS: usize = 64;
+const CACHES: usize = 64;
+const LAYERS: usize = 32;
 const SECRETS: usize = 64;
 
 /// Half of a fleet of 50,000: what a server has when one of three is lost, and some more.
@@ -218,7 +222,8 @@ impl Limits {
             RequestClass::Runners => self.runners,
             RequestClass::Content => self.contents,
             RequestClass::Transfer => self.transfers,
-            RequestClass::BuildInputs => BUILD_INPUTS,
+            RequestClass::Caches => CACHES,
+            RequestClass::Layers => LAYERS,
             RequestClass::Secrets => SECRETS,
             RequestClass::Certificates => self.certificates,
             RequestClass::Hook => HOOKS,
@@ -246,10 +251,25 @@ impl RequestSlots {
     /// All places are free.
     pub fn new(limits: &Limits) -> Self {
         use RequestClass::{
-            Agents, BuildInputs, Certificates, Change, Content, Gateways, Hook, Output, Read, Runners, Secrets, Transfer, Watch,
+            Agents, Caches, Certificates, Change, Content, Gateways, Hook, Layers, Output, Read, Runners, Secrets, Transfer,
+            Watch,
         };
-        let classes =
-            [Change, Read, Watch, Agents, Gateways, Runners, Content, Transfer, BuildInputs, Secrets, Certificates, Hook, Output];
+        let classes = [
+            Change,
+            Read,
+            Watch,
+            Agents,
+            Gateways,
+            Runners,
+            Content,
+            Transfer,
+            Caches,
+            Layers,
+            Secrets,
+            Certificates,
+            Hook,
+            Output,
+        ];
         Self(classes.map(|class| Arc::new(Semaphore::new(limits.of(class)))))
     }
 
