@@ -22,6 +22,7 @@ use swell_sandbox::{
     shim,
     syscalls::{self, Condition, Rule},
 };
+use tempfile::TempDir;
 use tokio::{
     process::{Child, Command},
     time::{Instant, sleep, timeout},
@@ -78,6 +79,8 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
 pub struct Place {
     swell: PathBuf,
     folder: PathBuf,
+    /// In memory, as ours is, and as `/run/runc` usually is.
+    runc_state: TempDir,
 }
 
 impl Place {
@@ -87,7 +90,8 @@ impl Place {
         for name in ["workspace", "out"] {
             fs::create_dir(folder.join(name))?;
         }
-        Ok(Self { swell: setup.swell.clone(), folder: folder.to_owned() })
+        let runc_state = TempDir::new_in("/dev/shm").context("failed to make a folder in /dev/shm")?;
+        Ok(Self { swell: setup.swell.clone(), folder: folder.to_owned(), runc_state })
     }
 
     /// What a build's phase writes for its shim.
@@ -132,7 +136,7 @@ impl Place {
     pub async fn runc_once(&self, runc: &Path, bundle: &Path, round: usize) -> Result<Duration> {
         let started = Instant::now();
         let mut command = Command::new(runc);
-        command.arg("--root").arg(self.folder.join("runc-state")).arg("run").arg("--bundle").arg(bundle);
+        command.arg("--root").arg(self.runc_state.path()).arg("run").arg("--bundle").arg(bundle);
         command.arg(format!("swell-bench-{}-{round}", std::process::id())).env_clear().kill_on_drop(true);
         let output = timeout(PATIENCE, command.output()).await.context("runc does not end")??;
         ensure!(output.status.success(), "runc failed: {}", String::from_utf8_lossy(&output.stderr).trim());

@@ -27,7 +27,7 @@ const VARIABLES_FILE: &str = ".variables";
 /// All values that are masked in a command's output, by how the command gets them.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct ShimSecrets {
-    /// Variables of the command. A container gets none: its configuration is a file on disk.
+    /// Variables of the command. A container gets none: builds read their secrets from files.
     pub env: BTreeMap<String, String>,
     /// Read-only files in [`SECRETS_FOLDER`], by name.
     pub files: BTreeMap<String, Vec<u8>>,
