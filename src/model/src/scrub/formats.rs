@@ -133,7 +133,7 @@ impl FormatMasker {
     fn step(&mut self, text: &[u8], is_last: bool, out: &mut Vec<u8>) -> Option<usize> {
         let first = *text.first()?;
         let (len, masked_as) = match (code_len(text, is_last)?, self.place) {
-            (0, Place::Outside) => (self.find_keyword(text), None),
+            (0, Place::Outside) => (self.find_keyword(text, is_last), None),
             (0, Place::AfterKeyword(format)) => {
                 let (len, word) = format.word(text, is_last)?;
                 self.place = Place::Outside;
@@ -155,17 +155,19 @@ impl FormatMasker {
         Some(len)
     }
 
-    /// Reads to the end of the next keyword, or to what may be a color code.
-    fn find_keyword(&mut self, text: &[u8]) -> usize {
+    /// Reads to the end of the next keyword, or to what may become a color code.
+    fn find_keyword(&mut self, text: &[u8], is_last: bool) -> usize {
         let mut at = 0;
         loop {
             let (len, candidates) = pass_plain_text(self.recent as u16, &text[at..]);
-            self.recent = self.recent_after(&text[at..at + len]);
+            self.recent = self.recent_after(&text[..at + len], len);
             at += len;
-            if at == text.len() || (text[at] == ESCAPE && at > 0) {
-                return at;
+            let Some(code) = code_len(&text[at..], is_last).filter(|_| at < text.len()) else { return at };
+            if code > 0 {
+                at += code;
+                continue;
             }
-            self.recent = self.recent_after(&text[at..=at]);
+            self.recent = self.recent << 8 | u128::from(text[at]);
             at += 1;
             if let Some(format) = self.keyword_at_end(at, candidates) {
                 self.place = if format.keyword == PEM.keyword { Place::InLabel(0) } else { Place::AfterKeyword(format) };
@@ -177,17 +179,21 @@ impl FormatMasker {
 
     /// The format whose keyword ends `ahead` bytes into the input, among those with a bit in `candidates`. One may follow a value directly.
     fn keyword_at_end(&self, ahead: usize, candidates: u64) -> Option<&'static Format> {
-        let mut formats = FORMATS.iter().enumerate().filter(|(at, _)| candidates >> at & 1 == 1).map(|(_, format)| format);
+        let without_lowest_bit = |bits: &u64| Some(bits & bits.checked_sub(1)?);
+        let bits = std::iter::successors(Some(candidates), without_lowest_bit);
+        let mut formats = bits.map_while(|bits| FORMATS.get(bits.trailing_zeros() as usize));
         formats.find(|format| {
             let begins = |before: &[u8]| is_boundary(before) || self.hidden.touches(ahead, format.keyword.len() + 1);
             self.recent.to_be_bytes().strip_suffix(format.keyword).is_some_and(begins)
         })
     }
 
-    fn recent_after(&self, text: &[u8]) -> u128 {
-        match text.last_chunk() {
-            Some(last) => u128::from_be_bytes(*last),
-            None => text.iter().fold(self.recent, |recent, byte| recent << 8 | u128::from(*byte)),
+    /// The recent bytes once the last `len` of `text` have passed.
+    fn recent_after(&self, text: &[u8], len: usize) -> u128 {
+        match text.last_chunk().map(|last| u128::from_be_bytes(*last)) {
+            Some(last) if len >= size_of::<u128>() => last,
+            Some(last) => self.recent << (8 * len) | last & !(u128::MAX << (8 * len)),
+            None => text[text.len() - len..].iter().fold(self.recent, |recent, byte| recent << 8 | u128::from(*byte)),
         }
     }
 

@@ -22,6 +22,9 @@ const RETAINED_BYTES_MAX: usize = 2048;
 /// Output is judged in blocks of this size, so that what is noted about each byte stays in a processor's cache.
 const BLOCK_BYTES: usize = 16 << 10;
 
+/// Bytes that are sorted out at once.
+const GROUP_BYTES: usize = 8;
+
 /// Whether a byte outside of color codes is significant.
 static IS_SIGNIFICANT: [bool; 256] = {
     let (mut table, mut byte) = ([true; 256], 0);
@@ -54,21 +57,38 @@ struct Patterns {
 fn significant(raw: &[u8], is_last: bool) -> (Vec<u8>, Vec<u32>) {
     let (mut text, mut offsets, mut at, mut count) = (vec![0; raw.len()], vec![0; raw.len() + 1], 0, 0);
     while at < raw.len() {
-        let byte = raw[at];
-        if byte == ESCAPE {
+        if raw[at] == ESCAPE {
             let Some(code) = code_len(&raw[at..], is_last) else { break };
             if code > 0 {
                 at += code;
                 continue;
             }
         }
-        (text[count], offsets[count]) = (byte, at as u32);
-        count += usize::from(IS_SIGNIFICANT[usize::from(byte)]);
-        at += 1;
+        // Groups of a fixed size need no branch and no check of bounds for each byte.
+        let has_no_escape = |group: &&[u8; GROUP_BYTES]| !group.iter().fold(false, |found, byte| found | (*byte == ESCAPE));
+        let start = at;
+        while let Some(group) = raw[at..].first_chunk().filter(has_no_escape) {
+            count += copy_significant(group, at, &mut text[count..][..GROUP_BYTES], &mut offsets[count..][..GROUP_BYTES]);
+            at += GROUP_BYTES;
+        }
+        while at < raw.len() && (raw[at] != ESCAPE || at == start) {
+            count += copy_significant(&[raw[at]], at, &mut text[count..], &mut offsets[count..]);
+            at += 1;
+        }
     }
     text.truncate(count);
     offsets[count] = at as u32;
     (text, offsets)
+}
+
+/// Copies those of `bytes`, which stand at `offset`, that are significant, and returns their number.
+fn copy_significant<const LEN: usize>(bytes: &[u8; LEN], offset: usize, text: &mut [u8], offsets: &mut [u32]) -> usize {
+    let mut count = 0;
+    for (offset, &byte) in (offset as u32..).zip(bytes) {
+        (text[count], offsets[count]) = (byte, offset);
+        count += usize::from(IS_SIGNIFICANT[usize::from(byte)]);
+    }
+    count
 }
 
 /// The pieces of a value and of each of its lines, in all forms.
