@@ -42,11 +42,17 @@ impl Run {
         swell_system::crash::point("attempt::before_checkout");
         let source = self.job.source.clone();
         let mirrors = self.unless_stopped(self.mirrors()).await??;
-        let (root, file, text) = self.unless_stopped(self.fetch(&mirrors, source)).await??;
+        // Most files ask for no size, so the disk is made before the file is read.
+        let default_size = self.inner.options.caps.default_disk();
+        let (fetched, default_disk) =
+            tokio::join!(self.unless_stopped(self.fetch(&mirrors, source)), self.make_disk(default_size));
+        let (root, file, text) = fetched??;
         self.prepare_image(&file).await?;
         Box::pin(self.find_earlier_work(&root.mirror, &file, &text)).await?;
         let granted = self.inner.options.caps.grant(&file);
-        self.make_disk(granted.disk).await?;
+        if granted.disk != default_size || default_disk.is_err() {
+            self.make_disk(granted.disk).await?;
+        }
         let checkout = self.unless_stopped(self.within(granted, Box::pin(self.lay_out(&mirrors, root)))).await??;
         self.restore_caches(&file).await?;
         let done = CheckedOut { committed_at_s: checkout.committed_at_s, file, text };

@@ -3,7 +3,7 @@
 
 use super::state::Resources;
 use crate::{
-    pipeline_file::PipelineFile,
+    pipeline_file::{Build, PipelineFile},
     units::{ByteSize, Millis},
 };
 
@@ -52,6 +52,11 @@ impl BuildCaps {
         BuildLimits { resources, disk: asked.disk.min(most.disk), timeout: asked.timeout.min(most.timeout) }
     }
 
+    /// The disk of a build whose file asks for no size.
+    pub fn default_disk(&self) -> ByteSize {
+        Build::default().disk.min(self.each.disk)
+    }
+
     /// Processes and threads of all builds together: those of one build for each CPU, and for two at least.
     pub fn total_pids(&self) -> u64 {
         let builds = self.total.cpu_millis.div_ceil(1000).max(2);
@@ -87,6 +92,10 @@ mod tests {
         };
         assert_eq!(caps(large, large).grant(&file), limits(4000, 4, 4, 4));
         assert_eq!(caps(large, small).grant(&file), small);
+        let plain = PipelineFile::parse("[package]\nrun = 'true'\n").unwrap();
+        for caps in [caps(large, small), caps(large, limits(1000, 1, 100, 1))] {
+            assert_eq!(caps.default_disk(), caps.grant(&plain).disk);
+        }
         assert_eq!(caps(small, large).grant(&file), limits(1000, 1, 4, 4));
         assert_eq!([small, large].map(|total| caps(total, small).total_pids()), [20, 90]);
     }
