@@ -137,6 +137,10 @@ impl FormatMasker {
             (0, Place::AfterKeyword(format)) => {
                 let (len, word) = format.word(text, is_last)?;
                 self.place = Place::Outside;
+                if self.hidden.touches(len, len.min(size_of::<u128>())) {
+                    // Where a value ends in the word, the rest may be the beginning of the next keyword.
+                    self.recent = self.recent_after(&word, word.len());
+                }
                 let variety = word.iter().fold(0_u128, |seen, byte| seen | (1_u128 << *byte)).count_ones();
                 (len, (word.len() >= format.word_bytes_min && variety >= VARIETY_MIN).then_some(format.kind))
             }

@@ -154,6 +154,13 @@ fn value_does_not_hide_the_format_of_another_credential() {
 }
 
 #[test]
+fn credential_directly_after_a_value_of_its_format_is_masked() {
+    let (ours, other) = (format!("ghp_{}", "Zz".repeat(18)), format!("ghp_{}", varied(36)));
+    let out = scrubbed(&[&ours], &format!("{ours}{other}"));
+    assert!(!out.contains("Q7W2") && out.ends_with("_[masked github-token]"), "{out}");
+}
+
+#[test]
 fn value_is_masked_at_every_place_around_the_end_of_a_block() {
     let scrubber = Scrubber::new([SECRET, "'ab'cd"]);
     for before in (16 << 10) - 2 * SECRET.len()..(16 << 10) + 2 {
