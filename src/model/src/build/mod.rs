@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 mod assign;
 pub mod assignment;
+pub(crate) mod branches;
 pub mod cache;
 pub mod caps;
 mod cause;

@@ -1,21 +1,22 @@
 //! Makes the release of a build that has its artifact, and deploys it where that is automatic.
 
-use std::collections::BTreeSet;
-
-use super::transition::{move_to, save};
+use super::{
+    branches::{RefState, branches_served},
+    transition::{move_to, save},
+};
 use crate::{
     apply::context::Context,
-    build::{Build, BuildByCommit, BuildState, Cause},
+    build::{Build, BuildState, Cause},
     command::StoredArtifact,
     digest::Digest,
     event::{DataKey, EventKind, Subject},
-    pipeline::{ConsideredRef, ConsideredRefByCommit, Retention, SkipReason, considered_key},
+    pipeline::{Retention, SkipReason},
     pipeline_file::PipelineFile,
     rejection::RuleError,
     release::{Artifact, ArtifactExpiry, REF_MOVED, Release, default, put_artifact, uses},
     rollout::apply as rollout_apply,
     secret::pins::record_refs,
-    tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, key},
+    tables::{Record, Tables, key},
 };
 
 /// Deploys the release of a commit that was built before, where `git_ref` is deployed automatically: after a fast-forward merge, say. An event
@@ -81,43 +82,27 @@ pub(super) fn create_release<T: Tables>(
         // A commit that somebody rolled back must not return by itself in the night.
         return save(context, build.clone());
     }
-    // Other branches may have moved to the commit while it was built.
-    let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
-    let mut here: Vec<ConsideredRefByCommit> = context.tables.scan(&of_commit, SCAN_RECORDS_MAX)?;
-    here.retain(|here| here.git_ref != build.git_ref && !build.reuse.is_bound_to_ref);
-    // Neither a manual build of an older commit nor one that was taken back replaces what the branch has now.
-    let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
-    let is_left_behind = build.cause == Cause::Manual || is_taken_back(context, build, considered.as_ref())?;
-    // A push makes its ref a considered one until that is deleted. Other builds may be of refs that nothing follows.
-    let is_deleted = build.cause == Cause::Push && considered.is_none();
-    let moved_to = considered.map(|considered| considered.commit).filter(|commit| *commit != build.commit);
-    let head = moved_to.as_ref().filter(|_| is_left_behind);
-    let own = (head.is_none() && !is_deleted).then_some(build.git_ref.as_str());
-    let refs = here.iter().map(|here| here.git_ref.as_str()).chain(own);
-    let branches: BTreeSet<String> = refs.filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect();
-    if let Some(head) = &head {
-        let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
-        event.data(DataKey::Reason, REF_MOVED).data(DataKey::Ref, &build.git_ref).data(DataKey::Commit, head);
-    } else if is_deleted && branches.is_empty() {
-        let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
-        event.data(DataKey::Reason, SkipReason::RefDeleted.name()).data(DataKey::Ref, &build.git_ref);
+    let own_ref = RefState::of(context.tables, build)?;
+    let branches = branches_served(context.tables, build, &own_ref)?;
+    match &own_ref {
+        RefState::Elsewhere(head) => {
+            let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
+            event.data(DataKey::Reason, REF_MOVED).data(DataKey::Ref, &build.git_ref).data(DataKey::Commit, head);
+        }
+        RefState::Deleted if branches.is_empty() => {
+            let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
+            event.data(DataKey::Reason, SkipReason::RefDeleted.name()).data(DataKey::Ref, &build.git_ref);
+        }
+        RefState::Unchanged | RefState::Ahead(_) | RefState::Deleted => {}
     }
-    let branches = Vec::from_iter(branches);
     // Whoever imports artifacts without naming branches has only one line of releases.
     let is_plain_import = build.cause == Cause::Import && build.git_ref == "HEAD";
     if is_plain_import || default::has_default_branch(context.tables, &pipeline, &branches)? {
-        default::offer(context.tables, pipeline, &release, moved_to.as_ref().filter(|_| build.cause == Cause::Push))?;
+        default::offer(context.tables, pipeline, &release, own_ref.moved_to().filter(|_| build.cause == Cause::Push))?;
     }
     let subject = save(context, build.clone())?;
     rollout_apply::create_automatic_rollouts(context, &release, &branches, &release.by)?;
     Ok(subject)
-}
-
-/// Whether the branch of a pushed `build` has moved to a commit with an earlier build, so that no later one will replace its release.
-fn is_taken_back<T: Tables>(context: &Context<'_, T>, build: &Build, head: Option<&ConsideredRef>) -> Result<bool, RuleError> {
-    let Some(head) = head.and_then(ConsideredRef::built_commit).filter(|_| build.cause == Cause::Push) else { return Ok(false) };
-    let known: Option<BuildByCommit> = context.tables.get(&key(build.pipeline.as_str()).then(head.as_str()))?;
-    Ok(known.is_some_and(|known| known.build < build.id))
 }
 
 /// Records the artifact and returns its manifest. An artifact that is stored already keeps its first manifest, which targets may be

@@ -197,7 +197,8 @@ pub(crate) fn consider<T: Tables>(
     if stood.as_ref() == commit {
         return Ok(stood);
     }
-    let before_skips = skipped.and_then(|_| before.as_ref()?.built_commit().cloned());
+    let is_same_for_pipeline = skipped == Some(SkipReason::NoMatchingPath);
+    let before_skips = before.as_ref().and_then(ConsideredRef::built_commit).filter(|_| is_same_for_pipeline).cloned();
     if let Some(before) = before {
         forget(context, before)?;
     }

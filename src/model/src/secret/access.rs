@@ -8,17 +8,16 @@ use super::{
     state::{Content, Entry, ReleaseSecrets, SealedValue, Secret, Version},
 };
 use crate::{
-    build::{Build, Cause, is_fork_ref},
+    build::{Build, Cause, branches::refs_at_commit, is_fork_ref},
     event::Subject,
     fleet::is_member,
     ids::{EnvironmentName, ReleaseId, SecretName},
-    pipeline::ConsideredRefByCommit,
     pipeline_file::SecretUse,
     principal::Role,
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, deployed::deployments_of, deployment_key},
-    tables::{ReadTables, Scan, TablesError, key},
+    tables::{ReadTables, TablesError, key},
     token::{Grant, target_of},
 };
 
@@ -144,11 +143,9 @@ pub(super) fn proven_refs<T: ReadTables>(tables: &T, build: &Build) -> Result<BT
     if is_import && build.by.role != Role::Admin {
         return Ok(BTreeSet::new());
     }
-    let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
-    let here: Vec<ConsideredRefByCommit> = tables.scan(&of_commit, REFS_MAX)?;
     let own = (is_import || matches!(build.cause, Cause::Push | Cause::Schedule(_))).then(|| build.git_ref.clone());
     let counts = |git_ref: &String| !is_fork_ref(git_ref) && (!build.reuse.is_bound_to_ref || *git_ref == build.git_ref);
-    Ok(here.into_iter().map(|here| here.git_ref).chain(own).filter(counts).collect())
+    Ok(refs_at_commit(tables, build, REFS_MAX)?.into_iter().chain(own).filter(counts).collect())
 }
 
 /// The secrets of a release's services, each with whether it must be text, as the value of a variable.

@@ -7,7 +7,7 @@ use crate::{
     command::{BuildAction, EnvironmentAction, PipelineAction, RolloutAction},
     event::{EventKind, Subject},
     ids::ReleaseId,
-    pipeline::{PipelineEdit, Source},
+    pipeline::{PipelineEdit, SkipReason, Source},
     pipeline_file::PipelineFile,
     rejection::RuleError,
     rollout::Purpose::{Deploy, Rollback},
@@ -124,6 +124,24 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
         assert!(refusal(ask(other, Cause::Push)).contains("--branch"), "{other}");
     }
     assert!(refusal(ask("refs/heads/main", Cause::Manual)).contains("--branch"));
+}
+
+#[test]
+fn build_by_hand_gets_the_secret_of_a_branch_for_its_head_also_where_that_was_skipped() {
+    for (number, is_granted) in [(1, false), (2, true)] {
+        let (mut world, _) = fleet();
+        world.ok(set(None, Scope { builds: true, branches: ["main".into()].into(), ..shop() }));
+        let request = |number, cause| {
+            let (git_ref, resources) = ("refs/heads/main".to_owned(), Default::default());
+            BuildAction::Request { pipeline: name("shop"), commit: commit(number), git_ref, cause, again: true, resources }
+        };
+        world.ok(request(1, Cause::Push));
+        let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
+        world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
+        let Subject::Build(build) = world.ok(request(number, Cause::Manual)).outcome.subject else { panic!("no build") };
+        world.ok(BuildAction::Assign { build, runner: name("r1") });
+        assert_eq!(for_build(&world.tables, &world.get(key(build.0)), &[name("db")]).is_ok(), is_granted, "commit {number}");
+    }
 }
 
 #[test]

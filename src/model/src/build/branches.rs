@@ -1,0 +1,80 @@
+//! Decides for which branches the release of a build stands, since refs move while it is built. Changes no record.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    build::{Build, BuildByCommit, Cause},
+    pipeline::{ConsideredRef, ConsideredRefByCommit, considered_key},
+    repository::CommitId,
+    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+};
+
+/// Where the ref of a build is when that ends.
+pub(super) enum RefState {
+    /// At the build's commit, or nothing follows the ref.
+    Unchanged,
+    /// At this commit, until whose release that of the build stands for the ref.
+    Ahead(CommitId),
+    /// At this commit, whose release must not be replaced: the build's commit was taken back, or is an older one that was built by hand.
+    Elsewhere(CommitId),
+    /// Deleted, or left behind by a change of the pipeline's source.
+    Deleted,
+}
+
+impl RefState {
+    pub fn of(tables: &impl ReadTables, build: &Build) -> Result<Self, TablesError> {
+        let considered: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
+        Ok(match considered {
+            // A push makes its ref a considered one. Other builds may be of refs that nothing follows.
+            None if build.cause == Cause::Push => Self::Deleted,
+            None => Self::Unchanged,
+            Some(head) if head.commit == build.commit => Self::Unchanged,
+            Some(head) if build.cause == Cause::Manual || is_taken_back(tables, build, &head)? => Self::Elsewhere(head.commit),
+            Some(head) => Self::Ahead(head.commit),
+        })
+    }
+
+    pub fn moved_to(&self) -> Option<&CommitId> {
+        match self {
+            Self::Ahead(head) | Self::Elsewhere(head) => Some(head),
+            Self::Unchanged | Self::Deleted => None,
+        }
+    }
+}
+
+/// The branches for which the release of `build` stands, in ascending order: its own, and those that have moved to its commit.
+pub(super) fn branches_served(tables: &impl ReadTables, build: &Build, own_ref: &RefState) -> Result<Vec<String>, TablesError> {
+    let mut refs = BTreeSet::new();
+    if matches!(own_ref, RefState::Unchanged | RefState::Ahead(_)) {
+        refs.insert(build.git_ref.clone());
+    }
+    if !build.reuse.is_bound_to_ref {
+        refs.extend(refs_at_commit(tables, build, SCAN_RECORDS_MAX)?.into_iter().filter(|git_ref| *git_ref != build.git_ref));
+    }
+    Ok(refs.iter().filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect())
+}
+
+/// The refs that are at the commit of `build`, of which `limit` are read. Those that left it only by skipped pushes count too, since they may
+/// wait for the build, unless that was requested by hand.
+pub(crate) fn refs_at_commit(tables: &impl ReadTables, build: &Build, limit: usize) -> Result<BTreeSet<String>, TablesError> {
+    let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
+    let here: Vec<ConsideredRefByCommit> = tables.scan(&of_commit, limit)?;
+    let here = here.into_iter().map(|here| here.git_ref);
+    if build.cause != Cause::Manual {
+        return Ok(here.collect());
+    }
+    let mut refs = BTreeSet::new();
+    // The index does not have a ref under a commit that was skipped.
+    for git_ref in here.chain([build.git_ref.clone()]) {
+        let considered: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &git_ref))?;
+        refs.extend(considered.filter(|head| head.commit == build.commit).map(|_| git_ref));
+    }
+    Ok(refs)
+}
+
+/// Whether the branch of a pushed `build` has moved to a commit with an earlier build, so that no later one will replace its release.
+fn is_taken_back(tables: &impl ReadTables, build: &Build, head: &ConsideredRef) -> Result<bool, TablesError> {
+    let Some(head) = head.built_commit().filter(|_| build.cause == Cause::Push) else { return Ok(false) };
+    let known: Option<BuildByCommit> = tables.get(&key(build.pipeline.as_str()).then(head.as_str()))?;
+    Ok(known.is_some_and(|known| known.build < build.id))
+}
