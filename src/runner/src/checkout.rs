@@ -50,9 +50,7 @@ impl Run {
         self.prepare_image(&file).await?;
         Box::pin(self.find_earlier_work(&root.mirror, &file, &text)).await?;
         let granted = self.inner.options.caps.grant(&file);
-        if granted.disk != default_size || default_disk.is_err() {
-            self.make_disk(granted.disk).await?;
-        }
+        self.resize_disk(default_disk.ok(), granted.disk).await?;
         let checkout = self.unless_stopped(self.within(granted, Box::pin(self.lay_out(&mirrors, root)))).await??;
         self.restore_caches(&file).await?;
         let done = CheckedOut { committed_at_s: checkout.committed_at_s, file, text };

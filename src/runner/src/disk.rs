@@ -1,7 +1,10 @@
 //! The disk of an attempt: a volume that holds its checkout and `$OUT`, and the runner's own disk below that. Must not know what is
 //! run there.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -20,24 +23,38 @@ const VOLUME_BYTES_MIN: u64 = 8 << 20;
 /// How often the runner's own disk is looked at while a phase runs.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
+/// The bytes for a disk of `size` in `folder`: half of the free space at most, so that no build fills that by itself.
+fn bytes_allowed(folder: &Path, size: ByteSize) -> Result<u64, FolderError> {
+    Ok(size.0.min(disk_space::of(folder).map_err(failed("measure", folder))?.available / 2))
+}
+
 impl Run {
-    /// Makes an empty disk of `size`. It gets half of the runner's free space at most, so that no build fills that by itself.
-    pub(super) async fn make_disk(&self, size: ByteSize) -> Result<(), Stop> {
+    /// Makes an empty disk of `size`, or of less where space is short, and returns its bytes.
+    pub(super) async fn make_disk(&self, size: ByteSize) -> Result<u64, Stop> {
         let (folder, has_volumes, inodes) = (self.folder.clone(), self.inner.has_volumes, self.inner.options.caps.inodes);
-        let make = move || {
+        let make = move || -> Result<u64, Stop> {
             swell_system::crash::delay("attempt::disk_delay_ms");
             folder.clear_disk()?;
+            let bytes = bytes_allowed(folder.path(), size)?;
             if has_volumes {
-                let space = disk_space::of(folder.path()).map_err(failed("measure", folder.path()));
-                let bytes = size.0.min(space.map_err(FolderError::from)?.available / 2);
                 if bytes < VOLUME_BYTES_MIN {
                     return Err(lost("the runner's disk is full"));
                 }
                 folder.volume().create(bytes, inodes).map_err(FolderError::from)?;
             }
-            Ok([folder.workspace(), folder.out(), folder.home()].iter().try_for_each(|dir| make_dir(dir))?)
+            [folder.workspace(), folder.out(), folder.home()].iter().try_for_each(|dir| make_dir(dir))?;
+            Ok(bytes)
         };
         self.aside(make).await?
+    }
+
+    /// Makes the disk anew, unless the bytes that it was `made` with are those that a disk of `size` would get now.
+    pub(super) async fn resize_disk(&self, made: Option<u64>, size: ByteSize) -> Result<(), Stop> {
+        let folder = self.folder.clone();
+        if made != Some(self.aside(move || bytes_allowed(folder.path(), size)).await??) {
+            self.make_disk(size).await?;
+        }
+        Ok(())
     }
 
     /// Mounts the disk where an earlier process made it, and returns the first of the user ids that belong to it.
