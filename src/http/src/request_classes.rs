@@ -54,6 +54,24 @@ pub enum RequestClass {
 impl RequestClass {
     pub(super) const COUNT: usize = RequestClass::Output as usize + 1;
 
+    /// In the order of their declaration.
+    const ALL: [Self; Self::COUNT] = [
+        Self::Change,
+        Self::Read,
+        Self::Watch,
+        Self::Agents,
+        Self::Gateways,
+        Self::Runners,
+        Self::Content,
+        Self::Transfer,
+        Self::Caches,
+        Self::Layers,
+        Self::Secrets,
+        Self::Certificates,
+        Self::Hook,
+        Self::Output,
+    ];
+
     /// Whether its requests wait for news, which a server has only while it is in touch with the majority.
     pub(super) fn needs_majority(self) -> bool {
         matches!(self, RequestClass::Watch | RequestClass::Agents | RequestClass::Gateways | RequestClass::Runners)
@@ -250,27 +268,7 @@ pub struct RequestSlots([Arc<Semaphore>; RequestClass::COUNT]);
 impl RequestSlots {
     /// All places are free.
     pub fn new(limits: &Limits) -> Self {
-        use RequestClass::{
-            Agents, Caches, Certificates, Change, Content, Gateways, Hook, Layers, Output, Read, Runners, Secrets, Transfer,
-            Watch,
-        };
-        let classes = [
-            Change,
-            Read,
-            Watch,
-            Agents,
-            Gateways,
-            Runners,
-            Content,
-            Transfer,
-            Caches,
-            Layers,
-            Secrets,
-            Certificates,
-            Hook,
-            Output,
-        ];
-        Self(classes.map(|class| Arc::new(Semaphore::new(limits.of(class)))))
+        Self(RequestClass::ALL.map(|class| Arc::new(Semaphore::new(limits.of(class)))))
     }
 
     /// The places of `class`.
@@ -340,6 +338,18 @@ mod tests {
         let agents = |gibibytes: u64| Limits::default().within(Machine { descriptors: 500_000, memory: gibibytes << 30 }).agents;
         assert!(agents(4) > 50_000 / 2 * 5 / 4, "{}", agents(4));
         assert_eq!(agents(1), 8192);
+    }
+
+    #[test]
+    fn each_class_has_places_of_its_own() {
+        let limits = Limits::default();
+        let slots = RequestSlots::new(&limits);
+        let mut entered = Vec::new();
+        for class in RequestClass::ALL {
+            let before = entered.len();
+            entered.extend(std::iter::from_fn(|| slots.enter(class)));
+            assert_eq!(entered.len() - before, limits.of(class), "{class:?}");
+        }
     }
 
     #[test]
