@@ -43,11 +43,12 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let (history, folder) = (history.context("failed to find the folder of SWELL_BENCH_HISTORY")?, folder()?);
     let server = Server::start_with(setup, &["--runner", "--runner-config", "/dev/null", "--cache-size", "40GiB"]).await?;
     let project = |name| Project::create(&server, &git, folder.path(), name);
-    restore(setup, &report, project("large").await?, project("small").await?).await?;
+    // First, so that a history that will not do is noticed at once.
     match history {
         Some(history) => replay(setup, &report, project("history").await?, &history).await?,
         None => eprintln!("the hit rate is NOT measured: set SWELL_BENCH_HISTORY to a git repository with a lock file"),
     }
+    restore(setup, &report, project("large").await?, project("small").await?).await?;
     server.stop().await
 }
 
@@ -85,8 +86,10 @@ async fn restore(setup: &Setup, report: &Report, mut large: Project<'_>, mut sma
 
 async fn replay(setup: &Setup, report: &Report, mut project: Project<'_>, history: &Path) -> Result<()> {
     let lock = env::var("SWELL_BENCH_LOCK_FILE").unwrap_or_else(|_| "Cargo.lock".to_owned());
-    project.git(&["fetch", "--quiet", "--no-tags", &history.to_string_lossy(), "HEAD"]).await?;
     let (commits, mut results) = (if setup.quick { 5 } else { COMMITS }, Vec::new());
+    project.git(&["fetch", "--quiet", "--no-tags", &history.to_string_lossy(), "HEAD"]).await?;
+    let oldest = project.git(&["cat-file", "-e", &format!("FETCH_HEAD~{}:{lock}", commits - 1)]).await;
+    oldest.with_context(|| format!("{} must be a complete clone whose last {commits} commits have {lock}", history.display()))?;
     let script = format!("mkdir -p deps; cp {lock} deps/lock");
     for back in (0..commits).rev() {
         project.git(&["read-tree", "-u", "--reset", &format!("FETCH_HEAD~{back}")]).await?;
