@@ -190,9 +190,9 @@ impl Servers {
         self.at(self.leader()).ok(&[&["cluster", "token"], arguments].concat()).trim().to_owned()
     }
 
-    /// `swell ARGUMENTS --data FOLDER` on the machine of `process`.
+    /// `swell ARGUMENTS --data FOLDER` on the machine of `process`. `CLUSTER_SWELL` names another program for it, such as a release build.
     pub fn command(&self, process: impl Named, arguments: &[&str]) -> Command {
-        let mut command = Command::new(SWELL);
+        let mut command = Command::new(std::env::var_os("CLUSTER_SWELL").unwrap_or(SWELL.into()));
         command.args(arguments).arg("--data").arg(self.data(process)).env("SWELL_CRASH_DIR", self.faults(process));
         command.env("SWELL_NAME", process.process_name());
         command.envs(self.setup.env.clone()).current_dir(self.client.folder.path()).stdin(Stdio::null());
