@@ -258,6 +258,7 @@ mod tests {
     async fn server_exits_when_its_disk_is_full() {
         let dir = tempfile::tempdir().unwrap();
         if let Err(error) = mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=256m")) {
+            assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: mount: {error}");
             eprintln!("SKIPPED: a full disk cannot be tried without root: mount: {error}");
             return;
         }

@@ -80,6 +80,7 @@ const TEST_NEEDS: &[Need] = &[
         why: "the shell of the images of tests",
         sign: Sign::File(&["/usr/share/doc"], "busybox-static"),
     },
+    Need { package: "systemd", why: "checks the units", sign: Sign::Program("systemd-analyze") },
     Need { package: "openssl", why: "signs bundles", sign: Sign::Program("openssl") },
     Need { package: "mmdebstrap", why: "makes the Debian that the package is tried on", sign: Sign::Program("mmdebstrap") },
     Need { package: "qemu-system-x86", why: "emulates its machine", sign: Sign::Program("qemu-system-x86_64") },

@@ -124,6 +124,7 @@ pub fn small_disk(bytes: u64) -> Option<(OwnedFd, PathBuf)> {
             Some((folder, path))
         }
         Err(error) => {
+            assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: mount: {error}");
             eprintln!("SKIPPED: a full disk cannot be tried here, mounting needs root: {error}");
             None
         }

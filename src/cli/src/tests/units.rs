@@ -26,7 +26,10 @@ fn systemd_units_start_existing_roles_and_pass_verification() {
                 let ours = said.lines().any(|line| line.contains("swell"));
                 assert!(output.status.success() && !ours, "systemd-analyze verify {name}: {said}");
             }
-            Err(error) => eprintln!("SKIPPED: what systemd says of {name}: systemd-analyze: {error}"),
+            Err(error) => {
+                assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: systemd-analyze: {error}");
+                eprintln!("SKIPPED: what systemd says of {name}: systemd-analyze: {error}");
+            }
         }
     }
 }

@@ -74,6 +74,7 @@ impl Disk {
         match mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some(size.as_str())) {
             Ok(()) => Some(Self(dir)),
             Err(error) => {
+                assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: mount: {error}");
                 eprintln!("SKIPPED: a full disk cannot be tried without root: mount: {error}");
                 None
             }
