@@ -42,7 +42,13 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
     ]);
     let plan: Plan = views::read(&choose::plan(&client, wanted).await?)?;
     let environment = &plan.environment;
-    let from = plan.stable.as_ref().map(|stable| format!(" from {stable}")).unwrap_or_default();
+    // During a deploy the stable release is the one to return to, not the one to leave.
+    let from = plan
+        .stable
+        .as_ref()
+        .filter(|stable| **stable != plan.release)
+        .map(|stable| format!(" from {stable}"))
+        .unwrap_or_default();
     context.output.progress(format!("rolling back {environment}{from} to {}", plan.release));
     let request = body([
         ("pipeline", Some(json!(pipeline))),

@@ -116,6 +116,17 @@ async fn plan_exit_code_tells_whether_something_would_change() {
 }
 
 #[tokio::test]
+async fn rollback_to_the_stable_release_names_it_once() {
+    let server = Fake::start(|seen| match seen.path.as_str() {
+        "/v1/plans" => Reply::Json(200, json!({ "release": "shop@11", "stable": "shop@11", "environment": "production" })),
+        _ => fine(seen),
+    })
+    .await;
+    let said = typed(&server.addr, &["rollback", "shop"]).run().await;
+    assert!(said.err.starts_with("rolling back production to shop@11\n"), "{}", said.err);
+}
+
+#[tokio::test]
 async fn rollback_names_release_before_start_and_refuses_ambiguous_environment() {
     let server = Fake::start(|seen| match (seen.method.as_str(), seen.path.as_str()) {
         (_, "/v1/plans") => Reply::Json(200, json!({ "release": "shop@11", "stable": "shop@12", "environment": "production" })),
