@@ -48,7 +48,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
         if !bytes.trim_ascii_start().starts_with(b"{") {
             return Err(unparsable("body", "it is not an object"));
         }
-        from_json(&bytes).map(Self).map_err(|error| unparsable("body", &error.to_string()))
+        from_json(&bytes).map(Self).map_err(|error| unparsable_body(&error))
     }
 }
 
@@ -142,6 +142,16 @@ fn deepest(error: &dyn std::error::Error) -> String {
         error = source;
     }
     error.to_string()
+}
+
+/// The error of a name or an id begins with the value and says how to write it, so it stands alone: its sender may never have seen JSON.
+fn unparsable_body(error: &serde_json::Error) -> Problem {
+    let text = error.to_string();
+    if !text.starts_with('`') {
+        return unparsable("body", &text);
+    }
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    Problem::invalid(text.strip_suffix(position.as_str()).unwrap_or(&text), "correct the value and try again")
 }
 
 /// A value that cannot be parsed; suggests the most similar field.

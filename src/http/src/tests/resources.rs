@@ -22,6 +22,10 @@ async fn wrong_request_is_refused_with_hint() {
     let (status, body) = server.post("/v1/builds", json!({ "pipline": "shop" })).await;
     assert_problem(status, &body, "invalid");
     assert_eq!(body["hint"], "did you mean `pipeline`?");
+    let (status, body) = server.post("/v1/builds", json!({ "pipeline": "Shop" })).await;
+    assert_problem(status, &body, "invalid");
+    let detail = body["detail"].as_str().unwrap();
+    assert!(detail.starts_with("`Shop` is not a pipeline's name") && !detail.contains("column"), "{body}");
     let (status, body) = server.get("/v1/builds?stat=queued").await;
     assert_eq!((status, &body["hint"]), (StatusCode::BAD_REQUEST, &json!("did you mean `state`?")));
     let (status, body) = server.get("/v1/builds?state=sleeping").await;
