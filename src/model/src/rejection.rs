@@ -211,7 +211,7 @@ pub enum Rejection {
     /// Records under the name are still being deleted or moved.
     #[error("the cleanup after a removal or rename of {0} has not ended")]
     CleaningUp(Subject),
-    /// There is nothing to undeploy.
+    /// There is nothing to undeploy or restart.
     #[error("{pipeline} is not deployed to {environment}")]
     NotDeployed { environment: EnvironmentName, pipeline: PipelineName },
     /// A target cannot be removed or renamed while its agent is connected.

@@ -48,6 +48,12 @@ fn outcome(world: &World) -> (RestartState, u64) {
 }
 
 #[test]
+fn restart_of_a_pipeline_that_is_not_deployed_is_refused() {
+    let (mut world, _) = World::with_fleet(1, FILE);
+    assert_eq!(world.refused(restart(None)), "not_deployed");
+}
+
+#[test]
 fn restart_takes_one_zone_at_a_time_and_believes_no_earlier_report() {
     let mut world = running(3);
     for _ in 0..2 {

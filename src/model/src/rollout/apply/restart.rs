@@ -33,6 +33,9 @@ pub(crate) fn request<T: Tables>(
         return Err(Rejection::Restarting { environment: subject, pipeline: Subject::Pipeline(pipeline.clone()) }.into());
     }
     let assigned = assigned_sets(&deployment, None, &members(context.tables, name)?);
+    if deployment.stable.is_none() && assigned.is_empty() {
+        return Err(Rejection::NotDeployed { environment: name.clone(), pipeline: pipeline.clone() }.into());
+    }
     let running = assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
     let waiting = match target {
         Some(target) => running & RoaringBitmap::from([context.target(target)?.index]),
