@@ -141,8 +141,14 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
     let (client, output) = (context.client()?, &context.output);
     match command {
         SecretCommand::Set { value, scope: ScopeArgs { pipelines, builds, services, webhooks, hosts, branches } } => {
+            let services = services || value.env.is_some();
+            let has_use = builds || services || webhooks || !hosts.is_empty();
+            if !pipelines.is_empty() && !has_use {
+                let failure = Failure::usage("--pipeline does not say what the secret may be used for");
+                return Err(failure.hint("add --builds, --services, --webhooks or --host"));
+            }
             let scope = json!({
-                "pipelines": pipelines, "builds": builds, "services": services || value.env.is_some(), "webhooks": webhooks,
+                "pipelines": pipelines, "builds": builds, "services": services, "webhooks": webhooks,
                 "hosts": hosts, "branches": branches,
             });
             let answer = set(&client, &value, (!pipelines.is_empty()).then_some(scope)).await?;

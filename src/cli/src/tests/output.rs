@@ -116,6 +116,14 @@ async fn plan_exit_code_tells_whether_something_would_change() {
 }
 
 #[tokio::test]
+async fn secret_for_a_pipeline_without_a_use_names_the_missing_flags() {
+    let server = Fake::start(fine).await;
+    let said = typed(&server.addr, &["secret", "set", "db", "--keep-value", "--pipeline", "shop"]).run().await;
+    assert_eq!(said.exit, Exit::Usage);
+    assert!(said.err.contains("add --builds, --services, --webhooks or --host"), "{}", said.err);
+}
+
+#[tokio::test]
 async fn rollback_to_the_stable_release_names_it_once() {
     let server = Fake::start(|seen| match seen.path.as_str() {
         "/v1/plans" => Reply::Json(200, json!({ "release": "shop@11", "stable": "shop@11", "environment": "production" })),
