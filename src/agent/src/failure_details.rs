@@ -127,17 +127,23 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
     let answer = seen.probe.as_deref().unwrap_or("nothing");
     match (fault, &seen.refusal, &seen.exit) {
         (Fault::Died, Some(refusal), _) => (refusal.reason.clone(), refusal.hint.clone()),
-        (Fault::Died, None, Some(ExitRecord { outcome: Outcome::Failed(failure), .. })) => (
-            format!("service {service} of {release} could not be started: {} ({})", failure.what, failure.why),
-            failure.way_out.clone(),
-        ),
+        (Fault::Died, None, Some(ExitRecord { outcome: Outcome::Failed(failure), .. })) => {
+            let (why, hint) = match missing_program(&instance.settings.settings.command, &failure.why) {
+                Some(program) => (
+                    format!("{program} is not in the artifact, or its interpreter is not on this target"),
+                    format!("[package] must put it at $OUT/{program}; if it does, check its `#!` line or dynamic loader"),
+                ),
+                None => (format!("{} ({})", failure.what, failure.why), failure.way_out.clone()),
+            };
+            (format!("service {service} of {release} could not be started: {why}"), hint)
+        }
         (Fault::Died, None, Some(record)) if record.oom_killed => (
             format!("service {service} of {release} was killed for lack of memory"),
             "raise its `limits.memory`, or find out why it needs more than before".to_owned(),
         ),
         (Fault::Died, None, Some(record)) => (
             format!("service {service} of {release} ended by itself ({}) when it should run", exit_text(record)),
-            "read the end of its output".to_owned(),
+            exit_hint(&seen.output).to_owned(),
         ),
         (Fault::Died, None, None) if seen.disk_full => (
             format!("service {service} of {release} ended, and how could not be kept: this target's disk is full"),
@@ -160,6 +166,21 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
             "see why some of its probes fail".to_owned(),
         ),
     }
+}
+
+/// The program of `command`, if it is a path in the artifact and the shim's `why` says that `execve` did not find it.
+fn missing_program<'c>(command: &'c [String], why: &str) -> Option<&'c str> {
+    let is_missing = why.starts_with("executing ") && why.contains("ENOENT");
+    command.first().map(String::as_str).filter(|program| is_missing && program.contains('/') && !program.starts_with('/'))
+}
+
+/// The hint for a process that ended by itself. A port that the sandbox denies shows only in the output.
+fn exit_hint(output: &[u8]) -> &'static str {
+    let text = short(output).to_lowercase();
+    if text.contains("permission denied") && (text.contains("bind") || text.contains("listen eacces")) {
+        return "read the end of its output; a service may bind only its `ports`: pass it a number such as `${port.http}`";
+    }
+    "read the end of its output"
 }
 
 fn short(output: &[u8]) -> String {
@@ -185,6 +206,20 @@ mod tests {
         let uploaded = UploadedOutput { release: release(1), digest: Digest::of(b""), at: 1_000 };
         assert!(uploaded.stands_for(&release(1), 1_000) && uploaded.stands_for(&release(1), 601_000));
         assert!(!uploaded.stands_for(&release(1), 601_001) && !uploaded.stands_for(&release(2), 1_000));
+    }
+
+    #[test]
+    fn missing_program_is_named_only_if_the_artifact_should_have_it() {
+        let why = format!("executing /release/bin/app: {}", nix::errno::Errno::ENOENT);
+        assert_eq!(missing_program(&["bin/app".to_owned()], &why), Some("bin/app"));
+        assert_eq!(missing_program(&["/bin/app".to_owned()], &why), None);
+        assert_eq!(missing_program(&["bin/app".to_owned()], "changing to working directory /release: ENOENT"), None);
+    }
+
+    #[test]
+    fn denied_port_in_the_output_adds_a_hint() {
+        assert!(exit_hint(b"self.socket.bind(address)\nPermissionError: [Errno 13] Permission denied").contains("`ports`"));
+        assert_eq!(exit_hint(b"open /etc/shadow: permission denied"), "read the end of its output");
     }
 
     #[test]
