@@ -20,15 +20,15 @@ pub struct FoundCommit {
     pub git_ref: String,
 }
 
-/// Why a name leads to no commit.
+/// Why a name leads to no commit. The API adds the way out as a hint.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResolveError {
     /// The pipeline's hosted repository does not exist.
-    #[error("there is no repository {0}; create it with `swell repo create {0}`")]
+    #[error("there is no repository {0}")]
     NoRepository(RepositoryName),
     /// No branch, tag or commit has that name.
-    #[error("there is no `{wanted}` in {place}; push it first, or name another branch, tag or commit")]
+    #[error("there is no `{wanted}` in {place}")]
     NoRef {
         /// The name that was asked for.
         wanted: String,
@@ -36,7 +36,7 @@ pub enum ResolveError {
         place: String,
     },
     /// This server was started without mirrors of remote repositories.
-    #[error("this server reads no remote repositories; name the commit")]
+    #[error("this server reads no remote repositories")]
     NoMirrors,
     /// The source is no address, or none that this server's operator allows.
     #[error(transparent)]

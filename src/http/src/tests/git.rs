@@ -54,5 +54,6 @@ async fn pushed_commit_is_in_state_and_can_be_cloned_and_built() {
     assert_eq!((&build["commit"], &build["git_ref"]), (&json!(commit), &json!("refs/heads/main")));
     let (status, body) = server.post("/v1/builds", json!({ "pipeline": "shop", "ref": "nowhere" })).await;
     assert_problem(status, &body, "no_ref");
+    assert_eq!(body["detail"], "there is no `nowhere` in repository shop");
     assert_eq!(status, StatusCode::NOT_FOUND);
 }
