@@ -17,7 +17,7 @@ use crate::{
     output::info,
     views,
 };
-use swell_model::{build::provenance::Expected, digest::Digest};
+use swell_model::{build::provenance::Expected, digest::Digest, repository::CommitId};
 use swell_security::{
     bundle::digest_of_file,
     provenance::{ENVELOPE_BYTES_MAX, open_envelope},
@@ -42,7 +42,7 @@ pub struct VerifyArgs {
     pipeline: Option<String>,
     /// Commit that it must be built from, in full
     #[arg(long, value_name = "SHA")]
-    commit: Option<String>,
+    commit: Option<CommitId>,
     /// Bill of materials that the same build must have made
     #[arg(long, value_name = "FILE")]
     sbom: Option<PathBuf>,
@@ -98,6 +98,7 @@ fn checked_statement(VerifyArgs { file, key, provenance, pipeline, commit, sbom 
     let envelope = read_small(&provenance.unwrap_or_else(|| file.with_added_extension(EXTENSION)))?;
     let statement = open_envelope(&envelope, &read_small(&key)?).map_err(not_verified)?;
     let statement: Value = serde_json::from_slice(&statement).map_err(not_verified)?;
+    let commit = commit.map(|commit| commit.as_str().to_owned());
     let expected = Expected { artifact: hash(&file)?, sbom: sbom.as_deref().map(hash).transpose()?, pipeline, commit };
     expected.check(&statement).map_err(not_verified)?;
     Ok(statement)
