@@ -13,7 +13,7 @@ use axum::{
 };
 use hyper::{
     Method, StatusCode,
-    header::{HeaderValue, WWW_AUTHENTICATE},
+    header::{HeaderValue, USER_AGENT, WWW_AUTHENTICATE},
     http::request::Parts,
 };
 
@@ -47,6 +47,10 @@ pub async fn guard(State(app): State<App>, matched: MatchedPath, request: Reques
         Ok(Some(principal)) => {
             tracing::Span::current().record("principal", tracing::field::display(&principal));
             request.extensions_mut().insert(Caller(principal));
+        }
+        // git shows the body of an error only if it is plain text.
+        Err(problem) if problem.status == StatusCode::FORBIDDEN.as_u16() && is_from_git(rule, &request) => {
+            return (StatusCode::FORBIDDEN, format!("{}; {}\n", problem.detail, problem.hint)).into_response();
         }
         Err(problem) => return challenge(rule, problem),
     }
@@ -122,8 +126,11 @@ async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Princip
     if !needed.iter().any(|needed| role.allows(*needed)) {
         app.denials.record(sender, Denial::Forbidden, &line(&request.method, &request.uri));
         let names: Vec<_> = needed.iter().map(|role| role.name()).collect();
-        let (method, path) = (&request.method, request.uri.path());
-        let detail = format!("the token's role is {role}; {method} {path} needs the role {}", names.join(" or "));
+        let action = match (rule.needs, needed) {
+            (Needs::Git, [Role::Developer]) => "a push".to_owned(),
+            _ => format!("{} {}", request.method, request.uri.path()),
+        };
+        let detail = format!("the token's role is {role}; {action} needs the role {}", names.join(" or "));
         return Err(Problem::new(
             StatusCode::FORBIDDEN,
             "forbidden",
@@ -132,6 +139,10 @@ async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Princip
         ));
     }
     Ok(Some(sender))
+}
+
+fn is_from_git(rule: &Rule, request: &Request) -> bool {
+    rule.needs == Needs::Git && request.headers().get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"git/"))
 }
 
 fn challenge(rule: &Rule, problem: Problem) -> Response {

@@ -36,8 +36,9 @@ async fn pushed_commit_is_in_state_and_can_be_cloned_and_built() {
     ok(&work, &["commit", "-q", "-m", "first"]).await;
     let commit = ok(&work, &["rev-parse", "HEAD"]).await;
 
-    let (pushed, _) = git(&work, &["push", "-q", &url(Role::Viewer), "HEAD:main"]).await;
+    let (pushed, said) = git(&work, &["push", "-q", &url(Role::Viewer), "HEAD:main"]).await;
     assert!(!pushed, "a viewer may not push");
+    assert!(said.contains("a push needs the role developer"), "{said}");
     let said = ok(&work, &["push", &url(Role::Developer), "HEAD:main"]).await;
     assert!(said.contains("no pipeline builds this repository yet"), "{said}");
     let (_, shown) = server.get("/v1/repositories/shop").await;
