@@ -54,7 +54,7 @@ pub fn failed_targets(failures: &[FailedTarget]) -> String {
         let service = failed.service.as_ref().map(|service| format!(" ({service})")).unwrap_or_default();
         let when = if failed.reverting { " while being reverted" } else { "" };
         text += &format!("{}{service} failed{when}: {}\n", failed.target, human::printable(&failed.reason));
-        text += &failed.exit.as_ref().map(|exit| format!("  exit: {exit}\n")).unwrap_or_default();
+        text += &failed.exit.as_ref().map(|exit| format!("  ended: {exit}\n")).unwrap_or_default();
         text +=
             &failed.probe.as_ref().map(|probe| format!("  last probe: {}\n", human::one_line(probe, 200))).unwrap_or_default();
         text += &output(&failed.output);

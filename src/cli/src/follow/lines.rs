@@ -5,6 +5,7 @@ use crate::{
     human,
     views::{Attempt, Build, Counts, Rollout},
 };
+use swell_model::rollout::RolloutState;
 
 /// The changes from `old` (none at first) to `new`, a line each.
 pub fn changes(old: Option<&FollowedResource>, new: &FollowedResource) -> Vec<String> {
@@ -94,7 +95,13 @@ fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
         let targets = human::count(new.total, "target");
         lines.push(format!("{id}: {} to {}{from}, {targets} in {waves}{least}", new.release, new.environment));
     }
-    lines.extend(state(id, old.map(|old| old.state.name()), new.state.name()));
+    // Every rollout begins as `blocked`, if only until it has its plan, so that word would alarm for nothing.
+    if !is_blocked(new) {
+        lines.extend(state(id, old.filter(|old| !is_blocked(old)).map(|old| old.state.name()), new.state.name()));
+    } else if old.is_none_or(|old| old.waits_for != new.waits_for) {
+        let reason = new.waits_for.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        lines.push(format!("{id} has not started{reason}"));
+    }
     if old.map(|old| old.paused.is_some()) != Some(new.paused.is_some()) {
         match &new.paused {
             Some(pause) => lines.push(format!("{id} paused {}", pause.sentence())),
@@ -119,6 +126,10 @@ fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
         lines.push(format!("{id} {} failed: {}", failed.target, failed.reason));
     }
     lines
+}
+
+fn is_blocked(rollout: &Rollout) -> bool {
+    rollout.state.get() == Some(RolloutState::Blocked)
 }
 
 /// The targets of a wave by state: `3/5 healthy, 2 changing`.

@@ -109,7 +109,7 @@ async fn failed_rollout_prints_its_evidence() {
     r7 web-1 failed: the process ended at once
     r7 wave 1 failed its convergence gate: 1 of 1 failed, at most 0 may
     web-1 (api) failed: the process ended at once
-      exit: exit 3
+      ended: exit 3
       last probe: connection refused
       | starting
       | panic: no database
@@ -238,6 +238,7 @@ async fn blocked_rollout_says_what_blocks_it_and_how_to_cancel() {
     let end = tokio::spawn(running.run());
     let expected = "; the environment is frozen by admin: black friday; cancel with `swell abort r7`";
     until("a heartbeat", || err.text().contains(expected)).await;
+    assert!(err.text().contains("r7 has not started: the environment is frozen"), "{}", err.text());
     context.interrupt.press();
     assert_eq!(end.await.unwrap().exit, Exit::TimedOut);
 }

@@ -16,7 +16,7 @@ use crate::{
 };
 use swell_artifacts::segments::events::NewestEvents;
 use swell_model::{
-    build::Build,
+    build::{Build, BuildState},
     event::Subject,
     ids::{BuildId, RolloutId},
     rollout::Rollout,
@@ -64,7 +64,7 @@ pub async fn get(State(app): State<App>, At(id): At<String>) -> Result<Json<WhyV
 }
 
 fn of_build(view: &View, waits: &Waits, newest: NewestEvents, build: Build) -> Result<WhyView, Problem> {
-    let id = build.id;
+    let (id, state) = (build.id, build.state);
     let shown = builds::full(view, waits, build)?;
     let failure = shown.attempts.last().and_then(|attempt| attempt.failure.as_ref());
     let because = shown.verification.as_ref().or(shown.failure.as_ref()).or(shown.waits_for.as_ref());
@@ -72,7 +72,7 @@ fn of_build(view: &View, waits: &Waits, newest: NewestEvents, build: Build) -> R
         id: id.to_string(),
         summary: match shown.cancel_requested && !shown.ended {
             true => format!("{id} is being canceled; waiting for {}", shown.waits_for.as_deref().unwrap_or("the runner")),
-            false => sentence(id, &shown.state, because),
+            false => sentence(id, &predicate(state), because),
         },
         hint: failure.map(|failure| failure.hint.clone()),
         events: newest.events.into_iter().map(EventView::from).collect(),
@@ -90,7 +90,7 @@ fn of_rollout(view: &View, waits: &Waits, newest: NewestEvents, rollout: &Rollou
     let now = shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));
     Ok(WhyView {
         id: id.to_string(),
-        summary: sentence(id, &shown.state, because) + &now.unwrap_or_default(),
+        summary: sentence(id, &format!("is {}", shown.state), because) + &now.unwrap_or_default(),
         hint: shown.failures.first().map(|failed| failed.failure.hint.clone()),
         events: newest.events.into_iter().map(EventView::from).collect(),
         events_truncated: newest.is_truncated,
@@ -99,6 +99,16 @@ fn of_rollout(view: &View, waits: &Waits, newest: NewestEvents, rollout: &Rollou
     })
 }
 
-fn sentence(id: impl std::fmt::Display, state: &str, because: Option<&String>) -> String {
-    because.map_or_else(|| format!("{id} is {state}"), |because| format!("{id} is {state}: {because}"))
+/// The words after a build's id that say its state.
+fn predicate(state: BuildState) -> String {
+    match state {
+        BuildState::BuildFailed => "failed".to_owned(),
+        BuildState::TestFailed => "failed its tests".to_owned(),
+        BuildState::TimedOut => "timed out".to_owned(),
+        _ => format!("is {state}"),
+    }
+}
+
+fn sentence(id: impl std::fmt::Display, predicate: &str, because: Option<&String>) -> String {
+    because.map_or_else(|| format!("{id} {predicate}"), |because| format!("{id} {predicate}: {because}"))
 }
