@@ -35,7 +35,7 @@ pub fn of_problem(status: StatusCode, problem: Value) -> Failure {
 pub fn exit_of(status: StatusCode, code: &str) -> Exit {
     match code {
         // Sent as conflicts, but the command must be corrected: nothing holds a lock.
-        "ambiguous" | "invalid_file" | "no_release" | "not_deployed" => return Exit::Usage,
+        "ambiguous" | "invalid_file" | "no_log" | "no_release" | "not_deployed" => return Exit::Usage,
         "no_leader" | "busy" | "stopped" => return Exit::Unreachable,
         _ => {}
     }
@@ -60,6 +60,7 @@ mod tests {
             (409, "plan_changed", Exit::Conflict),
             (412, "revision_changed", Exit::Conflict),
             (409, "ambiguous", Exit::Usage),
+            (409, "no_log", Exit::Usage),
             (404, "not_found", Exit::Usage),
             (422, "invalid", Exit::Usage),
             (401, "unauthorized", Exit::NotAllowed),

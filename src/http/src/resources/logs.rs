@@ -172,15 +172,25 @@ async fn last_lines(live: &mut BoxStream<'static, LogChunk>, count: u64) -> VecD
 
 /// The attempt with the number `asked`, or the last one.
 pub(super) async fn attempt(app: &App, id: BuildId, asked: Option<u32>) -> Result<Attempt, Problem> {
-    let mut attempts = builds::live_or_archived(app, id).await?.attempts;
+    let build = builds::live_or_archived(app, id).await?;
+    let (has_ended, mut attempts) = (build.state.is_end(), build.attempts);
     let found = match asked {
         Some(number) => attempts.into_iter().find(|attempt| attempt.number == number),
         None => attempts.pop(),
     };
     found.ok_or_else(|| match asked {
         Some(number) => no_log(format!("{id} has no attempt {number}"), "`swell status` lists its attempts"),
-        None => no_log(format!("{id} has not started yet"), "retry when it is assigned to a runner").retryable(),
+        None => no_attempts(id, has_ended),
     })
+}
+
+/// Not 404, which says that there is no such build.
+fn no_attempts(id: BuildId, has_ended: bool) -> Problem {
+    let (detail, hint) = match has_ended {
+        true => (format!("{id} ended before it ran, so it has no log"), format!("`swell why {id}` shows how it ended")),
+        false => (format!("{id} has not started yet"), format!("retry later, or wait for it with `swell logs {id} -f`")),
+    };
+    Problem::new(StatusCode::CONFLICT, "no_log", detail, hint).retryable_if(!has_ended)
 }
 
 fn no_log(detail: String, hint: &str) -> Problem {

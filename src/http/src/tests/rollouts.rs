@@ -332,6 +332,7 @@ async fn log_is_readable_during_and_after_attempt() {
     assert_eq!(build["waits_for"], "its turn on runner r1");
     let (status, body) = server.get("/v1/builds/b1/log").await;
     assert_problem(status, &body, "no_log");
+    assert_eq!((status, &body["retryable"]), (StatusCode::CONFLICT, &json!(true)));
     let id = BuildId(1);
     server.apply(BuildAction::Assign { build: id, runner: name("r1") }).await;
     let chunk = |start, text: &str| LogChunk {
@@ -424,4 +425,6 @@ async fn reason_of_a_canceled_build_is_shown_by_why() {
     server.done("/v1/builds/b1/cancel", json!({ "why": "wrong commit" })).await;
     let (_, why) = server.get("/v1/why/b1").await;
     assert_eq!(why["events"].as_array().unwrap().last().unwrap()["why"], "wrong commit", "{why}");
+    let (status, body) = server.get("/v1/builds/b1/log").await;
+    assert_eq!((status, &body["retryable"]), (StatusCode::CONFLICT, &json!(false)), "it will never have a log");
 }
