@@ -54,27 +54,23 @@ pub(super) fn branches_served(tables: &impl ReadTables, build: &Build, own_ref: 
     Ok(refs.iter().filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect())
 }
 
-/// The refs that are at the commit of `build`, of which `limit` are read. Those that left it only by skipped pushes count too, since they may
-/// wait for the build, unless that was requested by hand.
+/// The refs that are at the commit of `build`, of which `limit` are read. Pushes that changed no path of the pipeline move no ref away.
 pub(crate) fn refs_at_commit(tables: &impl ReadTables, build: &Build, limit: usize) -> Result<BTreeSet<String>, TablesError> {
     let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
     let here: Vec<ConsideredRefByCommit> = tables.scan(&of_commit, limit)?;
-    let here = here.into_iter().map(|here| here.git_ref);
-    if build.cause != Cause::Manual {
-        return Ok(here.collect());
-    }
-    let mut refs = BTreeSet::new();
-    // The index does not have a ref under a commit that was skipped.
-    for git_ref in here.chain([build.git_ref.clone()]) {
-        let considered: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &git_ref))?;
-        refs.extend(considered.filter(|head| head.commit == build.commit).map(|_| git_ref));
-    }
-    Ok(refs)
+    // The index does not have a ref under the commit of such a push, which can still be built by hand.
+    let own: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
+    let own = own.filter(|head| head.commit == build.commit).map(|head| head.git_ref);
+    Ok(here.into_iter().map(|here| here.git_ref).chain(own).collect())
 }
 
-/// Whether the branch of a pushed `build` has moved to a commit with an earlier build, so that no later one will replace its release.
+/// Whether the branch of a pushed `build` has lost its pipeline file or moved to a commit with an earlier build, so that no later build
+/// will replace its release.
 fn is_taken_back(tables: &impl ReadTables, build: &Build, head: &ConsideredRef) -> Result<bool, TablesError> {
-    let Some(head) = head.built_commit().filter(|_| build.cause == Cause::Push) else { return Ok(false) };
+    if build.cause != Cause::Push {
+        return Ok(false);
+    }
+    let Some(head) = head.built_commit() else { return Ok(true) };
     let known: Option<BuildByCommit> = tables.get(&key(build.pipeline.as_str()).then(head.as_str()))?;
     Ok(known.is_some_and(|known| known.build < build.id))
 }

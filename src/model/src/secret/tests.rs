@@ -127,8 +127,8 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
 }
 
 #[test]
-fn build_by_hand_gets_the_secret_of_a_branch_for_its_head_also_where_that_was_skipped() {
-    for (number, is_granted) in [(1, false), (2, true)] {
+fn build_by_hand_gets_the_secret_of_a_branch_for_a_skipped_head_and_for_the_commit_before() {
+    for (number, is_granted) in [(1, true), (2, true), (3, false)] {
         let (mut world, _) = fleet();
         world.ok(set(None, Scope { builds: true, branches: ["main".into()].into(), ..shop() }));
         let request = |number, cause| {

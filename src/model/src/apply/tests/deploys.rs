@@ -106,31 +106,29 @@ fn commit_that_was_taken_back_is_not_deployed_although_a_skipped_push_follows() 
 }
 
 #[test]
-fn merged_commit_is_not_deployed_for_a_branch_that_has_lost_its_pipeline_file() {
-    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
-    let merged = push(&mut world, "topic", 1);
-    push(&mut world, "main", 1);
-    let pipelines = [(name("shop"), SkipReason::NoPipelineFile)].into();
-    world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
-    world.built(merged, 1, &file);
-    assert_eq!(world.rollouts().len(), 0, "{:#?}", world.story());
+fn commit_is_not_deployed_for_a_branch_that_has_lost_its_pipeline_file() {
+    for first_branch in ["main", "topic"] {
+        let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+        let build = push(&mut world, first_branch, 1);
+        push(&mut world, "main", 1);
+        let pipelines = [(name("shop"), SkipReason::NoPipelineFile)].into();
+        world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
+        world.built(build, 1, &file);
+        assert_eq!(world.rollouts().len(), 0, "{:#?}", world.story());
+    }
 }
 
 #[test]
-fn build_by_hand_is_deployed_for_another_branch_only_while_that_is_at_its_commit() {
-    for has_main_moved in [false, true] {
-        let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
-        let mut action = request(1);
-        let BuildAction::Request { git_ref, cause, .. } = &mut action else { unreachable!() };
-        (*git_ref, *cause) = ("refs/heads/topic".to_owned(), Cause::Manual);
-        let Subject::Build(by_hand) = world.ok(action).outcome.subject else { unreachable!() };
-        push(&mut world, "main", 1);
-        if has_main_moved {
-            skip(&mut world, "main", 2);
-        }
-        world.built(by_hand, 1, &file);
-        assert_eq!(world.rollouts().len(), usize::from(!has_main_moved), "{:#?}", world.story());
-    }
+fn build_by_hand_is_deployed_for_a_branch_that_waited_for_it_through_a_skipped_push() {
+    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+    let mut action = request(1);
+    let BuildAction::Request { git_ref, cause, .. } = &mut action else { unreachable!() };
+    (*git_ref, *cause) = ("refs/heads/topic".to_owned(), Cause::Manual);
+    let Subject::Build(by_hand) = world.ok(action).outcome.subject else { unreachable!() };
+    push(&mut world, "main", 1);
+    skip(&mut world, "main", 2);
+    world.built(by_hand, 1, &file);
+    assert_eq!(world.rollouts().len(), 1, "{:#?}", world.story());
 }
 
 #[test]
