@@ -32,6 +32,8 @@ const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
 const LISTING_BYTES_MAX: usize = 64 << 20;
 /// The file in a mirror that is written when it is used.
 const USED: &str = "groundswell-used";
+/// A fetch that does nothing besides.
+const FETCH: [&str; 5] = ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-maintenance"];
 
 /// What may happen in a mirror one at a time. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -267,8 +269,7 @@ impl Mirror {
         if let Ok(_no_merge) = self.turns.merging.try_acquire() {
             leftovers::remove_half_packs(&self.git_dir).await;
         }
-        let fetch = ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-maintenance"];
-        let mut fetch = self.local("fetching").args(packs::DURABLE).args(fetch);
+        let mut fetch = self.local("fetching").args(packs::DURABLE).args(FETCH);
         if refspecs.len() > 1 {
             fetch = fetch.args(["--prune"]);
         }
@@ -374,17 +375,21 @@ impl Mirror {
     }
 
     async fn copy_commit(&self, commit: &CommitId, dest: &Path) -> Result<Checkout, GitError> {
-        if !self.has(commit).await? {
-            return Err(self.not_found(commit.as_str()));
-        }
+        // Each command takes milliseconds to start. The error of the first says best that the commit is missing.
+        let (committed_at_s, copied) = tokio::join!(self.committed_at_s(commit), self.copy_files(commit, dest));
+        let checkout = Checkout { commit: commit.clone(), committed_at_s: committed_at_s? };
+        copied.map(|()| checkout)
+    }
+
+    async fn copy_files(&self, commit: &CommitId, dest: &Path) -> Result<(), GitError> {
         let at = |what: &str| self.git.command(what).writing(dest).args(["-C"]).args([dest]);
         at("preparing a check-out").args(["init", "--quiet", "--template="]).run_ok().await?;
         let fetch = at("copying a commit").over(Transport::File).reading(&self.git_dir);
-        let fetch = fetch.args(["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--depth=1"]);
+        // The files that are checked out are not synced either.
+        let fetch = fetch.args(["-c", "core.fsync=none"]).args(FETCH).args(["--depth=1"]);
         fetch.args(["--"]).args([&self.git_dir]).args([commit.as_str()]).timeout(NETWORK_TIMEOUT).run_ok().await?;
         let checkout = at("checking out").args(["checkout", "--quiet", "--force", "--detach", commit.as_str()]);
-        checkout.timeout(NETWORK_TIMEOUT).run_ok().await?;
-        Ok(Checkout { commit: commit.clone(), committed_at_s: self.committed_at_s(commit).await? })
+        checkout.timeout(NETWORK_TIMEOUT).run_ok().await.map(drop)
     }
 }
 
