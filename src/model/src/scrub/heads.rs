@@ -60,7 +60,7 @@ impl Heads {
 }
 
 /// The first bytes as a number, with zeros for those that are missing.
-fn padded(bytes: &[u8]) -> u64 {
+pub(super) fn padded(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
         Some(head) => u64::from_le_bytes(*head),
         None => bytes.iter().rfold(0, |head, byte| head << 8 | u64::from(*byte)),

@@ -7,6 +7,7 @@ mod encodings;
 mod formats;
 mod heads;
 mod hidden;
+mod significant;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

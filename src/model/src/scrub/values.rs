@@ -1,12 +1,12 @@
-//! Masks known values. Only *significant* bytes are compared: all but color codes, white space, quotes and backslashes, so that neither
-//! wrapping nor quoting hides a value. Long forms are matched in pieces, which bounds the work for each byte and what must be retained.
+//! Masks known values. Only significant bytes are compared, so that neither wrapping nor quoting hides a value. Long forms are matched in
+//! pieces, which bounds the work for each byte and what must be retained.
 
 use std::sync::Arc;
 
 use super::{
-    color::{ESCAPE, code_len},
     encodings::forms_of,
-    heads::Heads,
+    heads::{Heads, padded},
+    significant::{Significant, is_significant},
 };
 
 /// Shorter values would mask ordinary text, and could be guessed from it.
@@ -22,19 +22,6 @@ const RETAINED_BYTES_MAX: usize = 2048;
 /// Output is judged in blocks of this size, so that what is noted about each byte stays in a processor's cache.
 const BLOCK_BYTES: usize = 16 << 10;
 
-/// Bytes that are sorted out at once.
-const GROUP_BYTES: usize = 8;
-
-/// Whether a byte outside of color codes is significant.
-static IS_SIGNIFICANT: [bool; 256] = {
-    let (mut table, mut byte) = ([true; 256], 0);
-    while byte < table.len() {
-        table[byte] = !matches!(byte as u8, b' ' | b'\t' | b'\r' | b'\n' | b'\\' | b'\'' | b'"');
-        byte += 1;
-    }
-    table
-};
-
 /// A stretch of output after this stage.
 pub(super) enum Part<'a> {
     Text(&'a [u8]),
@@ -48,56 +35,18 @@ pub(super) enum Part<'a> {
 /// The pieces of all forms of all values.
 #[derive(Default)]
 struct Patterns {
-    /// In ascending order.
-    pieces: Vec<Box<[u8]>>,
+    /// In ascending order, each after its [`sort_key`], so that a search seldom reads the pieces themselves.
+    pieces: Vec<(u64, Box<[u8]>)>,
     heads: Heads,
-}
-
-/// The significant bytes of `raw`, and their offsets in it. One more offset says how far `raw` could be read.
-fn significant(raw: &[u8], is_last: bool) -> (Vec<u8>, Vec<u32>) {
-    let (mut text, mut offsets, mut at, mut count) = (vec![0; raw.len()], vec![0; raw.len() + 1], 0, 0);
-    while at < raw.len() {
-        if raw[at] == ESCAPE {
-            let Some(code) = code_len(&raw[at..], is_last) else { break };
-            if code > 0 {
-                at += code;
-                continue;
-            }
-        }
-        // Groups of a fixed size need no branch and no check of bounds for each byte.
-        let has_no_escape = |group: &&[u8; GROUP_BYTES]| !group.iter().fold(false, |found, byte| found | (*byte == ESCAPE));
-        let start = at;
-        while let Some(group) = raw[at..].first_chunk().filter(has_no_escape) {
-            count += copy_significant(group, at, &mut text[count..][..GROUP_BYTES], &mut offsets[count..][..GROUP_BYTES]);
-            at += GROUP_BYTES;
-        }
-        while at < raw.len() && (raw[at] != ESCAPE || at == start) {
-            count += copy_significant(&[raw[at]], at, &mut text[count..], &mut offsets[count..]);
-            at += 1;
-        }
-    }
-    text.truncate(count);
-    offsets[count] = at as u32;
-    (text, offsets)
-}
-
-/// Copies those of `bytes`, which stand at `offset`, that are significant, and returns their number.
-fn copy_significant<const LEN: usize>(bytes: &[u8; LEN], offset: usize, text: &mut [u8], offsets: &mut [u32]) -> usize {
-    let mut count = 0;
-    for (offset, &byte) in (offset as u32..).zip(bytes) {
-        (text[count], offsets[count]) = (byte, offset);
-        count += usize::from(IS_SIGNIFICANT[usize::from(byte)]);
-    }
-    count
 }
 
 /// The pieces of a value and of each of its lines, in all forms.
 fn pieces_of(value: &[u8]) -> Vec<Box<[u8]>> {
     let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    let lines = lines.filter(|line| *line != value && significant(line, true).0.len() >= VALUE_BYTES_MIN);
+    let lines = lines.filter(|line| *line != value && Significant::of(line, true).text.len() >= VALUE_BYTES_MIN);
     let mut pieces: Vec<Box<[u8]>> = Vec::new();
     for form in lines.chain((value.len() >= VALUE_BYTES_MIN).then_some(value)).flat_map(forms_of) {
-        let (form, _) = significant(&form, true);
+        let form = Significant::of(&form, true).text;
         // They overlap, so that what stands between two of them is masked too.
         pieces.extend(form.windows(PIECE_BYTES_MAX).step_by(PIECE_BYTES_MAX - 1).map(Box::from));
         pieces.push(form[form.len().saturating_sub(PIECE_BYTES_MAX)..].into());
@@ -106,12 +55,22 @@ fn pieces_of(value: &[u8]) -> Vec<Box<[u8]>> {
     pieces
 }
 
+/// The first bytes as a number, in the order of the texts.
+fn sort_key(text: &[u8]) -> u64 {
+    padded(text).swap_bytes()
+}
+
 impl Patterns {
+    /// The number of pieces that sort before `text` or equal it.
+    fn count_up_to(&self, text: &[u8]) -> usize {
+        let wanted = (sort_key(text), text);
+        self.pieces.partition_point(|(key, piece)| (*key, &**piece) <= wanted)
+    }
+
     /// The length of the longest piece with which `text` begins, or 0.
     fn longest_at(&self, mut text: &[u8]) -> usize {
         while text.len() >= PIECE_BYTES_MIN {
-            let before = &self.pieces[..self.pieces.partition_point(|piece| **piece <= *text)];
-            let Some(closest) = before.last() else { break };
+            let Some((_, closest)) = self.pieces[..self.count_up_to(text)].last() else { break };
             let common = closest.iter().zip(text).take_while(|(left, right)| left == right).count();
             if common == closest.len() {
                 return common;
@@ -123,7 +82,7 @@ impl Patterns {
 
     /// Whether more bytes could make a piece of `text`.
     fn is_begun_by(&self, text: &[u8]) -> bool {
-        self.pieces.get(self.pieces.partition_point(|piece| **piece <= *text)).is_some_and(|piece| piece.starts_with(text))
+        self.pieces.get(self.count_up_to(text)).is_some_and(|(_, piece)| piece.starts_with(text))
     }
 }
 
@@ -143,13 +102,15 @@ impl ValueMasker {
         let mut pieces: Vec<_> = values.into_iter().flat_map(|value| pieces_of(value.as_ref().trim_ascii())).collect();
         pieces.sort_unstable();
         pieces.dedup();
-        Self { patterns: Arc::new(Patterns { heads: Heads::of(&pieces), pieces }), ..Self::default() }
+        let heads = Heads::of(&pieces);
+        let pieces = pieces.into_iter().map(|piece| (sort_key(&piece), piece)).collect();
+        Self { patterns: Arc::new(Patterns { pieces, heads }), ..Self::default() }
     }
 
     pub fn retains_line(&self) -> bool {
         self.pending.contains(&b'\n') && {
             let last_line = self.pending.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-            significant(last_line, true).0.is_empty()
+            Significant::of(last_line, true).text.is_empty()
         }
     }
 
@@ -165,10 +126,10 @@ impl ValueMasker {
 
     fn push_block(&mut self, block: &[u8], is_last: bool, write: &mut impl FnMut(Part<'_>)) {
         let (patterns, raw) = (Arc::clone(&self.patterns), [&self.pending[..], block].concat());
-        let (text, offsets) = significant(&raw, is_last);
-        let offset = |at: usize| offsets[at] as usize;
+        let significant = Significant::of(&raw, is_last);
+        let (text, offset) = (&significant.text, |at| significant.offset(at));
         let is_open =
-            |at: &usize| !is_last && raw.len() - offset(*at) <= RETAINED_BYTES_MAX && patterns.is_begun_by(&text[*at..]);
+            |at: &usize| !is_last && patterns.is_begun_by(&text[*at..]) && raw.len() - offset(*at) <= RETAINED_BYTES_MAX;
         let decided = (text.len().saturating_sub(PIECE_BYTES_MAX)..text.len()).find(is_open).unwrap_or(text.len());
         let (mut at, mut copied, mut candidates_end) = (0, 0, 0);
         loop {
@@ -181,9 +142,10 @@ impl ValueMasker {
             }
             let masked = self.masked_left.max(patterns.longest_at(&text[at..]));
             if masked > 0 {
-                self.copy(&raw[copied..offset(at)], write);
+                let offset = offset(at);
+                self.copy(&raw[copied..offset], write);
                 write(Part::Secret { byte: text[at], needs_replacement: !std::mem::replace(&mut self.is_replaced, true) });
-                (copied, self.masked_left) = (offset(at) + 1, masked - 1);
+                (copied, self.masked_left) = (offset + 1, masked - 1);
             }
             at += 1;
         }
@@ -198,7 +160,7 @@ impl ValueMasker {
             self.is_replaced &= between.is_empty();
         } else {
             for &byte in between {
-                let is_shown = byte == b'\n' || IS_SIGNIFICANT[usize::from(byte)];
+                let is_shown = byte == b'\n' || is_significant(byte);
                 if is_shown { write(Part::Text(&[byte])) } else { write(Part::Secret { byte, needs_replacement: false }) }
             }
             self.is_replaced &= !between.contains(&b'\n');

@@ -1,0 +1,84 @@
+//! Sorts out the *significant* bytes of output: all but color codes, white space, quotes and backslashes. Knows nothing of secrets.
+
+use super::color::{ESCAPE, code_len};
+
+/// Bytes that are sorted out at once.
+const GROUP_BYTES: usize = 8;
+
+static IS_SIGNIFICANT: [bool; 256] = {
+    let (mut table, mut byte) = ([true; 256], 0);
+    while byte < table.len() {
+        table[byte] = !matches!(byte as u8, b' ' | b'\t' | b'\r' | b'\n' | b'\\' | b'\'' | b'"');
+        byte += 1;
+    }
+    table
+};
+
+/// Whether a byte outside of color codes is significant.
+pub(super) fn is_significant(byte: u8) -> bool {
+    IS_SIGNIFICANT[usize::from(byte)]
+}
+
+/// The significant bytes of a block of output.
+pub(super) struct Significant<'a> {
+    pub text: Vec<u8>,
+    raw: &'a [u8],
+    /// For each group of bytes without a color code, where it begins in `text` and in `raw`. Noting that for each byte takes twice as long.
+    groups: Vec<(u32, u32)>,
+    /// How far `raw` could be read: its end may be the beginning of a color code.
+    end: usize,
+}
+
+impl<'a> Significant<'a> {
+    pub fn of(raw: &'a [u8], is_last: bool) -> Self {
+        let (mut text, mut groups, mut at, mut count) = (vec![0; raw.len()], Vec::with_capacity(raw.len() / GROUP_BYTES), 0, 0);
+        while at < raw.len() {
+            if raw[at] == ESCAPE {
+                let Some(code) = code_len(&raw[at..], is_last) else { break };
+                if code > 0 {
+                    at += code;
+                    continue;
+                }
+            }
+            // Groups of a fixed size need no branch and no check of bounds for each byte.
+            let has_no_escape = |group: &&[u8; GROUP_BYTES]| !group.iter().fold(false, |found, byte| found | (*byte == ESCAPE));
+            let start = at;
+            while let Some(group) = raw[at..].first_chunk().filter(has_no_escape) {
+                groups.push((count as u32, at as u32));
+                count += copy_significant(group, &mut text[count..][..GROUP_BYTES]);
+                at += GROUP_BYTES;
+            }
+            groups.push((count as u32, at as u32));
+            while at < raw.len() && (raw[at] != ESCAPE || at == start) {
+                count += copy_significant(&[raw[at]], &mut text[count..]);
+                at += 1;
+            }
+        }
+        text.truncate(count);
+        Self { text, raw, groups, end: at }
+    }
+
+    /// The offset in the output of the byte at `at` of the text. For the end of the text, how far the output could be read.
+    pub fn offset(&self, at: usize) -> usize {
+        if at == self.text.len() {
+            return self.end;
+        }
+        let (first, start) = self.groups[self.groups.partition_point(|(first, _)| *first as usize <= at) - 1];
+        (start as usize..self.end).filter(|offset| is_significant(self.raw[*offset])).nth(at - first as usize).unwrap_or(self.end)
+    }
+}
+
+/// Copies those of `bytes` that are significant, and returns their number.
+fn copy_significant<const LEN: usize>(bytes: &[u8; LEN], text: &mut [u8]) -> usize {
+    // No other byte after the single quote is left out.
+    if bytes.iter().fold(true, |all, byte| all & (*byte > b'\'') & (*byte != b'\\')) {
+        text[..LEN].copy_from_slice(bytes);
+        return LEN;
+    }
+    let mut count = 0;
+    for &byte in bytes {
+        text[count] = byte;
+        count += usize::from(is_significant(byte));
+    }
+    count
+}
