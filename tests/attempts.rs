@@ -665,7 +665,10 @@ async fn leftover_that_cannot_be_removed_does_not_keep_runner_from_starting() {
     needs_isolation!();
     let place = Place::new(GOOD).await;
     let leftover = place.root.join("runner/attempts/.removed-b9-1");
-    let mounted = Mounted::at(leftover.join("busy"));
+    // Under another name first: the runner that has just started may still be removing leftovers.
+    let mut mounted = Mounted::at(place.root.join("new/busy"));
+    fs::rename(place.root.join("new"), &leftover).unwrap();
+    mounted.0 = leftover.join("busy");
     let next = Place::open(&place.root, Level::Full).await;
     assert_eq!(next.build().await.state, BuildState::ReadyToDeploy);
     assert!(leftover.exists());
