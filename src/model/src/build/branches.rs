@@ -13,7 +13,7 @@ use crate::{
 pub(super) enum RefState {
     /// At the build's commit, or nothing follows the ref.
     Unchanged,
-    /// At this commit, until whose release that of the build stands for the ref.
+    /// At this newer commit. The build's release is still deployed for the ref.
     Ahead(CommitId),
     /// At this commit, whose release must not be replaced: the build's commit was taken back, or is an older one that was built by hand.
     Elsewhere(CommitId),

@@ -70,7 +70,7 @@ impl<'a> Significant<'a> {
 
 /// Copies those of `bytes` that are significant, and returns their number.
 fn copy_significant<const LEN: usize>(bytes: &[u8; LEN], text: &mut [u8]) -> usize {
-    // No other byte after the single quote is left out.
+    // Of the bytes above the single quote, `IS_SIGNIFICANT` leaves out only the backslash.
     if bytes.iter().fold(true, |all, byte| all & (*byte > b'\'') & (*byte != b'\\')) {
         text[..LEN].copy_from_slice(bytes);
         return LEN;
