@@ -49,7 +49,8 @@ impl<'a> Significant<'a> {
                 at += GROUP_BYTES;
             }
             groups.push((count as u32, at as u32));
-            while at < raw.len() && (raw[at] != ESCAPE || at == start) {
+            let end = raw.len().min(at + GROUP_BYTES);
+            while at < end && (raw[at] != ESCAPE || at == start) {
                 count += copy_significant(&[raw[at]], &mut text[count..]);
                 at += 1;
             }
@@ -81,4 +82,25 @@ fn copy_significant<const LEN: usize>(bytes: &[u8; LEN], text: &mut [u8]) -> usi
         count += usize::from(is_significant(byte));
     }
     count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whole_group_is_copied_only_if_each_byte_is_significant() {
+        for byte in 0..=u8::MAX {
+            let expected = if is_significant(byte) { GROUP_BYTES } else { 0 };
+            assert_eq!(copy_significant(&[byte; GROUP_BYTES], &mut [0; GROUP_BYTES]), expected, "{byte}");
+        }
+    }
+
+    /// `offset` reads a group for each masked byte.
+    #[test]
+    fn groups_stay_short_after_an_escape_that_is_no_color() {
+        let raw = [b"\x1b[2J".as_slice(), &[b'x'; 1000]].concat();
+        let starts: Vec<_> = Significant::of(&raw, true).groups.iter().map(|(_, at)| *at as usize).chain([raw.len()]).collect();
+        assert!(starts.windows(2).all(|pair| pair[1] - pair[0] <= GROUP_BYTES), "{starts:?}");
+    }
 }
