@@ -29,7 +29,10 @@ impl RefState {
             None if build.cause == Cause::Push => Self::Deleted,
             None => Self::Unchanged,
             Some(head) if head.commit == build.commit => Self::Unchanged,
-            Some(head) if build.cause == Cause::Manual || is_taken_back(tables, build, &head)? => Self::Elsewhere(head.commit),
+            Some(head) if build.cause == Cause::Manual && head.built_commit() != Some(&build.commit) => {
+                Self::Elsewhere(head.commit)
+            }
+            Some(head) if is_taken_back(tables, build, &head)? => Self::Elsewhere(head.commit),
             Some(head) => Self::Ahead(head.commit),
         })
     }

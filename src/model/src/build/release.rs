@@ -10,7 +10,7 @@ use crate::{
     command::StoredArtifact,
     digest::Digest,
     event::{DataKey, EventKind, Subject},
-    pipeline::{Retention, SkipReason},
+    pipeline::{Retention, SkipReason, apply::catch_up},
     pipeline_file::PipelineFile,
     rejection::RuleError,
     release::{Artifact, ArtifactExpiry, REF_MOVED, Release, default, put_artifact, uses},
@@ -82,6 +82,7 @@ pub(super) fn create_release<T: Tables>(
         // A commit that somebody rolled back must not return by itself in the night.
         return save(context, build.clone());
     }
+    catch_up(context, &release)?;
     let own_ref = RefState::of(context.tables, build)?;
     let branches = branches_served(context.tables, build, &own_ref)?;
     match &own_ref {

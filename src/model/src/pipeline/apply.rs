@@ -16,6 +16,7 @@ use crate::{
     },
     pipeline_file::paths::is_repository_path,
     rejection::{Rejection, RuleError},
+    release::Release,
     repository::{CommitId, Repository},
     rollout::FORMER_RELEASES_KEPT,
     secret::lifecycle::check_new_source,
@@ -204,11 +205,22 @@ pub(crate) fn consider<T: Tables>(
     }
     if let Some(commit) = commit {
         let (pipeline, git_ref, commit) = (pipeline.clone(), git_ref.to_owned(), commit.clone());
-        let considered = ConsideredRef { pipeline, git_ref, commit, skipped, before_skips };
-        context.tables.put(&considered)?;
-        context.tables.put(&ConsideredRefByCommit::from(considered))?;
+        remember(context, ConsideredRef { pipeline, git_ref, commit, skipped, before_skips })?;
     }
     Ok(stood)
+}
+
+/// Lets the commit of `release` stand for its ref, if that is at this commit and had skipped it.
+pub(crate) fn catch_up<T: Tables>(context: &mut Context<'_, T>, release: &Release) -> Result<(), TablesError> {
+    let head: Option<ConsideredRef> = context.tables.get(&considered_key(&release.id.pipeline, &release.git_ref))?;
+    let Some(head) = head.filter(|head| head.commit == release.commit && head.skipped.is_some()) else { return Ok(()) };
+    forget(context, head.clone())?;
+    remember(context, ConsideredRef { before_skips: Some(release.commit.clone()), ..head })
+}
+
+fn remember<T: Tables>(context: &mut Context<'_, T>, considered: ConsideredRef) -> Result<(), TablesError> {
+    context.tables.put(&considered)?;
+    context.tables.put(&ConsideredRefByCommit::from(considered))
 }
 
 fn forget<T: Tables>(context: &mut Context<'_, T>, considered: ConsideredRef) -> Result<(), TablesError> {

@@ -190,7 +190,7 @@ pub struct ConsideredRef {
     pub commit: CommitId,
     /// Reason why the push of that commit led to no build, if it did not.
     pub skipped: Option<SkipReason>,
-    /// After pushes that changed no path of the pipeline, the ref's last commit before them.
+    /// After pushes that changed no path of the pipeline, the ref's last commit before them, or the last of them that was built by hand.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before_skips: Option<CommitId>,
 }

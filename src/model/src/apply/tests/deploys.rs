@@ -15,9 +15,13 @@ use crate::{
 };
 
 fn push(world: &mut World, branch: &str, number: u8) -> BuildId {
+    request_for(world, branch, number, Cause::Push)
+}
+
+fn request_for(world: &mut World, branch: &str, number: u8, why: Cause) -> BuildId {
     let mut action = request(number);
-    let BuildAction::Request { git_ref, cause, .. } = &mut action else { unreachable!() };
-    (*git_ref, *cause) = (format!("refs/heads/{branch}"), Cause::Push);
+    let BuildAction::Request { git_ref, cause, again, .. } = &mut action else { unreachable!() };
+    (*git_ref, *again, *cause) = (format!("refs/heads/{branch}"), why == Cause::Manual, why);
     let Subject::Build(id) = world.ok(action).outcome.subject else { unreachable!() };
     id
 }
@@ -120,15 +124,31 @@ fn commit_is_not_deployed_for_a_branch_that_has_lost_its_pipeline_file() {
 
 #[test]
 fn build_by_hand_is_deployed_for_a_branch_that_waited_for_it_through_a_skipped_push() {
-    let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
-    let mut action = request(1);
-    let BuildAction::Request { git_ref, cause, .. } = &mut action else { unreachable!() };
-    (*git_ref, *cause) = ("refs/heads/topic".to_owned(), Cause::Manual);
-    let Subject::Build(by_hand) = world.ok(action).outcome.subject else { unreachable!() };
-    push(&mut world, "main", 1);
-    skip(&mut world, "main", 2);
-    world.built(by_hand, 1, &file);
-    assert_eq!(world.rollouts().len(), 1, "{:#?}", world.story());
+    for branch in ["main", "topic"] {
+        let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+        let by_hand = request_for(&mut world, branch, 1, Cause::Manual);
+        push(&mut world, "main", 1);
+        skip(&mut world, "main", 2);
+        world.built(by_hand, 1, &file);
+        assert_eq!(world.rollouts().len(), 1, "{branch}: {:#?}", world.story());
+    }
+}
+
+#[test]
+fn older_commit_does_not_replace_a_skipped_one_that_was_built_by_hand() {
+    for (branch, head) in [("main", 2), ("main", 3), ("topic", 2), ("topic", 3)] {
+        let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
+        let pushed = push(&mut world, "main", 1);
+        world.built(pushed, 1, &file);
+        skip(&mut world, "main", 2);
+        for (branch, number) in [("main", 2), (branch, 1)] {
+            let by_hand = request_for(&mut world, branch, number, Cause::Manual);
+            world.built(by_hand, number, &file);
+            skip(&mut world, "main", head);
+        }
+        assert_eq!(world.rollouts().len(), 2, "{branch}: {:#?}", world.story());
+        assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(2), "{branch}");
+    }
 }
 
 #[test]
