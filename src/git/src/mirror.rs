@@ -8,6 +8,8 @@ mod unused;
 
 use std::{
     collections::HashMap,
+    ffi::OsString,
+    os::unix::ffi::{OsStrExt as _, OsStringExt as _},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -24,7 +26,7 @@ use crate::{
     leftovers, packs,
     sources::{GitSettings, Remote, Sources},
 };
-use swell_model::{digest::Digest, interfaces::SecretSource, pipeline::Transport, repository::CommitId, units::ByteSize};
+use swell_model::{digest::Digest, interfaces::SecretSource, repository::CommitId, units::ByteSize};
 
 /// Time to list a repository's refs, which is done often and for many repositories.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,6 +34,8 @@ const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
 const LISTING_BYTES_MAX: usize = 64 << 20;
 /// The file in a mirror that is written when it is used.
 const USED: &str = "groundswell-used";
+/// The beginning of the name of a check-out's pack.
+const COPIED_PACK: &str = ".git/objects/pack/pack";
 /// A fetch that does nothing besides.
 const FETCH: [&str; 5] = ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-maintenance"];
 
@@ -186,9 +190,6 @@ impl Mirror {
         remove(&new).await?;
         remove(&damaged).await?;
         self.git.init(&new, "main").await?;
-        // Check-outs ask for commits by id; see `checkout`.
-        let allow = self.git.command("configuring a mirror").in_repository(&new);
-        allow.args(["config", "uploadpack.allowAnySHA1InWant", "true"]).run_ok().await?;
         tokio::fs::rename(&new, &self.git_dir).await.map_err(GitError::io("create", &self.git_dir))
     }
 
@@ -340,13 +341,13 @@ impl Mirror {
         found
     }
 
-    /// When a commit was made, in seconds since 1970. Errors: `RefNotFound`.
-    async fn committed_at_s(&self, commit: &CommitId) -> Result<u64, GitError> {
-        let show = self.local("reading a commit").args(["log", "-1", "--no-show-signature", "--format=%ct", commit.as_str()]);
+    /// The commit that `id` names, also through a tag, and when it was made, in seconds since 1970. Errors: `RefNotFound`.
+    async fn read_commit(&self, id: &CommitId) -> Result<(CommitId, u64), GitError> {
+        let show = self.local("reading a commit").args(["log", "-1", "--no-show-signature", "--format=%H %ct", id.as_str()]);
         let output = show.run().await?;
         let text = String::from_utf8_lossy(&output.stdout);
-        let committed_at_s = text.trim().parse().ok().filter(|_| output.success);
-        committed_at_s.ok_or_else(|| self.not_found(commit.as_str()))
+        let read = text.trim().split_once(' ').and_then(|(commit, at_s)| commit.parse().ok().zip(at_s.parse().ok()));
+        read.filter(|_| output.success).ok_or_else(|| self.not_found(id.as_str()))
     }
 
     /// Checks `commit` out to `dest`, which must be absent or empty: a repository of its own, one commit deep, independent of the
@@ -374,23 +375,32 @@ impl Mirror {
         self.copy_commit(commit, dest).await
     }
 
-    async fn copy_commit(&self, commit: &CommitId, dest: &Path) -> Result<Checkout, GitError> {
-        // Each command takes milliseconds to start. The error of the first says best that the commit is missing.
-        let (committed_at_s, copied) = tokio::join!(self.committed_at_s(commit), self.copy_files(commit, dest));
-        let checkout = Checkout { commit: commit.clone(), committed_at_s: committed_at_s? };
-        copied.map(|()| checkout)
-    }
-
-    async fn copy_files(&self, commit: &CommitId, dest: &Path) -> Result<(), GitError> {
-        let at = |what: &str| self.git.command(what).writing(dest).args(["-C"]).args([dest]);
-        at("preparing a check-out").args(["init", "--quiet", "--template="]).run_ok().await?;
-        let fetch = at("copying a commit").over(Transport::File).reading(&self.git_dir);
+    /// Takes few commands in a row, as each takes milliseconds to start: a shallow fetch alone would be seven.
+    async fn copy_commit(&self, id: &CommitId, dest: &Path) -> Result<Checkout, GitError> {
+        let at = |what: &str| self.git.command(what).writing(dest).timeout(NETWORK_TIMEOUT).args(["-C"]).args([dest]);
+        let init = at("preparing a check-out").args(["init", "--quiet", "--template="]);
+        let (read, created) = tokio::join!(self.read_commit(id), init.run_ok());
+        let ((commit, committed_at_s), _) = (read?, created?);
+        let shallow = dest.join(".git/shallow");
+        files::append(&shallow, format!("{commit}\n")).await?;
+        self.git.hand_over(&shallow)?;
+        let objects = [("GIT_ALTERNATE_OBJECT_DIRECTORIES", quoted(&self.git_dir.join("objects")))];
+        let copy = at("copying a commit").reading(&self.git_dir).envs(objects).stdin(format!("{commit}\n"));
         // The files that are checked out are not synced either.
-        let fetch = fetch.args(["-c", "core.fsync=none"]).args(FETCH).args(["--depth=1"]);
-        fetch.args(["--"]).args([&self.git_dir]).args([commit.as_str()]).timeout(NETWORK_TIMEOUT).run_ok().await?;
+        let copy = copy.args(["-c", "core.fsync=none", "pack-objects", "--quiet", "--revs", "--window=0", COPIED_PACK]);
+        let pack = format!("{COPIED_PACK}-{}.pack", String::from_utf8_lossy(&copy.run_ok().await?).trim_end());
+        // Neither of the other two commands compares what an object holds with its id.
+        let verify = at("verifying a commit").args(["index-pack", "--verify", &pack]);
         let checkout = at("checking out").args(["checkout", "--quiet", "--force", "--detach", commit.as_str()]);
-        checkout.timeout(NETWORK_TIMEOUT).run_ok().await.map(drop)
+        let (verified, checked_out) = tokio::join!(verify.run_ok(), checkout.run_ok());
+        verified.and(checked_out).map(|_| Checkout { commit: id.clone(), committed_at_s })
     }
+}
+
+/// `path` as an entry of a list that git splits at colons.
+fn quoted(path: &Path) -> OsString {
+    let escaped = |byte: &u8| matches!(byte, b'"' | b'\\').then_some(b'\\').into_iter().chain([*byte]);
+    OsString::from_vec([b"\"", &path.as_os_str().as_bytes().iter().flat_map(escaped).collect::<Vec<_>>()[..], b"\""].concat())
 }
 
 #[cfg(test)]

@@ -42,6 +42,37 @@ async fn host(head: &str) -> (String, Arc<Mutex<String>>) {
 }
 
 #[tokio::test]
+async fn object_that_was_replaced_in_the_mirror_is_not_checked_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mirrors, dest) = (mirrors(dir.path(), GitSettings::default()).await, dir.path().join("checkout"));
+    let url = remote(&dir.path().join("root/shop"), b"first");
+    let (_, commit) = mirrors.ls_remote(&url).await.unwrap().refs.remove(0);
+    let mirror = mirrors.of(&url, None).await.unwrap();
+    let script = r#"cp -r .git/objects "$GIT_DIR"; path() { echo "$GIT_DIR/objects/$(echo $1 | sed 's|..|&/|')"; }
+        mv -f "$(path $(printf other | git hash-object -w --stdin))" "$(path $(git hash-object file))""#;
+    let mut command = std::process::Command::new("sh");
+    assert!(command.args(["-ec", script]).env("GIT_DIR", &mirror.git_dir).current_dir(&url).status().unwrap().success());
+    let error = mirror.checkout(&commit, &dest).await.unwrap_err();
+    assert!(matches!(&error, GitError::Failed { what, .. } if what == "verifying a commit"), "{error}");
+}
+
+#[tokio::test]
+async fn checkout_needs_its_mirror_no_more_whatever_the_folder_is_called() {
+    let dir = tempfile::Builder::new().prefix("a:b\"c\\").tempdir().unwrap();
+    let (sources, dest) = (tempfile::tempdir().unwrap(), dir.path().join("checkout"));
+    let url = remote(&sources.path().join("shop"), b"first");
+    let settings = GitSettings { local_roots: vec![sources.path().display().to_string()], ..GitSettings::default() };
+    let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap().with_settings(&settings).unwrap();
+    let (_, commit) = mirrors.ls_remote(&url).await.unwrap().refs.remove(0);
+    let mirror = mirrors.of(&url, None).await.unwrap();
+    mirror.fetch_commit(&commit).await.unwrap();
+    mirror.checkout(&commit, &dest).await.unwrap();
+    fs::remove_dir_all(&mirror.git_dir).unwrap();
+    let show = mirror.git.command("reading").reading(&dest).args(["-C"]).args([&dest]).args(["show", "HEAD:file"]);
+    assert_eq!(show.run_ok().await.unwrap(), b"first");
+}
+
+#[tokio::test]
 async fn local_source_reaches_nothing_beyond_its_root() {
     let dir = tempfile::tempdir().unwrap();
     let (mirrors, path) = (mirrors(dir.path(), GitSettings::default()).await, |name: &str| dir.path().join(name));
