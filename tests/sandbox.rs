@@ -214,6 +214,7 @@ async fn the_sandbox_is_closed() {
         ls -A /tmp
         [ "$(ls -A /var)" = tmp ] && [ -z "$(ls -A /var/tmp)" ] || echo visible: /var
         for path in /usr/x /etc/x /x /bin/x /proc/sys/kernel/hostname; do (echo > $path) 2>/dev/null && echo written: $path; done
+        echo certificates: $(ls /etc/ssl/certs | wc -l) $(grep -c ' /etc/ssl ro,nosuid,nodev' /proc/self/mountinfo)
         [ -s /proc/kcore ] && echo kcore; [ -s /proc/keys ] && echo keys
         ls /dev | sort | tr '\n' ' '; echo
         unshare -U true 2>&1 && echo namespace made
@@ -240,6 +241,7 @@ async fn the_sandbox_is_closed() {
     let lines = printed.lines().map(str::trim).collect::<Vec<_>>();
     let has = |line: &str| assert!(lines.contains(&line), "no `{line}` in:\n{printed}");
     has("interfaces: lo");
+    has(&format!("certificates: {} 1", fs::read_dir("/etc/ssl/certs").unwrap().count()));
     for set in ["CapEff", "CapPrm", "CapBnd", "CapInh", "CapAmb"] {
         has(&format!("{set}:\t0000000000000000"));
     }

@@ -182,7 +182,16 @@ impl Place {
         resources["memory"] = json!({ "limit": MEMORY_BYTES });
         resources["cpu"] = json!({ "quota": CPU_CORES * CPU_PERIOD_US, "period": CPU_PERIOD_US });
         resources["pids"] = json!({ "limit": PIDS });
-        for mount in config["mounts"].as_array_mut().context("a configuration without mounts")? {
+        let mounts = config["mounts"].as_array_mut().context("a configuration without mounts")?;
+        // The shim binds most of these itself.
+        for entry in fs::read_dir(rootfs.join("etc"))? {
+            let (entry, options) = (entry?, ["rbind", "nosuid", "nodev", "ro"]);
+            let path = json!(Path::new("/etc").join(entry.file_name()));
+            if entry.file_type()?.is_dir() && mounts.iter().all(|mount| mount["destination"] != path) {
+                mounts.push(json!({ "destination": path, "type": "bind", "source": path, "options": options }));
+            }
+        }
+        for mount in mounts {
             let destination = mount["destination"].as_str().context("a mount without a destination")?.to_owned();
             // Made here, since the container's root may not make them in folders that are not its own.
             fs::create_dir_all(rootfs.join(destination.trim_start_matches('/')))?;
@@ -233,7 +242,7 @@ fn running(dir: &Path) -> Option<(Value, PathBuf)> {
     Some((serde_json::from_slice(&config).ok()?, child.join("root")))
 }
 
-/// The folders and links of a root, and the files of its `/etc`.
+/// The folders and links of a root and of its `/etc`, and the files of that.
 fn copy_root(from: &Path, to: &Path) -> Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
@@ -251,6 +260,8 @@ fn copy_root(from: &Path, to: &Path) -> Result<()> {
             symlink(fs::read_link(entry.path())?, target)?;
         } else if kind.is_file() {
             fs::copy(entry.path(), target)?;
+        } else if kind.is_dir() {
+            fs::create_dir(target)?;
         }
     }
     // The container's root makes what mount points are missing.

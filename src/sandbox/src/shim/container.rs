@@ -23,7 +23,7 @@ use libcontainer::{
     workload::{Executor, ExecutorError, ExecutorSetEnvsError, ExecutorValidationError, default::DefaultExecutor},
 };
 use nix::{
-    fcntl::{OFlag, open},
+    fcntl::{OFlag, ResolveFlag, open},
     mount::{MsFlags, mount},
     sched::{CloneFlags, unshare},
     sys::{
@@ -40,6 +40,7 @@ use super::{
     child::Child,
     filters,
     oci::{self, ResolvedBind},
+    private_root::{attach, copy_mounts},
     record::{CHILD_PID_FILE, Failure, write_process},
     reset_inherited,
     secrets::{SECRETS_FOLDER, ShimSecrets, not_written},
@@ -51,8 +52,8 @@ use swell_system::{files::FileError, removal::remove_tree};
 
 /// Places that exist on every system; the first that hides nothing we need gets the staging tmpfs (seen by the shim only).
 const STAGING_PLACES: [&str; 5] = ["/mnt", "/media", "/srv", "/opt", "/home"];
-/// What is never taken from the machine's root besides `/usr`: these are links into it, or folders bound like it.
-const SYSTEM_DIRS: [&str; 8] = ["bin", "sbin", "lib", "lib32", "lib64", "libx32", "libo32", "libn32"];
+/// What programs are found by besides `/usr`: these are links into it, or folders bound like it.
+const SYSTEM_DIRS: [&str; 9] = ["bin", "sbin", "lib", "lib32", "lib64", "libx32", "libo32", "libn32", "etc/alternatives"];
 
 pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secrets: &ShimSecrets) -> Result<Child, Failure> {
     let mut staged = stage(dir, container).map_err(|error| Failure {
@@ -79,6 +80,7 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secr
     if let Err(error) = raise_loopback(pid) {
         tracing::warn!(%error, "failed to raise the container's loopback");
     }
+    staged.add_etc_dirs().map_err(|error| failure(error.to_string()))?;
     let relay = egress.map(|egress| RelayProcess::start(pid, egress, relay_id)).transpose();
     let relay = relay.map_err(|error| failure(format!("opening its network: {error}")))?;
     container.start().map_err(|error| failure(chain(&error)))?;
@@ -161,6 +163,19 @@ struct Staged {
     place: &'static Path,
     root: PathBuf,
     binds: Vec<ResolvedBind>,
+    /// The machine's folders that have only their mount points so far.
+    etc_dirs: Vec<PathBuf>,
+}
+
+impl Staged {
+    /// Mounts the folders of `/etc` here, from where they propagate into the created container. libcontainer takes ten times as long for
+    /// each, and reads the table of mounts a dozen times before that.
+    fn add_etc_dirs(&self) -> Result<(), StageError> {
+        self.etc_dirs.iter().try_for_each(|host| {
+            let tree = copy_mounts(host, ResolveFlag::empty(), libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NODEV);
+            tree.and_then(|tree| attach(&tree, &below(&self.root, host))).map_err(filing("binding", host))
+        })
+    }
 }
 
 /// What could not be staged.
@@ -199,9 +214,13 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
     make_dir(&root)?;
     make_dir(&held)?;
     let mounted = root.clone();
-    let (root, mut binds) = match &container.image {
-        Some(image) => (upper_layer(image)?, Vec::new()),
-        None => (root.clone(), build_root(&root, container.id_base).and_then(|()| host_system(&root))?),
+    let (root, mut binds, etc_dirs) = match &container.image {
+        Some(image) => (upper_layer(image)?, Vec::new(), Vec::new()),
+        None => {
+            let etc_dirs = oci::etc_dirs();
+            build_root(&root, &etc_dirs, container.id_base)?;
+            (root.clone(), host_system(&root)?, etc_dirs)
+        }
     };
     for (index, (bind, source)) in container.binds.iter().zip(&sources).enumerate() {
         let (point, is_dir) = (held.join(index.to_string()), source.is_dir);
@@ -218,7 +237,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
             crate::overlay::hand_over(&point, container.id_base).map_err(filing("handing over", &bind.source))?;
         }
         // The mount point, where it is on the root itself; below another bind the container's root makes it.
-        let inside = root.join(bind.destination.strip_prefix("/").unwrap_or(&bind.destination));
+        let inside = below(&root, &bind.destination);
         if !container.binds[..index].iter().any(|other| bind.destination.starts_with(&other.destination)) {
             make_dirs(&root, if is_dir { &inside } else { inside.parent().unwrap_or(&root) })?;
             if !is_dir && !inside.exists() {
@@ -230,7 +249,8 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
     if let Some(ImageSpec { layers, scratch }) = &container.image {
         Overlay { lower: layers, upper: &root, scratch, id_base: container.id_base }.mount(&mounted)?;
     }
-    Ok(Staged { place, root: mounted, binds })
+    mount(none, place, none, MsFlags::MS_SHARED, none).map_err(mounting("sharing a tmpfs"))?;
+    Ok(Staged { place, root: mounted, binds, etc_dirs })
 }
 
 /// Makes the folder that takes the writes to an image. All mount points are in it before it is mounted: they hide whatever the image has
@@ -263,6 +283,11 @@ fn filing(what: &str, path: &Path) -> impl FnOnce(io::Error) -> StageError {
     move |error| StageError::File(what, error)
 }
 
+/// The place of a container's absolute `path` in its `root`.
+fn below(root: &Path, path: &Path) -> PathBuf {
+    root.join(path.strip_prefix("/").unwrap_or(path))
+}
+
 fn make_dir(path: &Path) -> Result<(), StageError> {
     fs::DirBuilder::new().mode(0o755).create(path).map_err(filing("creating", path))
 }
@@ -282,10 +307,11 @@ fn make_dirs(root: &Path, path: &Path) -> Result<(), StageError> {
     Ok(())
 }
 
-fn build_root(root: &Path, id_base: u32) -> Result<(), StageError> {
-    for name in ["dev", "etc", "proc", "run", "tmp", "usr"] {
+fn build_root(root: &Path, etc_dirs: &[PathBuf], id_base: u32) -> Result<(), StageError> {
+    for name in ["dev", "etc", "proc", "run", "tmp", "usr", "var", "var/tmp"] {
         make_dir(&root.join(name))?;
     }
+    etc_dirs.iter().try_for_each(|dir| make_dir(&below(root, dir)))?;
     oci::write_etc(&root.join("etc")).map_err(filing("filling", &root.join("etc")))?;
     // The container's root makes missing mount points itself, such as those for devices.
     lchown(root, Some(id_base), Some(id_base)).map_err(filing("handing over", root))
@@ -309,10 +335,6 @@ fn host_system(root: &Path) -> Result<Vec<ResolvedBind>, StageError> {
             }
             _ => {}
         }
-    }
-    for host in oci::etc_dirs() {
-        make_dirs(root, &root.join(host.strip_prefix("/").unwrap_or(&host)))?;
-        binds.push(read_only(host));
     }
     Ok(binds)
 }

@@ -123,20 +123,8 @@ const ETC_FILES: &[&str] = &[
     "services",
 ];
 /// Folders, likewise; compilers and interpreters keep configuration there.
-const ETC_DIRS: &[&str] = &[
-    "alternatives",
-    "ca-certificates",
-    "crypto-policies",
-    "fonts",
-    "ld.so.conf.d",
-    "maven",
-    "perl",
-    "pki",
-    "sgml",
-    "ssl",
-    "texmf",
-    "xml",
-];
+const ETC_DIRS: &[&str] =
+    &["ca-certificates", "crypto-policies", "fonts", "ld.so.conf.d", "maven", "perl", "pki", "sgml", "ssl", "texmf", "xml"];
 /// Folders by how their names begin: `java-17-openjdk`, `python3.13`.
 const ETC_DIR_PREFIXES: [&str; 2] = ["java", "python"];
 

@@ -140,7 +140,7 @@ fn read_only(path: &Path) -> io::Result<File> {
 }
 
 /// Copies the mounts at and below `path`, and sets `attributes` on all of them.
-fn copy_mounts(path: &Path, resolve: ResolveFlag, attributes: u64) -> io::Result<File> {
+pub(super) fn copy_mounts(path: &Path, resolve: ResolveFlag, attributes: u64) -> io::Result<File> {
     let source = openat2(AT_FDCWD, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve))?;
     let whole = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE) as u32;
     let flags = whole | libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
@@ -156,7 +156,8 @@ fn copy_mounts(path: &Path, resolve: ResolveFlag, attributes: u64) -> io::Result
     Ok(tree.into())
 }
 
-fn attach(tree: &File, path: &Path) -> io::Result<()> {
+/// Mounts a `tree` of [`copy_mounts`] at `path`, which is created where it is missing.
+pub(super) fn attach(tree: &File, path: &Path) -> io::Result<()> {
     if tree.metadata()?.is_dir() {
         fs::create_dir_all(path)?;
     } else if !path.exists() {

@@ -109,7 +109,7 @@ impl ContainerSpec {
 pub struct Bind {
     /// Absolute path on the machine. Its parents need not be readable by the container's root.
     pub source: PathBuf,
-    /// Absolute path inside.
+    /// Absolute path inside. The machine's folders in `/etc`, such as `/etc/ssl`, hide what is bound in them.
     pub destination: PathBuf,
     /// Whether it cannot be written.
     pub read_only: bool,
