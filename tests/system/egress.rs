@@ -111,6 +111,19 @@ fn try_every_way_while_the_runner_is_dead(servers: &Servers) {
     let bytes = |port: u16, way: &str| reached.iter().find(|entry| entry["port"] == port).unwrap()[way].as_u64().unwrap();
     assert_eq!((bytes(22, "sent_bytes"), bytes(22, "received_bytes")), (0, 17));
     assert!((6_000_000..6_100_000).contains(&bytes(443, "received_bytes")), "each phase counts once: {ledger:#}");
+    let signed = signed_ledger(&client, "tricks@1");
+    assert_eq!(signed["entries"].as_array().unwrap().len(), ledger["entries"].as_array().unwrap().len(), "{signed:#}");
+    assert!(signed.to_string().contains(&bytes(443, "received_bytes").to_string()), "{signed:#}");
+}
+
+/// The ledger as the provenance of `release` has it.
+fn signed_ledger(client: &Client, release: &str) -> Value {
+    let path = client.folder.path().join("pulled");
+    client.ok(&["artifact", "pull", release, path.to_str().unwrap()]);
+    let decode = "import base64, json, sys; print(base64.b64decode(json.load(open(sys.argv[1]))['payload']).decode())";
+    let decoded = Command::new("python3").args(["-c", decode]).arg(path.with_extension("intoto.jsonl")).output().unwrap();
+    let statement: Value = serde_json::from_slice(&decoded.stdout).unwrap();
+    statement["predicate"]["buildDefinition"]["internalParameters"]["findings"]["egress"].clone()
 }
 
 fn fail_closed(client: &Client) {
