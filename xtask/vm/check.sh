@@ -8,6 +8,7 @@ mkdir -p /var/lib/check /home/ada
 cd /home/ada
 
 ADDRESS=https://10.0.0.1:7400
+PASSWORD=correct-horse-battery
 
 # Runs a command as the README's developer, who comes over TLS with a token of her own.
 ada() { HOME=/home/ada SWELL_ADDR=$ADDRESS "$@"; }
@@ -78,6 +79,7 @@ check_install() {
     ada swell repo create hello 2> /run/advice
     eval "$(grep -o 'git config [^`]*' /run/advice)"
     ada swell pipeline create hello --repo hello > /dev/null
+    echo "$PASSWORD" | swell secret set db --pipeline hello --services
     eventually 'the target is there' has_target
 }
 
@@ -127,6 +129,7 @@ check_build_limits() {
 check_service_limits() {
     step 'limits of a service'
     equal 'its limits' "$(limits "$(instance)")" 'memory 33554432, swap 0, pids 24, cpu 80000 100000'
+    check_secret
     ada swell reconfigure hello -e production --set GREEDY=yes --detach
     ends r2 3
     why=$(swell why r2)
@@ -136,9 +139,21 @@ check_service_limits() {
     check_units
 }
 
+check_secret() {
+    pid=$(instance)
+    equal 'its secret in the environment' "$(tr '\0' '\n' < "/proc/$pid/environ" | grep '^DB=')" "DB=$PASSWORD"
+    equal 'its secret in a file' "$(cat "/proc/$pid/root/run/secrets/db")" "$PASSWORD"
+}
+
 check_reboot() {
-    step 'after the reboot'
+    step 'after the reboot, without a server'
     eventually 'the gateway serves again' serves first
+    check_secret
+    equal 'the server' "$(systemctl is-active swell-server)" inactive
+    equal 'files with the secret' "$(grep -rlsF "$PASSWORD" /var/lib/swell /var/lib/private /etc/swell)" ''
+
+    step 'the server returns'
+    systemctl enable --quiet --now swell-server
     eventually 'the deployment is healthy' is_healthy
     equal 'its limits' "$(limits "$(instance)")" 'memory 33554432, swap 0, pids 24, cpu 80000 100000'
     push other rebooted
@@ -196,6 +211,7 @@ else
     if [ -e /mnt/next.deb ]; then
         step reboot
         touch /var/lib/check/rebooted
+        systemctl disable --quiet swell-server
         trap - EXIT
         # It complains that the guest has no D-Bus, and then asks systemd directly.
         systemctl reboot
