@@ -158,6 +158,9 @@ const UNREACHABLE: &[&str] = &[
     "error: 502",
     "error: 503",
     "error: 504",
+    // The answer broke off: in its body, or in its headers, so that git misses the next part of the protocol.
+    "RPC failed; curl",
+    "fatal: expected ",
     "early EOF",
     "unexpected disconnect",
     "hung up unexpectedly",
@@ -251,6 +254,13 @@ mod tests {
         assert_eq!(kind("git@host: Permission denied (publickey).\nfatal: Could not read from remote repository."), "denied");
         assert_eq!(kind("fatal: unable to access 'https://host/x.git/': Could not resolve host: host"), "unreachable");
         assert_eq!(kind("fatal: unable to access 'https://h/': The requested URL returned error: 403"), "denied");
+        for cut in [
+            "error: RPC failed; curl 18 transfer closed with outstanding read data remaining\nfatal: protocol error: bad pack header",
+            "fatal: expected flush after ref listing",
+            "fatal: expected 'packfile'",
+        ] {
+            assert_eq!(kind(cut), "unreachable", "{cut}");
+        }
         assert_eq!(kind("fatal: the sky fell"), "fetching failed: git's message is in the log of the machine that ran it");
         assert_eq!(kind("fatal: cannot write 'secret': No space left on device"), "fetching failed: No space left on device");
     }
