@@ -47,6 +47,11 @@ pub async fn remove(path: &Path) -> Result<(), GitError> {
     aside("remove", path, remove_tree).await
 }
 
+/// Removes all that is in a folder.
+pub(crate) async fn empty(folder: &Path) -> Result<(), GitError> {
+    aside("empty", folder, |folder| fs::read_dir(folder)?.try_for_each(|entry| remove_tree(&entry?.path()))).await
+}
+
 /// Writes a file outside repositories for git to read, with exactly `mode`. Renames it into place, as a git may be reading the old one.
 pub(crate) fn publish(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let new = path.with_extension(std::process::id().to_string());

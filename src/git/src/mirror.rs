@@ -370,8 +370,8 @@ impl Mirror {
             return copied;
         }
         self.fetch_commit(commit).await?;
-        // Files that were laid out already are of the same commit, and are written over.
-        remove(&dest.join(".git")).await?;
+        // Files of a commit that failed its verification may be anybody's.
+        files::empty(dest).await?;
         self.copy_commit(commit, dest).await
     }
 

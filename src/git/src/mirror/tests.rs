@@ -54,6 +54,17 @@ async fn object_that_was_replaced_in_the_mirror_is_not_checked_out() {
     assert!(command.args(["-ec", script]).env("GIT_DIR", &mirror.git_dir).current_dir(&url).status().unwrap().success());
     let error = mirror.checkout(&commit, &dest).await.unwrap_err();
     assert!(matches!(&error, GitError::Failed { what, .. } if what == "verifying a commit"), "{error}");
+
+    // With a tree that has another file, and damage for which the mirror is fetched anew.
+    let script = r#"path() { echo "$GIT_DIR/objects/$(echo $1 | sed 's|..|&/|')"; }
+        other=$(printf '100644 blob %s\tforeign\n' $(git hash-object file) | git mktree)
+        mv -f "$(path $other)" "$(path $(git --git-dir=.git rev-parse 'HEAD^{tree}'))"
+        mkdir -p "$GIT_DIR/objects/00"; touch "$(path $(printf %040d 1))""#;
+    let mut command = std::process::Command::new("sh");
+    assert!(command.args(["-ec", script]).env("GIT_DIR", &mirror.git_dir).current_dir(&url).status().unwrap().success());
+    let dest = dir.path().join("second");
+    mirror.checkout(&commit, &dest).await.unwrap();
+    assert!(dest.join("file").exists() && !dest.join("foreign").exists());
 }
 
 #[tokio::test]
