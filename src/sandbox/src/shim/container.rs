@@ -168,7 +168,7 @@ struct Staged {
 }
 
 impl Staged {
-    /// Mounts the folders of `/etc` here, from where they propagate into the created container. libcontainer takes ten times as long for
+    /// Mounts the folders of `/etc` here, from where they propagate into the created container. libcontainer takes four times as long for
     /// each, and reads the table of mounts a dozen times before that.
     fn add_etc_dirs(&self) -> Result<(), StageError> {
         self.etc_dirs.iter().try_for_each(|host| {
