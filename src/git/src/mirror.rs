@@ -381,6 +381,7 @@ impl Mirror {
         let init = at("preparing a check-out").args(["init", "--quiet", "--template="]);
         let (read, created) = tokio::join!(self.read_commit(id), init.run_ok());
         let ((commit, committed_at_s), _) = (read?, created?);
+        // First, so that the commit is packed without its parents.
         let shallow = dest.join(".git/shallow");
         files::append(&shallow, format!("{commit}\n")).await?;
         self.git.hand_over(&shallow)?;

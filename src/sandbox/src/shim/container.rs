@@ -52,7 +52,7 @@ use swell_system::{files::FileError, removal::remove_tree};
 
 /// Places that exist on every system; the first that hides nothing we need gets the staging tmpfs (seen by the shim only).
 const STAGING_PLACES: [&str; 5] = ["/mnt", "/media", "/srv", "/opt", "/home"];
-/// What programs are found by besides `/usr`: these are links into it, or folders bound like it.
+/// The paths besides `/usr` through which programs are found. Links are copied, and folders are bound like it.
 const SYSTEM_DIRS: [&str; 9] = ["bin", "sbin", "lib", "lib32", "lib64", "libx32", "libo32", "libn32", "etc/alternatives"];
 
 pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secrets: &ShimSecrets) -> Result<Child, Failure> {
@@ -249,6 +249,7 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
     if let Some(ImageSpec { layers, scratch }) = &container.image {
         Overlay { lower: layers, upper: &root, scratch, id_base: container.id_base }.mount(&mounted)?;
     }
+    // So that the mounts of `Staged::add_etc_dirs` reach the container.
     mount(none, place, none, MsFlags::MS_SHARED, none).map_err(mounting("sharing a tmpfs"))?;
     Ok(Staged { place, root: mounted, binds, etc_dirs })
 }
