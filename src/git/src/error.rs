@@ -97,7 +97,7 @@ impl GitError {
     /// Finds out from the message of `git-lfs` whether another try may help.
     pub(crate) fn of_lfs(url: String, stderr: &str) -> Self {
         let detail = known_cause(stderr);
-        if UNREACHABLE.iter().any(|phrase| stderr.contains(phrase)) {
+        if says(stderr, UNREACHABLE) || says(stderr, BROKEN_OFF) {
             Self::Unreachable { url, detail }
         } else {
             Self::Lfs { url, detail }
@@ -106,13 +106,12 @@ impl GitError {
 
     /// Finds out why an operation on `url` failed from git's message.
     pub(crate) fn of_remote(url: &str, what: &str, stderr: &str) -> Self {
-        let has = |phrases: &[&str]| phrases.iter().any(|phrase| stderr.contains(phrase));
         let (url, detail) = (url.to_owned(), known_cause(stderr));
-        if has(NO_REPOSITORY) || (stderr.contains("fatal: repository '") && stderr.contains("' not found")) {
+        if says(stderr, NO_REPOSITORY) || (stderr.contains("fatal: repository '") && stderr.contains("' not found")) {
             Self::NoRepository { url, detail }
-        } else if has(DENIED) {
+        } else if says(stderr, DENIED) {
             Self::Denied { url, detail }
-        } else if has(UNREACHABLE) {
+        } else if says(stderr, UNREACHABLE) || says(stderr, BROKEN_OFF) {
             Self::Unreachable { url, detail }
         } else {
             Self::Failed { what: what.to_owned(), detail }
@@ -158,12 +157,6 @@ const UNREACHABLE: &[&str] = &[
     "error: 502",
     "error: 503",
     "error: 504",
-    // The answer broke off: in its body, or in its headers, so that git misses the next part of the protocol.
-    "RPC failed; curl",
-    "fatal: expected ",
-    "early EOF",
-    "unexpected disconnect",
-    "hung up unexpectedly",
     "Could not read from remote repository",
     // Of git-lfs.
     "dial tcp",
@@ -172,6 +165,9 @@ const UNREACHABLE: &[&str] = &[
     "unexpected EOF",
     "Server error",
 ];
+// In its body, or in its headers, so that git misses the next part of the protocol. These mean nothing to a user, and are not shown.
+const BROKEN_OFF: &[&str] =
+    &["RPC failed; curl", "fatal: expected ", "early EOF", "unexpected disconnect", "hung up unexpectedly"];
 const MISSING_OBJECTS: &[&str] = &[
     // Of a push that arrived, whatever its unpacker met first: `unresolved deltas`, `object of unexpected type`.
     "unpacker error",
@@ -207,7 +203,11 @@ pub const MISSING_PARENTS: &str = "Failed to traverse parents";
 /// Whether git says that the repository in which it worked lacks objects. So does one that lacks none, where a client sends or wants what
 /// builds on nothing there.
 pub fn misses_objects(said: &str) -> bool {
-    MISSING_OBJECTS.iter().any(|phrase| said.contains(phrase))
+    says(said, MISSING_OBJECTS)
+}
+
+fn says(stderr: &str, phrases: &[&str]) -> bool {
+    phrases.iter().any(|phrase| stderr.contains(phrase))
 }
 
 /// Returns the known phrases in the message of a git that failed, and logs the message. The rest may repeat a file, or the answer of a host
@@ -217,6 +217,7 @@ pub fn known_cause(stderr: &str) -> String {
     let mut known = [NO_REPOSITORY, DENIED, UNREACHABLE, MISSING_OBJECTS, OTHER].concat();
     known.retain(|phrase| stderr.contains(phrase));
     known.sort_by_key(|phrase| stderr.find(phrase));
+    known.extend(says(stderr, BROKEN_OFF).then_some("the transfer broke off"));
     if known.is_empty() { "git's message is in the log of the machine that ran it".to_owned() } else { known.join("; ") }
 }
 
@@ -260,6 +261,7 @@ mod tests {
             "fatal: expected 'packfile'",
         ] {
             assert_eq!(kind(cut), "unreachable", "{cut}");
+            assert_eq!(known_cause(cut), "the transfer broke off");
         }
         assert_eq!(kind("fatal: the sky fell"), "fetching failed: git's message is in the log of the machine that ran it");
         assert_eq!(kind("fatal: cannot write 'secret': No space left on device"), "fetching failed: No space left on device");

@@ -21,7 +21,7 @@ use crate::{
     command::{Git, Invocation, NETWORK_TIMEOUT},
     commit_files::CommitFiles,
     damage::is_damaged,
-    error::GitError,
+    error::{GitError, misses_objects},
     files::{self, remove},
     leftovers, packs,
     sources::{GitSettings, Remote, Sources},
@@ -221,9 +221,10 @@ impl Mirror {
         }
         // No ref keeps it, which every later fetch would read: it stays for two weeks, and who needs it later fetches it again.
         match self.fetch_refs(&[commit.as_str()]).await {
-            Ok(()) => Ok(()),
-            Err(GitError::Failed { .. } | GitError::Unreachable { .. }) => Err(self.not_found(commit.as_str())),
-            Err(error) => Err(error),
+            Err(GitError::Failed { .. }) => Err(self.not_found(commit.as_str())),
+            // A remote that lacks the commit says so, and hangs up.
+            Err(GitError::Unreachable { detail, .. }) if misses_objects(&detail) => Err(self.not_found(commit.as_str())),
+            fetched => fetched,
         }
     }
 
