@@ -232,7 +232,8 @@ impl ChangeFeed {
         let mut items = vec![self.next().await?];
         while items.len() < max
             && matches!(items.last(), Some(FeedItem::Applied(_)))
-            && let Some(Some(item)) = self.next().now_or_never()
+            // Otherwise the chunk would end with the task's budget, after about a hundred.
+            && let Some(Some(item)) = tokio::task::coop::unconstrained(self.next()).now_or_never()
         {
             items.push(item);
         }

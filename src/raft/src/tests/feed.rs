@@ -40,6 +40,20 @@ async fn subscriber_that_starts_for_long_gets_every_batch_that_was_applied_meanw
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn chunk_is_as_long_as_it_may_be() {
+    let dir = TempDir::new().unwrap();
+    let node = started(dir.path()).await;
+    let mut feed = node.changes();
+    assert_eq!(created(&mut feed).await, None);
+    // A batch is published after its answer, so the last may be missing.
+    for number in 0..=300 {
+        node.propose(create(&format!("r{number}"))).await.unwrap();
+    }
+    assert_eq!(feed.next_chunk(300).await.unwrap().len(), 300);
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn applying_waits_for_subscriber_that_starts_beyond_the_bound() {
     let dir = TempDir::new().unwrap();
     let propose_timeout = Duration::from_millis(500);
