@@ -1,7 +1,8 @@
 //! The tail of the event log that all streams of this server share: an event is encoded once. Knows nothing of single streams.
 
 use std::{
-    sync::{Arc, PoisonError, RwLock},
+    io,
+    sync::{Arc, PoisonError, RwLock, RwLockWriteGuard},
     time::Duration,
 };
 
@@ -13,12 +14,12 @@ use tokio::{
 
 use super::{problem::Problem, views::event::EventView};
 use swell_model::{
+    change::AppliedBatch,
     cluster::Cluster,
     event::{Event, EventSeq},
-    tables::{Key, ReadTables},
 };
 use swell_projections::event_tail::EventTail;
-use swell_raft::{FeedItem, Node};
+use swell_raft::{FeedItem, Node, View};
 
 /// Bounds of the tail: a minute of a busy cluster.
 const TAIL_EVENTS_MAX: usize = 10_000;
@@ -28,6 +29,8 @@ const TAIL_BYTES_MAX: usize = 8 << 20;
 const DATABASE_READS_MAX: usize = 2;
 /// Streams wake up no more often than this, however many batches are applied: each wake-up is one for every stream.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(50);
+/// Most batches that are taken in between two announcements.
+const FEED_ITEMS_MAX: usize = 1024;
 
 /// The newest events, kept up to date from the change feed. Cheap to clone.
 #[derive(Clone)]
@@ -80,42 +83,21 @@ impl SharedEventTail {
 
 async fn follow(node: Node, tail: Arc<Tail>) {
     let mut changes = node.changes();
-    let mut announce_at = Instant::now();
-    let mut unannounced = None;
-    loop {
-        let item = tokio::select! {
-            biased;
-            () = sleep_until(announce_at), if unannounced.is_some() => {
-                announce_at = Instant::now() + ANNOUNCE_EVERY;
-                unannounced.take().map(|last| tail.newest.send_replace(last));
-                continue;
+    while let Some(items) = changes.next_chunk(FEED_ITEMS_MAX).await {
+        let announce_at = Instant::now() + ANNOUNCE_EVERY;
+        let (is_behind, mut newest) = (items.len() == FEED_ITEMS_MAX, None);
+        for item in items {
+            newest = match item {
+                FeedItem::StartOver(view) => tail.start_over(view).await,
+                FeedItem::Applied(batch) => tail.update(&batch),
             }
-            item = changes.next() => match item {
-                Some(item) => item,
-                None => return,
-            },
-        };
-        match item {
-            FeedItem::StartOver(view) => {
-                let read = tokio::task::spawn_blocking(move || view.get::<Cluster>(&Key::all())).await;
-                let last = match read {
-                    Ok(Ok(cluster)) => cluster.unwrap_or_default().last_event,
-                    Ok(Err(error)) => {
-                        // Streams read the database until the feed starts over.
-                        tracing::error!(%error, "failed to start the event tail");
-                        tail.set(None);
-                        continue;
-                    }
-                    Err(_) => return,
-                };
-                tail.set(Some(EventTail::new(last, TAIL_EVENTS_MAX, TAIL_BYTES_MAX, encode)));
-                unannounced = Some(last);
-            }
-            FeedItem::Applied(batch) => {
-                if let Some(events) = tail.events.write().unwrap_or_else(PoisonError::into_inner).as_mut() {
-                    events.update(&batch);
-                }
-                unannounced = batch.events.last().map(|last| last.seq).or(unannounced);
+            .or(newest);
+            tokio::task::consume_budget().await;
+        }
+        if let Some(newest) = newest {
+            tail.newest.send_replace(newest);
+            if !is_behind {
+                sleep_until(announce_at).await;
             }
         }
     }
@@ -138,7 +120,33 @@ pub fn json_of(frame: &[u8]) -> &[u8] {
 }
 
 impl Tail {
-    fn set(&self, events: Option<EventTail>) {
-        *self.events.write().unwrap_or_else(PoisonError::into_inner) = events;
+    /// Begins after the newest event of `view`, and returns that.
+    async fn start_over(&self, view: View) -> Option<EventSeq> {
+        let read = tokio::task::spawn_blocking(move || Cluster::load(&view).map_err(io::Error::other)).await;
+        let cluster = read.map_err(io::Error::other).flatten();
+        // Streams then read the database until the feed starts over.
+        let cluster = cluster.inspect_err(|error| tracing::error!(%error, "failed to start the event tail"));
+        let last = cluster.ok().map(|cluster| cluster.last_event);
+        *self.events() = last.map(empty_after);
+        last
     }
+
+    /// Takes a batch in, and returns its newest event. Nothing is encoded or kept while no stream is open.
+    fn update(&self, batch: &AppliedBatch) -> Option<EventSeq> {
+        let last = batch.events.last()?.seq;
+        match self.events().as_mut() {
+            Some(events) if self.newest.receiver_count() == 0 => *events = empty_after(last),
+            Some(events) => events.update(batch),
+            None => {}
+        }
+        Some(last)
+    }
+
+    fn events(&self) -> RwLockWriteGuard<'_, Option<EventTail>> {
+        self.events.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn empty_after(last: EventSeq) -> EventTail {
+    EventTail::new(last, TAIL_EVENTS_MAX, TAIL_BYTES_MAX, encode)
 }
