@@ -15,6 +15,9 @@ pub use crate::{
 /// The longest text in an event, in bytes. Longer ones are cut, with an ellipsis.
 pub const TEXT_BYTES_MAX: usize = 2000;
 
+/// Most events are encoded in fewer bytes.
+const ENCODED_BYTES_USUAL: usize = 640;
+
 /// An entry of the event log. Never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
@@ -53,8 +56,10 @@ impl Event {
 
     /// The chain's hash over everything up to and including this event: SHA-256 of its MessagePack, which holds the hash before.
     pub fn chain_hash(&self) -> Digest {
-        // A struct of plain fields always serializes; the digest of nothing would show as a broken chain.
-        Digest::of(&rmp_serde::to_vec_named(self).unwrap_or_default())
+        let mut bytes = Vec::with_capacity(ENCODED_BYTES_USUAL);
+        // A struct of plain fields always serializes; the digest of a part would show as a broken chain.
+        rmp_serde::encode::write_named(&mut bytes, self).ok();
+        Digest::of(&bytes)
     }
 }
 

@@ -20,7 +20,7 @@ use swell_model::tables::{Key, KeyPart};
 pub const FORMAT: u8 = 1;
 
 /// Most values have fewer bytes, and are encoded without growing their buffer.
-const VALUE_BYTES_USUAL: usize = 512;
+const VALUE_BYTES_USUAL: usize = 640;
 
 const NUMBER: u8 = 1;
 const TEXT: u8 = 2;
@@ -71,7 +71,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 
 /// The bytes of `key`.
 pub fn encode_key(key: &Key) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(16 * key.0.len());
+    let mut bytes = Vec::with_capacity(24 * key.0.len());
     for part in &key.0 {
         match part {
             KeyPart::Number(number) => {

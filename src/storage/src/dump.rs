@@ -45,6 +45,7 @@ pub fn import(db: &StateDb, table: Table, mut run: &[u8]) -> Result<(), StorageE
     }
     let mut options = WriteOptions::default();
     options.disable_wal(true);
+    db.recent_writes().clear();
     db.rocks().write_opt(batch, &options).map_err(|error| StorageError::rocks("write", db.path(), error))
 }
 

@@ -21,6 +21,7 @@ pub mod events;
 mod files;
 pub mod log;
 mod open_database;
+mod recent_writes;
 mod records;
 mod rocks;
 pub mod state;

@@ -14,7 +14,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -22,7 +22,9 @@ use std::{
 use arc_swap::ArcSwap;
 use rocksdb::{ColumnFamily, DB, DBRecoveryMode, Snapshot, WriteBatch, checkpoint::Checkpoint};
 
-use super::{StateTx, StorageError, View, checkpoint::SnapshotDir, files, open_database::OpenDatabase, rocks};
+use super::{
+    StateTx, StorageError, View, checkpoint::SnapshotDir, files, open_database::OpenDatabase, recent_writes::RecentWrites, rocks,
+};
 use swell_model::tables::Table;
 
 const META: &str = "meta";
@@ -52,6 +54,7 @@ pub struct StateDb {
     db: OpenDatabase<DB>,
     /// After `db`, which is closed before its folder is removed.
     folder: GenerationFolder,
+    recent_writes: Mutex<RecentWrites>,
 }
 
 struct GenerationFolder {
@@ -80,7 +83,7 @@ impl StateDb {
         let families = Table::ALL.iter().map(|table| table.name()).chain([META]);
         let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, families)).map_err(failed)?;
         let folder = GenerationFolder { path: path.to_owned(), is_retired: AtomicBool::new(false) };
-        Ok(Self { db: OpenDatabase::new(db), folder })
+        Ok(Self { db: OpenDatabase::new(db), folder, recent_writes: Mutex::default() })
     }
 
     /// Reads every record while `go_on` says so, so that a damaged block is found before somebody needs it. Takes as long as reading all
@@ -98,6 +101,10 @@ impl StateDb {
 
     pub(super) fn rocks(&self) -> &DB {
         &self.db
+    }
+
+    pub(super) fn recent_writes(&self) -> MutexGuard<'_, RecentWrites> {
+        self.recent_writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the folder of the database.

@@ -1,35 +1,24 @@
 //! A transaction on state that reads its own writes: many commands, each undone alone when it is rejected. Writes stay in memory until the
 //! commit, so that a record which every command changes reaches the database once (docs/adr/0009-writes-of-a-batch-in-memory.md).
 
-use std::collections::BTreeMap;
+use std::{any::Any, collections::BTreeMap};
 
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::{
     StorageError,
     codec::{encode, encode_key},
+    recent_writes::{TableKey, Write},
     records::{self, KeyRange, failed},
     state::{Applied, StateDb},
 };
-use swell_model::tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError};
+use swell_model::{
+    cluster::Cluster,
+    tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError},
+};
 
-/// A table and an encoded key in it.
-type TableKey = (Table, Vec<u8>);
-
-enum Write {
-    /// An encoded record.
-    Put(Vec<u8>),
-    Delete,
-}
-
-impl Write {
-    fn record<R: Record>(&self) -> Result<Option<R>, TablesError> {
-        match self {
-            Self::Put(value) => records::decode(value).map(Some),
-            Self::Delete => Ok(None),
-        }
-    }
-}
+/// Most positions in the log take fewer bytes of a batch.
+const POSITION_BYTES_USUAL: usize = 512;
 
 /// Changes that become visible together, or not at all when it is dropped without [`StateTx::commit`].
 pub struct StateTx<'a> {
@@ -39,12 +28,15 @@ pub struct StateTx<'a> {
     writes: BTreeMap<TableKey, Write>,
     /// What each write since the savepoint replaced in `writes`, oldest first.
     undo_log: Vec<(TableKey, Option<Write>)>,
+    /// The cluster's record as `writes` has it: every command reads what the one before it wrote.
+    cluster: Option<Cluster>,
     written_bytes: usize,
 }
 
 impl<'a> StateTx<'a> {
     pub(super) fn new(db: &'a StateDb) -> Self {
-        Self { db, read_options: ReadOptions::default(), writes: BTreeMap::new(), undo_log: Vec::new(), written_bytes: 0 }
+        let (writes, undo_log) = (BTreeMap::new(), Vec::new());
+        Self { db, read_options: ReadOptions::default(), writes, undo_log, cluster: None, written_bytes: 0 }
     }
 
     /// Sets where [`StateTx::rollback_to_savepoint`] goes back to. Until then that is the beginning of the transaction.
@@ -54,6 +46,7 @@ impl<'a> StateTx<'a> {
 
     /// Undoes what was written since the savepoint.
     pub fn rollback_to_savepoint(&mut self) {
+        self.cluster = None;
         for (key, replaced) in self.undo_log.drain(..).rev() {
             match replaced {
                 Some(write) => self.writes.insert(key, write),
@@ -73,7 +66,8 @@ impl<'a> StateTx<'a> {
     /// # Errors
     /// When it could not be written: nothing is visible then, and the node must stop.
     pub fn commit(self, applied: &Applied) -> Result<(), StorageError> {
-        let mut batch = WriteBatch::default();
+        let bytes: usize = self.writes.iter().map(|(key, write)| write.size(key)).sum();
+        let mut batch = WriteBatch::with_capacity_bytes(bytes + POSITION_BYTES_USUAL);
         for ((table, key), write) in &self.writes {
             let family = self.db.family(table.name())?;
             match write {
@@ -85,6 +79,7 @@ impl<'a> StateTx<'a> {
         swell_system::crash::point("storage::before_state_commit");
         self.db.rocks().write(batch).map_err(|error| StorageError::rocks("write", self.db.path(), error))?;
         swell_system::crash::point("storage::after_state_commit");
+        self.db.recent_writes().extend(self.writes);
         Ok(())
     }
 
@@ -96,11 +91,14 @@ impl<'a> StateTx<'a> {
 
 impl ReadTables for StateTx<'_> {
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError> {
-        let key = (R::TABLE, encode_key(key));
-        match self.writes.get(&key) {
-            Some(write) => write.record(),
-            None => records::get(self.db.rocks(), &self.read_options, &key.1),
+        if let Some(cluster) = (&self.cluster as &dyn Any).downcast_ref::<Option<R>>().and_then(Option::as_ref)
+            && key.0.is_empty()
+        {
+            return Ok(Some(cluster.clone()));
         }
+        let key = (R::TABLE, encode_key(key));
+        let written = self.writes.get(&key).map(Write::record).or_else(|| self.db.recent_writes().get(&key).map(Write::record));
+        written.unwrap_or_else(|| records::get(self.db.rocks(), &self.read_options, &key.1))
     }
 
     /// Merges the writes of this transaction into what the database has.
@@ -126,10 +124,14 @@ impl Tables for StateTx<'_> {
         let value = encode(record).map_err(|error| failed("write", R::TABLE, error))?;
         self.written_bytes += key.len() + value.len();
         self.write((R::TABLE, key), Write::Put(value));
+        if let Some(cluster) = (record as &dyn Any).downcast_ref::<Cluster>() {
+            self.cluster = Some(cluster.clone());
+        }
         Ok(())
     }
 
     fn delete<R: Record>(&mut self, key: &Key) -> Result<(), TablesError> {
+        self.cluster.take_if(|_| R::TABLE == Table::Cluster);
         self.write((R::TABLE, encode_key(key)), Write::Delete);
         Ok(())
     }

@@ -44,6 +44,9 @@ const GAPS: &[u8] = b"gaps";
 /// The most events that one read returns.
 pub const EVENTS_READ_MAX: usize = 10_000;
 
+/// Most events take fewer bytes of a batch, with their keys in the indexes.
+const EVENT_BYTES_USUAL: usize = 768;
+
 /// How many events are forgotten in one write.
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
@@ -181,7 +184,8 @@ impl EventStore {
     pub fn append<'e>(&self, events: impl IntoIterator<Item = &'e Event>) -> Result<(), StorageError> {
         let shared = &*self.shared;
         let (by_seq, by_subject, audited) = (shared.family(BY_SEQ)?, shared.family(BY_SUBJECT)?, shared.family(AUDITED)?);
-        let mut batch = WriteBatch::default();
+        let events = events.into_iter();
+        let mut batch = WriteBatch::with_capacity_bytes(EVENT_BYTES_USUAL * events.size_hint().0);
         for event in events {
             let value = codec::encode(event).map_err(|error| shared.unusable(error))?;
             batch.put_cf(by_seq, key_of_seq(event.seq), value);

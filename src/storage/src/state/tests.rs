@@ -10,7 +10,7 @@ use crate::checkpoint::SnapshotStore;
 use swell_model::{
     apply::{apply, testing::World},
     build::{Cause, Resources},
-    cluster::IdempotencyKeyByTime,
+    cluster::{Cluster, IdempotencyKeyByTime},
     command::{Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction},
     event::{EventSeq, Subject},
     fleet::PolicyLimits,
@@ -267,6 +267,8 @@ fn scan_of_a_queue_does_not_skip_everything_that_ever_left_it() {
 enum Step {
     Put(u64, u8),
     Delete(u64, u8),
+    /// Writes the cluster's record with this revision, or deletes it.
+    Cluster(Option<u64>),
     Savepoint,
     Rollback,
     Commit,
@@ -277,6 +279,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => key().prop_map(|(at, name)| Step::Put(at, name)),
         2 => key().prop_map(|(at, name)| Step::Delete(at, name)),
+        2 => any::<Option<u64>>().prop_map(Step::Cluster),
         1 => Just(Step::Savepoint),
         1 => Just(Step::Rollback),
         1 => Just(Step::Commit),
@@ -335,6 +338,14 @@ proptest! {
                     tx.delete::<IdempotencyKeyByTime>(&record(at, name).key()).unwrap();
                     memory.delete::<IdempotencyKeyByTime>(&record(at, name).key()).unwrap();
                 }
+                Step::Cluster(Some(revision)) => {
+                    tx.put(&Cluster { revision, ..Cluster::default() }).unwrap();
+                    memory.put(&Cluster { revision, ..Cluster::default() }).unwrap();
+                }
+                Step::Cluster(None) => {
+                    tx.delete::<Cluster>(&Key::all()).unwrap();
+                    memory.delete::<Cluster>(&Key::all()).unwrap();
+                }
                 Step::Savepoint => {
                     tx.savepoint();
                     saved = memory.clone();
@@ -351,6 +362,7 @@ proptest! {
                     tx = db.transaction();
                 }
             }
+            prop_assert_eq!(Cluster::load(&tx).unwrap(), Cluster::load(&memory).unwrap());
         }
         assert_same(&memory, &tx)?;
     }
