@@ -19,6 +19,7 @@
 //! - `offline`: changes the folder of a node that does not run, for a restore or recovery
 //! - `bulk`: fills a folder with a long history, for benchmarks
 
+mod appends;
 pub mod bulk;
 mod clocks;
 mod consensus;

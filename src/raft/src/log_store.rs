@@ -13,6 +13,7 @@ use openraft::{
     entry::RaftEntry,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
+use tokio::sync::watch;
 
 use super::{
     format::{decode_entry, decode_id, decode_vote, encode_entry, encode_id, encode_vote},
@@ -33,6 +34,8 @@ pub struct LogStore {
     events: EventStore,
     health: Arc<Health>,
     recent: Arc<Mutex<RecentEntries>>,
+    /// The index after the last entry that was appended since the start.
+    pub end: watch::Sender<u64>,
     /// Whether there is one voter, as the newest membership that was appended says. Then consensus has nothing to do while an entry is
     /// synced: there is nobody to send it to.
     is_sole_voter: bool,
@@ -42,7 +45,7 @@ pub struct LogStore {
 
 impl LogStore {
     pub fn new(log: RaftLog, state: StateStore, events: EventStore, health: Arc<Health>, is_sole_voter: bool) -> Self {
-        Self { log, state, events, health, recent: Arc::default(), is_sole_voter, next_to_send: 0 }
+        Self { log, state, events, health, recent: Arc::default(), end: watch::Sender::new(0), is_sole_voter, next_to_send: 0 }
     }
 
     fn recent(&self) -> MutexGuard<'_, RecentEntries> {
@@ -130,6 +133,7 @@ impl RaftLogStorage<Types> for LogStore {
         if let Some(members) = entries.iter().rev().find_map(|(_, entry)| entry.get_membership()) {
             self.is_sole_voter = members.voter_ids().count() == 1;
         }
+        let last = entries.last().map(|(_, entry)| entry.log_id.index);
         let entries = {
             let mut recent = self.recent();
             let note = |(bytes, entry): (Vec<u8>, Entry)| {
@@ -145,6 +149,9 @@ impl RaftLogStorage<Types> for LogStore {
             true => self.log.append_here(entries, done).await,
             false => self.log.append(entries, done).await,
         };
+        if let Some(last) = last {
+            self.end.send_replace(last + 1);
+        }
         appended.map_err(|error| self.health.stopped_by(error))
     }
 

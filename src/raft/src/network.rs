@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     io,
     sync::{Arc, Mutex, OnceLock, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -26,16 +26,20 @@ use openraft::{
 };
 use swell_peers::Peers;
 use swell_storage::checkpoint::SnapshotDir;
-use tokio::sync::mpsc;
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 
 use crate::{
+    appends::Appends,
     consensus::since_majority,
     format::{entry_record, id_of, id_record, vote_of},
     messages::{
         APPEND, Append, Appended, Candidacy, Replication, SNAPSHOT, SnapshotOffer, TRANSFER, Transfer, VOTE, frame, frames,
     },
     snapshot_files,
-    types::{Metrics, Snapshot, Types, Vote},
+    types::{LogId, Metrics, Snapshot, Types, Vote},
 };
 
 /// Most appends that a follower has not answered. Entries that come meanwhile go together in the next.
@@ -55,6 +59,8 @@ type Responses<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Ty
 pub struct Network {
     peers: Option<Peers>,
     election_timeout: Duration,
+    /// The index after the last entry that was appended to this server's log.
+    log_end: watch::Sender<u64>,
     /// Set once openraft runs.
     pub metrics: Arc<OnceLock<WatchReceiverOf<Types, Metrics>>>,
     /// Servers whose failure was logged, and that have not answered since.
@@ -62,8 +68,8 @@ pub struct Network {
 }
 
 impl Network {
-    pub fn new(peers: Option<Peers>, election_timeout: Duration) -> Self {
-        Self { peers, election_timeout, metrics: Arc::default(), failing: Arc::default() }
+    pub fn new(peers: Option<Peers>, election_timeout: Duration, log_end: watch::Sender<u64>) -> Self {
+        Self { peers, election_timeout, log_end, metrics: Arc::default(), failing: Arc::default() }
     }
 }
 
@@ -113,11 +119,11 @@ impl Link {
         Replication { term, acknowledged }
     }
 
-    fn encode(&self, request: &Request) -> io::Result<Bytes> {
+    fn encode(&self, request: &Request, committed: Option<LogId>) -> io::Result<Bytes> {
         let without_majority = self.metrics(since_majority).unwrap_or_else(|| self.made.elapsed());
         frame(&Append {
             previous: request.prev_log_id.map(id_record),
-            committed: request.leader_commit.map(id_record),
+            committed: committed.map(id_record),
             entries: request.entries.iter().map(entry_record).collect(),
             has_majority: without_majority < self.network.election_timeout * MAJORITY_TIMEOUTS,
         })
@@ -126,14 +132,17 @@ impl Link {
     /// Begins a stream of appends with `first`.
     fn pipeline<S>(&self, first: &Request, requests: S) -> Pipeline<'_, S> {
         let (outgoing, mut queued) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
-        let bytes = stream::iter([self.encode(first)]).chain(stream::poll_fn(move |context| queued.poll_recv(context))).boxed();
+        let mut appends = Appends::default();
+        let encoded = self.encode(first, appends.send(first, Instant::now()));
+        let bytes = stream::iter([encoded]).chain(stream::poll_fn(move |context| queued.poll_recv(context))).boxed();
         let replication = self.replication(&first.vote);
         let opened = async move {
             let (accepted, bytes) =
                 self.peers()?.stream(self.to, &APPEND, &replication, bytes).await.map_err(io::Error::other)?;
             accepted.map(|()| frames::<Appended>(bytes)).map_err(io::Error::other)
         };
-        Pipeline { link: self, requests, outgoing: Some(outgoing), answers: opened.try_flatten_stream().boxed(), in_flight: 1 }
+        let (log_end, answers) = (self.network.log_end.subscribe(), opened.try_flatten_stream().boxed());
+        Pipeline { link: self, requests, log_end, outgoing: Some(outgoing), answers, appends }
     }
 
     async fn ask_for_vote(&self, request: VoteRequest<Types>, is_pre_vote: bool) -> Result<VoteResponse<Types>, RPCError<Types>> {
@@ -160,35 +169,38 @@ impl Link {
 struct Pipeline<'s, S> {
     link: &'s Link,
     requests: S,
+    log_end: watch::Receiver<u64>,
     /// `None` after the last request.
     outgoing: Option<mpsc::Sender<io::Result<Bytes>>>,
     answers: BoxStream<'s, io::Result<Appended>>,
-    in_flight: usize,
+    appends: Appends,
 }
 
 impl<S: Stream<Item = Request> + Unpin> Pipeline<'_, S> {
     /// Sends what may go until the next answer comes. `None` when all requests are answered.
     async fn next_answer(&mut self) -> io::Result<Option<StreamAppendResult<Types>>> {
         loop {
-            let is_open = self.outgoing.is_some();
+            let (is_open, in_flight) = (self.outgoing.is_some(), self.appends.in_flight());
+            let request = next_request(&mut self.requests, &self.appends, &mut self.log_end);
             let answer = tokio::select! {
                 biased;
-                request = self.requests.next(), if is_open && self.in_flight < APPENDS_IN_FLIGHT_MAX => {
+                request = request, if is_open && in_flight < APPENDS_IN_FLIGHT_MAX => {
                     self.send(request);
                     continue;
                 }
                 answer = self.answers.next() => answer.transpose()?,
-                () = tokio::time::sleep(APPEND_TIMEOUT), if self.in_flight > 0 || !is_open => {
+                () = tokio::time::sleep(APPEND_TIMEOUT), if in_flight > 0 || !is_open => {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
             };
             let answer = match answer {
-                None if self.in_flight == 0 && !is_open => return Ok(None),
-                Some(answer) if self.in_flight > 0 => answer,
+                None if in_flight == 0 && !is_open => return Ok(None),
+                Some(answer) if in_flight > 0 => answer,
                 _ => return Err(io::Error::other("it stopped taking entries")),
             };
-            self.in_flight -= 1;
+            let counts = self.appends.answer();
             return Ok(Some(match answer {
+                Appended::Matched(_) if !counts => continue,
                 Appended::Matched(last) => Ok(last.map(id_of)),
                 Appended::Conflict(missing) => Err(StreamAppendError::Conflict(id_of(missing))),
                 Appended::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_of(vote))),
@@ -197,10 +209,23 @@ impl<S: Stream<Item = Request> + Unpin> Pipeline<'_, S> {
     }
 
     fn send(&mut self, request: Option<Request>) {
-        self.in_flight += usize::from(request.is_some());
+        let encoded = request.map(|request| self.link.encode(&request, self.appends.send(&request, Instant::now())));
         // Where the connection takes no more, the answers that are still to come say why.
-        self.outgoing.take_if(|outgoing| request.is_none_or(|request| outgoing.try_send(self.link.encode(&request)).is_err()));
+        self.outgoing.take_if(|outgoing| encoded.is_none_or(|encoded| outgoing.try_send(encoded).is_err()));
     }
+}
+
+/// openraft makes a request of each commit as soon as it is asked, so while commits are withheld it is asked only for entries. Cancel safe.
+async fn next_request<S>(requests: &mut S, appends: &Appends, log_end: &mut watch::Receiver<u64>) -> Option<Request>
+where
+    S: Stream<Item = Request> + Unpin,
+{
+    // A heartbeat is a stream of one request, and counts only once that has ended.
+    let has_ended = requests.size_hint().1 == Some(0);
+    if !has_ended && let Some(until) = appends.withheld_until(Instant::now()) {
+        tokio::time::timeout_at(until, log_end.wait_for(|end| *end > appends.end())).await.ok();
+    }
+    requests.next().await
 }
 
 impl RaftNetworkV2<Types> for Link {

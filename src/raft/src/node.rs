@@ -114,7 +114,7 @@ impl Node {
             if let Some(peers) = &peers {
                 peers.set_consensus_threads(tokio::runtime::Handle::current());
             }
-            let network = Network::new(peers.clone(), options.election_timeout_min);
+            let network = Network::new(peers.clone(), options.election_timeout_min, store.end.clone());
             let raft = Raft::new(node_id, config, network.clone(), store, machine.clone()).await.map_err(stopped)?;
             network.metrics.get_or_init(|| raft.metrics());
             // Once this is answered, the metrics show what the folder holds.

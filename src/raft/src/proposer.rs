@@ -1,10 +1,12 @@
 //! Groups waiting proposals into log entries, so that throughput is not one disk sync a command; answers each one by itself. A proposal
 //! that finds nobody waiting goes to consensus from its own task: no other task stands between it and its answer.
+//!
+//! One entry is under way at a time. An entry costs the servers as much as some ten commands, and a second one would only make both smaller
+//! (docs/adr/0037-fewer-entries-and-commits.md).
 
 use std::{io, sync::Arc};
 
-use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::{
     clocks::Clocks,
@@ -18,9 +20,6 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// How many entries are under way at once: while one is synced and applied, the next is gathered and sent.
-const ENTRIES_IN_FLIGHT_MAX: usize = 2;
-
 struct Waiting {
     command: Command,
     bytes: usize,
@@ -30,7 +29,8 @@ struct Waiting {
 /// The queue of proposals. Its task ends when it is dropped.
 pub struct Queue {
     queue: mpsc::Sender<Waiting>,
-    entries: Entries,
+    /// Locked while an entry is under way.
+    writer: Arc<Mutex<Arc<Writer>>>,
     consensus: Arc<Consensus>,
 }
 
@@ -38,12 +38,11 @@ impl Queue {
     pub fn new(consensus: &Arc<Consensus>, clocks: Arc<Clocks>) -> Self {
         let options = &consensus.options;
         let (queue, waiting) = mpsc::channel(options.waiting_max);
-        let entries =
-            Entries { writer: Writer::start(consensus, clocks), in_flight: Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX)) };
+        let writer = Arc::new(Mutex::new(Writer::start(consensus, clocks)));
         let grouper =
-            Grouper { entries: entries.clone(), commands_max: options.group_commands_max, bytes_max: options.group_bytes_max };
+            Grouper { writer: Arc::clone(&writer), commands_max: options.group_commands_max, bytes_max: options.group_bytes_max };
         tokio::spawn(grouper.run(waiting));
-        Self { queue, entries, consensus: Arc::clone(consensus) }
+        Self { queue, writer, consensus: Arc::clone(consensus) }
     }
 
     pub async fn propose(&self, proposal: Proposal) -> Answer {
@@ -55,11 +54,9 @@ impl Queue {
     }
 
     async fn answer(&self, command: Command) -> Answer {
-        // Behind an entry under way it would wait anyway, and then take a sync for itself alone.
-        let is_alone = self.queue.capacity() == self.queue.max_capacity()
-            && self.entries.in_flight.available_permits() == ENTRIES_IN_FLIGHT_MAX;
-        if is_alone && let Ok(_permit) = self.entries.in_flight.try_acquire() {
-            let mut answers = Box::pin(self.entries.writer.write(vec![command])).await;
+        let is_alone = self.queue.capacity() == self.queue.max_capacity();
+        if is_alone && let Ok(writer) = self.writer.try_lock() {
+            let mut answers = Box::pin(writer.write(vec![command])).await;
             return answers.pop().unwrap_or_else(|| Err(self.stopped()));
         }
         let bytes = size_of(&command);
@@ -94,52 +91,21 @@ fn size_of(command: &Command) -> usize {
     count.0
 }
 
-/// The writer, and the bound on entries under way.
-#[derive(Clone)]
-struct Entries {
-    writer: Arc<Writer>,
-    in_flight: Arc<Semaphore>,
-}
-
 struct Grouper {
-    entries: Entries,
+    writer: Arc<Mutex<Arc<Writer>>>,
     commands_max: usize,
     bytes_max: usize,
 }
 
 impl Grouper {
     async fn run(self, mut waiting: mpsc::Receiver<Waiting>) {
-        let mut under_way = FuturesUnordered::new();
-        let mut first = None;
+        let mut held_over = None;
         loop {
-            // Entries under way are polled by this task and none of their own, which saves each answer a hop.
-            let (next, permit) = tokio::select! {
-                gathered = self.next(&mut waiting, &mut first) => match gathered {
-                    Some(gathered) => gathered,
-                    None => break,
-                },
-                Some(()) = under_way.next() => continue,
-            };
-            let group = self.gather(next, &mut waiting, &mut first);
-            under_way.push(async {
-                let _permit = permit;
-                self.write(group).await;
-            });
+            let first = if held_over.is_some() { held_over.take() } else { waiting.recv().await };
+            let Some(first) = first else { return };
+            let writer = self.writer.lock().await;
+            Self::write(&writer, self.gather(first, &mut waiting, &mut held_over)).await;
         }
-        while under_way.next().await.is_some() {}
-    }
-
-    /// The proposal that begins the next entry, once it may go. While all entries are under way, more proposals gather. Cancel safe.
-    async fn next<'s>(
-        &'s self,
-        waiting: &mut mpsc::Receiver<Waiting>,
-        first: &mut Option<Waiting>,
-    ) -> Option<(Waiting, tokio::sync::SemaphorePermit<'s>)> {
-        if first.is_none() {
-            *first = Some(waiting.recv().await?);
-        }
-        let permit = self.entries.in_flight.acquire().await.ok()?;
-        Some((first.take()?, permit))
     }
 
     /// Whoever waits besides `first`, as many as one entry may carry; the one that did not fit begins the next.
@@ -160,7 +126,7 @@ impl Grouper {
     }
 
     /// Proposes one entry and answers everyone in it.
-    async fn write(&self, group: Vec<Waiting>) {
+    async fn write(writer: &Writer, group: Vec<Waiting>) {
         // Whoever has given up waiting is left out: nothing is known there anyway.
         let group = group.into_iter().filter(|waiting| !waiting.answer.is_closed());
         let (commands, mut waiting): (Vec<_>, Vec<_>) = group.map(|waiting| (waiting.command, waiting.answer)).unzip();
@@ -174,7 +140,7 @@ impl Grouper {
         };
         let answers = tokio::select! {
             biased;
-            answers = self.entries.writer.write(commands) => answers,
+            answers = writer.write(commands) => answers,
             () = abandoned => return,
         };
         for (waiting, answer) in waiting.into_iter().zip(answers) {

@@ -5,11 +5,11 @@ use std::{collections::VecDeque, ops::Range};
 
 use super::types::Entry;
 
-/// How many entries are kept.
-const ENTRIES_MAX: usize = 1024;
+/// How many entries are kept. Few, so that their memory is used again while the processor still has it cached.
+const ENTRIES_MAX: usize = 128;
 
 /// How many encoded bytes of entries are kept; decoded they take a few times as much.
-const BYTES_MAX: usize = 8 << 20;
+const BYTES_MAX: usize = 4 << 20;
 
 /// The end of the log: without holes, up to its last entry.
 #[derive(Default)]

@@ -26,6 +26,13 @@ pub struct Commands {
     pub commands: Arc<Vec<Command>>,
 }
 
+impl Commands {
+    /// Whether another server proposed them than the leader that gave them their time.
+    pub fn is_forwarded(&self) -> bool {
+        self.commands.first().is_none_or(|command| command.monotonic.run != self.ticket.run)
+    }
+}
+
 impl fmt::Debug for Commands {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} commands", self.commands.len())

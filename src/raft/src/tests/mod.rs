@@ -8,6 +8,7 @@ mod disk;
 mod feed;
 mod forwarding;
 mod members;
+mod network;
 mod node;
 mod suite;
 

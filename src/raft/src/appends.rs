@@ -1,0 +1,150 @@
+//! The appends of one stream to a follower: when it hears of commits, and which of its answers count. Knows nothing of the network.
+
+use std::{collections::VecDeque, time::Duration};
+
+use openraft::{EntryPayload, LogIdOptionExt as _, raft::AppendEntriesRequest};
+use tokio::time::Instant;
+
+use crate::types::{Entry, LogId, Types};
+
+/// A follower hears of commits no more often than this, unless a server waits for one. It then applies many entries in one batch, and needs
+/// no second message for each. Heartbeats, and so linearizable reads, always carry the commit.
+const COMMIT_EVERY: Duration = Duration::from_millis(10);
+
+/// What was sent to a follower.
+#[derive(Default)]
+pub struct Appends {
+    /// The entry at which each unanswered append ends, oldest first.
+    unanswered: VecDeque<Option<LogId>>,
+    /// The entry at which the newest append ends.
+    last: Option<LogId>,
+    /// The newest entry for whose commit another server may wait.
+    awaited: Option<LogId>,
+    /// The newest commit that was sent, and when.
+    committed: Option<(LogId, Instant)>,
+}
+
+impl Appends {
+    /// How many appends the follower has not answered.
+    pub fn in_flight(&self) -> usize {
+        self.unanswered.len()
+    }
+
+    /// The index after the last entry that was sent.
+    pub fn end(&self) -> u64 {
+        self.last.next_index()
+    }
+
+    /// Until when commits are withheld; `None` where the next may go at once.
+    pub fn withheld_until(&self, now: Instant) -> Option<Instant> {
+        let (committed, at) = self.committed?;
+        Some(at + COMMIT_EVERY).filter(|until| now < *until && self.awaited <= Some(committed))
+    }
+
+    /// Notes that `request` is sent, and returns the commit that goes with it.
+    pub fn send(&mut self, request: &AppendEntriesRequest<Types>, now: Instant) -> Option<LogId> {
+        self.awaited = request.entries.iter().rfind(|entry| is_awaited(entry)).map(|entry| entry.log_id).or(self.awaited);
+        self.last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        self.unanswered.push_back(self.last);
+        // openraft offers each commit once, so one is withheld only where a later one is to come.
+        let is_withheld = self.withheld_until(now).is_some() && request.leader_commit < self.last;
+        let is_new = |commit: &LogId| self.committed.is_none_or(|(sent, _)| sent < *commit);
+        if let Some(commit) = request.leader_commit.filter(|commit| !is_withheld && is_new(commit)) {
+            self.committed = Some((commit, now));
+        }
+        self.committed.map(|(commit, _)| commit)
+    }
+
+    /// Notes that the oldest append was answered, and returns whether a success may be passed on.
+    ///
+    /// openraft takes a success for the answer to every append that ends at the same entry, also to a later one without entries. An answer
+    /// that was long on its way would so confirm, for a linearizable read, a leadership that has ended since.
+    pub fn answer(&mut self) -> bool {
+        self.unanswered.pop_front() != self.unanswered.front().copied()
+    }
+}
+
+/// Whoever proposed an entry takes the answers from its own state machine, and nobody but the leader waits for the leader's own commands.
+fn is_awaited(entry: &Entry) -> bool {
+    !matches!(&entry.payload, EntryPayload::Normal(group) if !group.is_forwarded())
+}
+
+#[cfg(test)]
+mod tests {
+    use swell_model::{
+        clock::MonotonicTime,
+        command::{Command, EnvironmentAction},
+        principal::Principal,
+        units::Timestamp,
+    };
+
+    use super::*;
+    use crate::types::{Commands, Ticket, Vote};
+
+    const LEADER: u64 = 1;
+    const FOLLOWER: u64 = 2;
+
+    fn id(index: u64) -> Option<LogId> {
+        Some(LogId::new_term_index(1, index))
+    }
+
+    /// An append after the entry `previous`, with an entry if it has a `proposer`.
+    fn request(previous: u64, proposer: Option<u64>, committed: u64) -> AppendEntriesRequest<Types> {
+        let entry = |run| {
+            let command = Command {
+                action: EnvironmentAction::Unfreeze { name: "production".parse().unwrap() }.into(),
+                principal: Principal::system("test"),
+                at: Timestamp(0),
+                monotonic: MonotonicTime { run: LEADER, ..MonotonicTime::default() },
+                idempotency_key: None,
+                fingerprint: None,
+                epoch: None,
+                if_revision: None,
+            };
+            let group = Commands { ticket: Ticket { run, number: previous }, commands: vec![command].into() };
+            Entry { log_id: LogId::new_term_index(1, previous + 1), payload: EntryPayload::Normal(group) }
+        };
+        let (vote, entries) = (Vote::new_committed(1, LEADER), proposer.map(entry).into_iter().collect());
+        AppendEntriesRequest { vote, prev_log_id: id(previous), entries, leader_commit: id(committed) }
+    }
+
+    #[test]
+    fn commits_of_the_leader_s_own_commands_go_together() {
+        let (mut appends, start) = (Appends::default(), Instant::now());
+        assert_eq!(appends.send(&request(5, Some(LEADER), 5), start), id(5));
+        assert_eq!(appends.send(&request(6, Some(LEADER), 6), start), id(5));
+        assert_eq!((appends.withheld_until(start), appends.end()), (Some(start + COMMIT_EVERY), 8));
+        assert_eq!(appends.send(&request(7, None, 7), start + COMMIT_EVERY), id(7));
+
+        let later = start + 9 * COMMIT_EVERY;
+        appends.send(&request(7, Some(LEADER), 7), later);
+        assert_eq!(appends.send(&request(8, None, 8), later), id(8), "after a quiet time the first goes at once");
+    }
+
+    #[test]
+    fn commit_of_a_forwarded_entry_goes_at_once() {
+        let (mut appends, now) = (Appends::default(), Instant::now());
+        appends.send(&request(5, Some(FOLLOWER), 4), now);
+        assert_eq!(appends.send(&request(6, Some(LEADER), 5), now), id(5));
+        assert_eq!(appends.withheld_until(now), None);
+        assert_eq!(appends.send(&request(7, None, 6), now), id(6));
+        assert_eq!(appends.send(&request(7, Some(LEADER), 7), now), id(6));
+    }
+
+    #[test]
+    fn last_commit_is_not_withheld_from_a_follower_that_lags() {
+        let (mut appends, now) = (Appends::default(), Instant::now());
+        appends.send(&request(5, Some(LEADER), 5), now);
+        assert_eq!(appends.send(&request(6, Some(LEADER), 7), now), id(7));
+    }
+
+    #[test]
+    fn answer_does_not_count_for_an_append_that_was_sent_later() {
+        let (mut appends, now) = (Appends::default(), Instant::now());
+        for (previous, proposer) in [(5, Some(LEADER)), (6, Some(LEADER)), (7, None), (7, None), (7, Some(LEADER))] {
+            appends.send(&request(previous, proposer, 5), now);
+        }
+        assert_eq!([(); 5].map(|()| appends.answer()), [true, false, false, true, true]);
+        assert_eq!(appends.in_flight(), 0);
+    }
+}
