@@ -165,7 +165,7 @@ const UNREACHABLE: &[&str] = &[
     "unexpected EOF",
     "Server error",
 ];
-// In its body, or in its headers, so that git misses the next part of the protocol. These mean nothing to a user, and are not shown.
+// The answer broke off, in its body or in its headers. These phrases mean nothing to a user, and are not shown.
 const BROKEN_OFF: &[&str] =
     &["RPC failed; curl", "fatal: expected ", "early EOF", "unexpected disconnect", "hung up unexpectedly"];
 const MISSING_OBJECTS: &[&str] = &[

@@ -222,7 +222,7 @@ impl Mirror {
         // No ref keeps it, which every later fetch would read: it stays for two weeks, and who needs it later fetches it again.
         match self.fetch_refs(&[commit.as_str()]).await {
             Err(GitError::Failed { .. }) => Err(self.not_found(commit.as_str())),
-            // A remote that lacks the commit says so, and hangs up.
+            // Some remotes say that they lack the commit, and then break their answer off.
             Err(GitError::Unreachable { detail, .. }) if misses_objects(&detail) => Err(self.not_found(commit.as_str())),
             fetched => fetched,
         }

@@ -287,7 +287,9 @@ impl Running {
             return None;
         }
         tracing::info!(%status, said = ?gist(&said), "git ended an exchange with an error");
-        Some(io::Error::other("git failed"))
+        // An answer that is broken off may lose its last bytes, and these tell the client why, such as that a commit is unknown.
+        let has_said_why = String::from_utf8_lossy(&self.tail).contains("ERR upload-pack: ");
+        (!has_said_why).then(|| io::Error::other("git failed"))
     }
 }
 
