@@ -1,7 +1,6 @@
 //! The tail of the event log that all streams of this server share: an event is encoded once. Knows nothing of single streams.
 
 use std::{
-    io,
     sync::{Arc, PoisonError, RwLock, RwLockWriteGuard},
     time::Duration,
 };
@@ -27,7 +26,7 @@ const TAIL_BYTES_MAX: usize = 8 << 20;
 /// How many streams read the database at the same time; the others wait in turn. Few, so that hundreds of streams that start at the
 /// oldest event cannot starve requests of processors or blocking threads.
 const DATABASE_READS_MAX: usize = 2;
-/// Streams wake up no more often than this, however many batches are applied: each wake-up is one for every stream.
+/// Streams wake up no more often than this, unless the tail is behind: each wake-up is one for every stream.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(50);
 /// Most batches that are taken in between two announcements.
 const FEED_ITEMS_MAX: usize = 1024;
@@ -122,13 +121,12 @@ pub fn json_of(frame: &[u8]) -> &[u8] {
 impl Tail {
     /// Begins after the newest event of `view`, and returns that.
     async fn start_over(&self, view: View) -> Option<EventSeq> {
-        let read = tokio::task::spawn_blocking(move || Cluster::load(&view).map_err(io::Error::other)).await;
-        let cluster = read.map_err(io::Error::other).flatten();
-        // Streams then read the database until the feed starts over.
-        let cluster = cluster.inspect_err(|error| tracing::error!(%error, "failed to start the event tail"));
-        let last = cluster.ok().map(|cluster| cluster.last_event);
-        *self.events() = last.map(empty_after);
-        last
+        // After a failure, streams read the database until the feed starts over.
+        *self.events() = None;
+        let cluster = tokio::task::spawn_blocking(move || Cluster::load(&view)).await.ok()?;
+        let last = cluster.inspect_err(|error| tracing::error!(%error, "failed to start the event tail")).ok()?.last_event;
+        *self.events() = Some(empty_after(last));
+        Some(last)
     }
 
     /// Takes a batch in, and returns its newest event. Nothing is encoded or kept while no stream is open.

@@ -46,7 +46,7 @@ impl Appends {
         self.awaited = request.entries.iter().rfind(|entry| is_awaited(entry)).map(|entry| entry.log_id).or(self.awaited);
         self.last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         self.unanswered.push_back(self.last);
-        // openraft offers each commit once, so one is withheld only where a later one is to come.
+        // openraft offers each commit once. It is withheld only while a sent entry is uncommitted, whose commit will follow.
         let is_withheld = self.withheld_until(now).is_some() && request.leader_commit < self.last;
         let is_new = |commit: &LogId| self.committed.is_none_or(|(sent, _)| sent < *commit);
         if let Some(commit) = request.leader_commit.filter(|commit| !is_withheld && is_new(commit)) {

@@ -232,7 +232,7 @@ impl ChangeFeed {
         let mut items = vec![self.next().await?];
         while items.len() < max
             && matches!(items.last(), Some(FeedItem::Applied(_)))
-            // Otherwise the chunk would end with the task's budget, after about a hundred.
+            // Without `unconstrained`, tokio's budget would end the chunk after 128 items.
             && let Some(Some(item)) = tokio::task::coop::unconstrained(self.next()).now_or_never()
         {
             items.push(item);

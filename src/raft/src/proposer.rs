@@ -1,12 +1,12 @@
 //! Groups waiting proposals into log entries, so that throughput is not one disk sync a command; answers each one by itself. A proposal
 //! that finds nobody waiting goes to consensus from its own task: no other task stands between it and its answer.
 //!
-//! One entry is under way at a time. An entry costs the servers as much as some ten commands, and a second one would only make both smaller
+//! One group is under way at a time: an entry costs about as much as ten commands, and with two groups each would carry fewer
 //! (docs/adr/0037-fewer-entries-and-commits.md).
 
 use std::{io, sync::Arc};
 
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::{
     clocks::Clocks,
@@ -29,8 +29,9 @@ struct Waiting {
 /// The queue of proposals. Its task ends when it is dropped.
 pub struct Queue {
     queue: mpsc::Sender<Waiting>,
-    /// Locked while an entry is under way.
-    writer: Arc<Mutex<Arc<Writer>>>,
+    writer: Arc<Writer>,
+    /// Has its one permit while no entry is under way.
+    idle: Arc<Semaphore>,
     consensus: Arc<Consensus>,
 }
 
@@ -38,11 +39,11 @@ impl Queue {
     pub fn new(consensus: &Arc<Consensus>, clocks: Arc<Clocks>) -> Self {
         let options = &consensus.options;
         let (queue, waiting) = mpsc::channel(options.waiting_max);
-        let writer = Arc::new(Mutex::new(Writer::start(consensus, clocks)));
-        let grouper =
-            Grouper { writer: Arc::clone(&writer), commands_max: options.group_commands_max, bytes_max: options.group_bytes_max };
+        let (writer, idle) = (Writer::start(consensus, clocks), Arc::new(Semaphore::new(1)));
+        let (commands_max, bytes_max) = (options.group_commands_max, options.group_bytes_max);
+        let grouper = Grouper { writer: Arc::clone(&writer), idle: Arc::clone(&idle), commands_max, bytes_max };
         tokio::spawn(grouper.run(waiting));
-        Self { queue, writer, consensus: Arc::clone(consensus) }
+        Self { queue, writer, idle, consensus: Arc::clone(consensus) }
     }
 
     pub async fn propose(&self, proposal: Proposal) -> Answer {
@@ -54,9 +55,10 @@ impl Queue {
     }
 
     async fn answer(&self, command: Command) -> Answer {
+        // Behind an entry under way it would wait anyway, and then take a sync for itself alone.
         let is_alone = self.queue.capacity() == self.queue.max_capacity();
-        if is_alone && let Ok(writer) = self.writer.try_lock() {
-            let mut answers = Box::pin(writer.write(vec![command])).await;
+        if is_alone && let Ok(_busy) = self.idle.try_acquire() {
+            let mut answers = Box::pin(self.writer.write(vec![command])).await;
             return answers.pop().unwrap_or_else(|| Err(self.stopped()));
         }
         let bytes = size_of(&command);
@@ -92,7 +94,8 @@ fn size_of(command: &Command) -> usize {
 }
 
 struct Grouper {
-    writer: Arc<Mutex<Arc<Writer>>>,
+    writer: Arc<Writer>,
+    idle: Arc<Semaphore>,
     commands_max: usize,
     bytes_max: usize,
 }
@@ -103,8 +106,9 @@ impl Grouper {
         loop {
             let first = if held_over.is_some() { held_over.take() } else { waiting.recv().await };
             let Some(first) = first else { return };
-            let writer = self.writer.lock().await;
-            Self::write(&writer, self.gather(first, &mut waiting, &mut held_over)).await;
+            // Does not wait for a proposal that went alone: its task may run on threads that are busy.
+            let _busy = self.idle.try_acquire();
+            self.write(self.gather(first, &mut waiting, &mut held_over)).await;
         }
     }
 
@@ -126,7 +130,7 @@ impl Grouper {
     }
 
     /// Proposes one entry and answers everyone in it.
-    async fn write(writer: &Writer, group: Vec<Waiting>) {
+    async fn write(&self, group: Vec<Waiting>) {
         // Whoever has given up waiting is left out: nothing is known there anyway.
         let group = group.into_iter().filter(|waiting| !waiting.answer.is_closed());
         let (commands, mut waiting): (Vec<_>, Vec<_>) = group.map(|waiting| (waiting.command, waiting.answer)).unzip();
@@ -140,7 +144,7 @@ impl Grouper {
         };
         let answers = tokio::select! {
             biased;
-            answers = writer.write(commands) => answers,
+            answers = self.writer.write(commands) => answers,
             () = abandoned => return,
         };
         for (waiting, answer) in waiting.into_iter().zip(answers) {

@@ -15,7 +15,10 @@ use swell_model::{
     rejection::Rejection,
     tables::Key,
 };
-use swell_storage::{EventsError, log::RaftLog};
+use swell_storage::{
+    EventsError,
+    log::{RaftLog, gate::Passage},
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_server_keeps_what_it_acknowledged() {
@@ -76,6 +79,20 @@ async fn waiting_proposals_are_grouped_and_answered_one_by_one() {
     let events = node.events().range(EventSeq::default(), 1000).unwrap();
     let places: BTreeSet<_> = events.iter().map(|event| event.seq).collect();
     assert_eq!((events.len(), places.len()), (32, 32), "no two events in one place");
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proposal_whose_task_does_not_run_holds_no_other_up() {
+    let dir = TempDir::new().unwrap();
+    let node = started(dir.path()).await;
+    let gate = node.writer_gate();
+    gate.set(Passage::Held);
+    let mut first = node.propose(create("first"));
+    assert!(futures::poll!(&mut first).is_pending());
+    gate.set(Passage::Open);
+    node.propose(create("second")).await.unwrap();
+    first.await.unwrap();
     node.shutdown().await.unwrap();
 }
 
