@@ -29,6 +29,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(900);
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
+    report.versions(&[("swell-loadgen", env!("CARGO_PKG_VERSION").to_owned())]);
     let mut cluster = Cluster::start(setup, &[]).await?;
     create_environments(&cluster.servers[0].api()?, MANY_CLIENTS).await?;
     let commands = if setup.quick { COMMANDS_QUICK } else { COMMANDS };
