@@ -4,7 +4,7 @@
 //! One group is under way at a time: an entry costs about as much as ten commands, and with two groups each would carry fewer
 //! (docs/adr/0037-fewer-entries-and-commits.md).
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -19,6 +19,9 @@ use swell_model::{
     interfaces::{Proposal, ProposeError},
     units::Timestamp,
 };
+
+/// The longest that a group waits for a proposal that went alone, whose task may run on threads that are busy.
+const LONE_WAIT_MAX: Duration = Duration::from_millis(5);
 
 struct Waiting {
     command: Command,
@@ -106,8 +109,7 @@ impl Grouper {
         loop {
             let first = if held_over.is_some() { held_over.take() } else { waiting.recv().await };
             let Some(first) = first else { return };
-            // Does not wait for a proposal that went alone: its task may run on threads that are busy.
-            let _busy = self.idle.try_acquire();
+            let _busy = tokio::time::timeout(LONE_WAIT_MAX, self.idle.acquire()).await;
             self.write(self.gather(first, &mut waiting, &mut held_over)).await;
         }
     }
