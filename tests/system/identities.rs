@@ -185,7 +185,9 @@ fn machines_that_missed_two_rotations_return_after_all_were_off_for_40_days() {
     servers.kill("web-1");
     servers.kill(3);
     for _ in 0..2 {
-        servers.at(1).ok(&["cluster", "ca", "rotate"]);
+        let rotated = servers.at(1).swell(&["cluster", "ca", "rotate"]);
+        assert!(rotated.status.success(), "{}", text(&rotated.stderr));
+        assert_has(text(&rotated.stderr), "server 3 (server-3) may still trust the former CA");
     }
     let authority: Digest = servers.at(1).get("/v1/cluster/ca")["hash"].as_str().unwrap().parse().unwrap();
     let root = servers.data("ca.pem");
@@ -209,7 +211,9 @@ fn machines_that_missed_two_rotations_return_after_all_were_off_for_40_days() {
             Identity::load(&servers.data(process)).unwrap().unwrap().authority() == authority
         });
     }
-    assert_eq!(join(&token.parse().unwrap(), "web-2").authority(), authority);
+    start_agent(&servers, "web-2", &["--name=web-2", "--join", &token]);
+    wait_for_log(&servers, "web-2", "before the CA was rotated");
+    assert_eq!(join(&servers.join_token(&["--role=agent"]).parse().unwrap(), "web-3").authority(), authority);
     servers.at(3).wait_for_agents(1);
 
     let before = server_identity(&servers, 1).identity.credentials();

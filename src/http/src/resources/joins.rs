@@ -159,7 +159,7 @@ async fn propose(app: &App, sender: Principal, action: IdentityAction) -> Result
 fn refuse(app: &App, sender: Principal, rejection: Rejection) -> Problem {
     let denial = match rejection {
         Rejection::TokenRevoked(_) => Denial::TokenRevoked,
-        Rejection::Identity(IdentityRejection::Expired(_)) => Denial::TokenExpired,
+        Rejection::Identity(IdentityRejection::Expired(_) | IdentityRejection::FormerAuthority(_)) => Denial::TokenExpired,
         Rejection::Identity(IdentityRejection::UsedUp(_)) => Denial::TokenUsedUp,
         Rejection::Identity(IdentityRejection::Lapsed(_)) => Denial::CertificateExpired,
         _ => Denial::Forbidden,

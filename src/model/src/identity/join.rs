@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{messages::Applicant, rejection::IdentityRejection};
+use super::{authority::Authority, messages::Applicant, rejection::IdentityRejection};
 use crate::{
     check::{Check, is_enforced},
     digest::Digest,
@@ -60,6 +60,11 @@ impl<'a> Join<'a> {
         }
         if terms.uses_left == 0 && is_enforced(Check::JoinTokenUses) {
             return Err(IdentityRejection::UsedUp(id).into());
+        }
+        // Its text names the former CA, whose thief could pass for a server and be given the secret.
+        let rotated_at = Authority::read(tables)?.and_then(|authority| authority.replaced_at.first().copied());
+        if rotated_at.is_some_and(|rotated_at| self.token.expires_at_uptime.0 < rotated_at.0 + self.token.lifetime.0) {
+            return Err(IdentityRejection::FormerAuthority(id).into());
         }
         if let Joiner::Machine(grant) = &joiner {
             check_grant(grant)?;

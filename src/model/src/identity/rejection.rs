@@ -24,6 +24,8 @@ pub enum IdentityRejection {
     AuthorityChanged,
     #[error("machines that are away could not verify servers after one more rotation of the CA")]
     RotatedTooOften { wait: Millis },
+    #[error("the join token {0} is from before the CA was rotated")]
+    FormerAuthority(TokenId),
 }
 
 impl IdentityRejection {
@@ -38,13 +40,14 @@ impl IdentityRejection {
             Self::Lapsed(_) => "certificate_lapsed",
             Self::AuthorityChanged => "ca_changed",
             Self::RotatedTooOften { .. } => "rotated_too_often",
+            Self::FormerAuthority(_) => "join_token_of_former_ca",
         }
     }
 
     /// The way out of it.
     pub fn hint(&self) -> String {
         match self {
-            Self::Expired(_) | Self::UsedUp(_) => "`swell cluster token` makes another".into(),
+            Self::Expired(_) | Self::UsedUp(_) | Self::FormerAuthority(_) => "`swell cluster token` makes another".into(),
             Self::NotAllowed { property, .. } if property == "address" => {
                 "give the agent the --address that it connects from, or allow another with `swell cluster token --address`".into()
             }

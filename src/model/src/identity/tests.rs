@@ -135,6 +135,21 @@ fn rotation_is_refused_while_it_would_strand_a_machine_that_may_renew() {
 }
 
 #[test]
+fn rotation_ends_the_join_tokens_from_before() {
+    let mut world = joined();
+    world.now.0 += 1;
+    world.ok(set_authority(1));
+    world.ok(join_token(2, Role::Agent, uses(2)));
+    world.ok(join(1, 11, agent("before")));
+    world.now.0 += 1;
+    world.ok(set_authority(2));
+    assert_eq!(world.refused(join(2, 12, agent("after"))), "join_token_of_former_ca");
+    world.ok(join(1, 11, agent("before")));
+    world.ok(join_token(3, Role::Agent, uses(1)));
+    world.ok(join(3, 12, agent("after")));
+}
+
+#[test]
 fn server_joins_once_and_is_known_by_its_key_or_by_the_signature() {
     let mut world = World::new();
     world.ok(ServerAction::Found { server: 1, info: server_info(1).into() });
