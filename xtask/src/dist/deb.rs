@@ -44,6 +44,8 @@ pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path, is_un
     fs::write(root.join("DEBIAN/control"), control)?;
     let package = out.join(format!("swell_{version}_{architecture}.deb"));
     steps::run(&mut inside("chmod -R u=rwX,go=rX,g-s ."))?;
+    // They may hold a join token. The gateway is not root, and must read its own.
+    steps::run(&mut inside("chmod 600 etc/swell/server.toml etc/swell/runner.toml etc/swell/agent.toml"))?;
     let compression = if is_uncompressed { "-Znone" } else { "-Zgzip -z6" };
     steps::run(inside(&format!("dpkg-deb --root-owner-group {compression} --build .")).arg(&package))?;
     fs::remove_dir_all(&root)?;
