@@ -1,9 +1,11 @@
 //! Connections from other servers. Anybody may connect, so what happens before a certificate is accepted has bounds of its own.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, VecDeque},
     convert::Infallible,
     io,
+    net::{IpAddr, Ipv6Addr},
     sync::{Arc, PoisonError, RwLock},
     time::Duration,
 };
@@ -25,7 +27,7 @@ use crate::{
     wire::{self, Body, PeerStream},
 };
 
-/// Most connections that have not shown the certificate of a server. The oldest gives way, so silent ones keep no server out.
+/// Most connections that have not shown the certificate of a server. See [`giving_way`] for one more.
 const STRANGERS_MAX: usize = 128;
 /// Delay after a failed accept, such as for too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -50,17 +52,19 @@ impl Acceptor {
     /// Accepts until it is dropped, which ends all connections.
     pub async fn run(self: Arc<Self>, listener: TcpListener) -> Infallible {
         let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
-        let mut strangers = VecDeque::<AbortHandle>::new();
+        let mut strangers = VecDeque::<(IpAddr, AbortHandle)>::new();
         loop {
             tokio::select! {
                 accepted = listener.accept() => match accepted {
-                    Ok((socket, _)) => {
-                        strangers.retain(|stranger| !stranger.is_finished());
-                        if strangers.len() >= STRANGERS_MAX && let Some(oldest) = strangers.pop_front() {
-                            oldest.abort();
+                    Ok((socket, from)) => {
+                        strangers.retain(|(_, handshake)| !handshake.is_finished());
+                        if strangers.len() >= STRANGERS_MAX
+                            && let Some((_, handshake)) = strangers.remove(giving_way(strangers.iter().map(|(from, _)| *from)))
+                        {
+                            handshake.abort();
                         }
                         let admitted = tokio::time::timeout(wire::CONNECT_TIMEOUT, Arc::clone(&self).admit(socket));
-                        strangers.push_back(handshakes.spawn(async { admitted.await? }));
+                        strangers.push_back((from.ip(), handshakes.spawn(async { admitted.await? })));
                     }
                     Err(error) => {
                         tracing::warn!(%error, "failed to accept a connection on the peer port");
@@ -139,8 +143,36 @@ impl Acceptor {
     }
 }
 
+/// The position of the connection that gives way, among those from `addresses`, the oldest first: the oldest of the sender who has the
+/// most. So neither silent connections nor a flood of new ones keep a server out. An IPv6 sender has a whole /64.
+fn giving_way(addresses: impl Iterator<Item = IpAddr>) -> usize {
+    let mut senders = BTreeMap::new();
+    for (position, address) in addresses.enumerate() {
+        let sender = match address.to_canonical() {
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            address => address,
+        };
+        senders.entry(sender).or_insert((0_usize, Reverse(position))).0 += 1;
+    }
+    senders.into_values().max().map_or(0, |(_, Reverse(oldest))| oldest)
+}
+
 fn failure(status: StatusCode, reason: &str) -> Response<Body> {
     let mut response = Response::new(Either::Left(Full::from(reason.to_owned())));
     *response.status_mut() = status;
     response
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::giving_way;
+
+    #[test]
+    fn flood_on_the_peer_port_displaces_its_own_connections() {
+        let position = |addresses: &str| giving_way(addresses.split(' ').map(|address| address.parse().unwrap()));
+        assert_eq!(position("10.0.0.2 10.0.0.1 10.0.0.3"), 0);
+        assert_eq!(position("10.0.0.1 10.0.0.9 10.0.0.2 10.0.0.9"), 1);
+        assert_eq!(position("::ffff:10.0.0.1 ::ffff:10.0.0.2 2001:db8::1 2001:db8::2"), 2);
+    }
 }
