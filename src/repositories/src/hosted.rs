@@ -34,7 +34,6 @@ use swell_git::{
     files, leftovers,
 };
 use swell_model::{
-    digest::Digest,
     ids::RepositoryName,
     principal::Principal,
     repository::{Bundle, CommitId},
@@ -381,20 +380,21 @@ impl HostedRepositories {
         let list_path = git_dir.join(APPLIED);
         let list = files::read(&list_path).await.unwrap_or_default();
         let applied: BTreeSet<String> = list.lines().map(str::to_owned).collect();
-        for digest in bundles.iter().map(|bundle| &bundle.digest).filter(|digest| !applied.contains(&digest.hex())) {
-            self.apply_bundle(git_dir, None, digest).await?;
+        for bundle in bundles.iter().filter(|bundle| !applied.contains(&bundle.digest.hex())) {
+            self.apply_bundle(git_dir, None, bundle).await?;
             // Not synced: whoever reads a shorter list takes a bundle in twice, which is harmless.
-            files::append(&list_path, format!("{}\n", digest.hex())).await?;
+            files::append(&list_path, format!("{}\n", bundle.digest.hex())).await?;
         }
         Ok(())
     }
 
     /// Returns the commits that the bundle builds on, which may be in the repository `lender`.
-    async fn apply_bundle(&self, git_dir: &Path, lender: Option<&Path>, digest: &Digest) -> Result<Vec<CommitId>, GitError> {
+    async fn apply_bundle(&self, git_dir: &Path, lender: Option<&Path>, bundle: &Bundle) -> Result<Vec<CommitId>, GitError> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
+        let digest = bundle.digest;
         // A rebuild and a merge may take in the same bundle at once.
         let path = self.incoming().join(format!("{}-{}", digest.hex(), COUNT.fetch_add(1, Ordering::Relaxed)));
-        let got = self.sink.bundle(digest, &path).await;
+        let got = self.sink.bundle(bundle, &path).await;
         let result = match got {
             Ok(()) => bundle::apply(&self.git, git_dir, lender, &path).await,
             Err(detail) => {

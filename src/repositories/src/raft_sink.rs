@@ -73,8 +73,8 @@ impl PushSink for RaftPushSink {
         Box::pin(async move { self.read(repository, bundles).await })
     }
 
-    fn bundle<'a>(&'a self, bundle: &'a Digest, destination: &'a Path) -> BoxFuture<'a, Result<(), SinkError>> {
-        Box::pin(async move { self.fetch(*bundle, destination).await.map_err(SinkError::failed("fetch a bundle")) })
+    fn bundle<'a>(&'a self, bundle: &'a Bundle, destination: &'a Path) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async move { fetch(&*self.content, bundle.digest, bundle.size, destination).await.map_err(SinkError::failed("fetch a bundle")) })
     }
 
     fn merge<'a>(
@@ -130,30 +130,31 @@ impl RaftPushSink {
         let stored = self.content.put(ReaderStream::with_capacity(file, 256 << 10).boxed(), None).await?;
         Ok((stored.digest, ByteSize(stored.size)))
     }
+}
 
-    async fn fetch(&self, digest: Digest, destination: &Path) -> Result<(), StoreError> {
-        let stored = self.content.stat(digest).await?.ok_or(StoreError::NotFound(digest))?;
-        let mut content = self.content.get_range(digest, 0..stored.size).await?;
-        let mut file = File::create_new(destination).await.map_err(StoreError::Incoming)?;
-        let mut hasher = Sha256::new();
-        while let Some(chunk) = tokio::time::timeout(CHUNK_TIMEOUT, content.try_next())
-            .await
-            .map_err(std::io::Error::from)
-            .flatten()
-            .map_err(StoreError::Incoming)?
-        {
-            hasher.update(&chunk);
-            file.write_all(&chunk).await.map_err(StoreError::Incoming)?;
-        }
-        file.flush().await.map_err(StoreError::Incoming)?;
-        let found = Digest(hasher.finalize().into());
-        if found != digest {
-            // The next read then finds another copy.
-            self.content.scrub(digest).await?;
-            return Err(StoreError::Mismatch { expected: digest, found, size: stored.size });
-        }
-        Ok(())
+/// Writes the object `digest` to a new file, and no more than `size`: who can write to a bucket must not fill a server's disk.
+async fn fetch(store: &dyn ContentStore, digest: Digest, size: ByteSize, destination: &Path) -> Result<(), StoreError> {
+    let stored = store.stat(digest).await?.ok_or(StoreError::NotFound(digest))?;
+    let mut content = store.get_range(digest, 0..stored.size.min(size.0)).await?;
+    let mut file = File::create_new(destination).await.map_err(StoreError::Incoming)?;
+    let mut hasher = Sha256::new();
+    while let Some(chunk) = tokio::time::timeout(CHUNK_TIMEOUT, content.try_next())
+        .await
+        .map_err(std::io::Error::from)
+        .flatten()
+        .map_err(StoreError::Incoming)?
+    {
+        hasher.update(&chunk);
+        file.write_all(&chunk).await.map_err(StoreError::Incoming)?;
     }
+    file.flush().await.map_err(StoreError::Incoming)?;
+    let found = Digest(hasher.finalize().into());
+    if found != digest {
+        // The next read then finds another copy.
+        store.scrub(digest).await?;
+        return Err(StoreError::Mismatch { expected: digest, found, size: stored.size });
+    }
+    Ok(())
 }
 
 /// Says to the pusher which pipelines consider a push to `repository`.
@@ -201,6 +202,7 @@ fn bundles(tables: &impl ReadTables, name: &RepositoryName) -> Result<Vec<Bundle
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use swell_artifacts::store::{Embedded, EmbeddedOptions, stream_of};
     use swell_model::{
         principal::Role,
         tables::{Key, MemoryTables, Record, SCAN_RECORDS_MAX, Tables},
@@ -256,5 +258,16 @@ mod tests {
         assert_eq!(state(&tables, &repository).unwrap().unwrap().refs.len(), count);
         let numbers: Vec<u64> = bundles(&tables, &repository).unwrap().iter().map(|bundle| bundle.number).collect();
         assert_eq!(numbers, [0, 1, 2], "in their order");
+    }
+
+    #[tokio::test]
+    async fn bundle_that_was_replaced_by_a_larger_object_fills_no_disk() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Embedded::open(folder.path(), EmbeddedOptions::default()).await.unwrap();
+        let digest = store.put(stream_of("bundle"), None).await.unwrap().digest;
+        let (hex, destination) = (digest.hex(), folder.path().join("fetched"));
+        std::fs::write(folder.path().join("objects").join(&hex[..2]).join(&hex[2..]), vec![0; 1 << 20]).unwrap();
+        assert!(matches!(fetch(&store, digest, ByteSize(6), &destination).await, Err(StoreError::Mismatch { .. })));
+        assert_eq!(destination.metadata().unwrap().len(), 6);
     }
 }

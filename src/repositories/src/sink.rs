@@ -108,7 +108,7 @@ pub trait PushSink: Send + Sync + 'static {
     fn bundles<'a>(&'a self, repository: &'a RepositoryName) -> BoxFuture<'a, Result<Vec<Bundle>, SinkError>>;
 
     /// Writes a bundle's bytes, verified against its digest, to the new file `destination`.
-    fn bundle<'a>(&'a self, bundle: &'a Digest, destination: &'a Path) -> BoxFuture<'a, Result<(), SinkError>>;
+    fn bundle<'a>(&'a self, bundle: &'a Bundle, destination: &'a Path) -> BoxFuture<'a, Result<(), SinkError>>;
 
     /// Stores the bundle at `path` durably and puts it in the place of `replaced`, whose objects it has.
     fn merge<'a>(

@@ -77,7 +77,7 @@ impl HostedRepositories {
         let mut bases = BTreeSet::new();
         for bundle in bundles {
             // Objects that differ from those in the cache are made whole by git, which compares these with their names.
-            bases.extend(self.apply_bundle(git_dir, cache.as_deref(), &bundle.digest).await?);
+            bases.extend(self.apply_bundle(git_dir, cache.as_deref(), bundle).await?);
         }
         bundle::write_all(&self.git, git_dir, &refs, &bases, path).await
     }
