@@ -13,6 +13,7 @@ const BUNDLES: &str = r#"
     for key in ours theirs; do openssl genpkey -algorithm ed25519 -out $key.key; done
     openssl pkey -in ours.key -pubout -out ours.pub
     bundle old ours 'echo swell 1.9.0'; bundle new ours 'echo swell 1.10.0'; bundle broken ours 'exit 1'; bundle foreign theirs 'touch ran'
+    bundle candidate ours 'echo swell 1.10.0-rc.1'
     for copy in program unit sums pipe; do cp -r new $copy; done
     cp foreign/bin/swell program/bin; echo more >> unit/unit; cp -r foreign/bin foreign/SHA256SUMS sums; rm pipe/unit; mkfifo pipe/unit
     install old/bin/swell swell
@@ -33,6 +34,7 @@ fn upgrade_switches_only_to_a_signed_program_that_runs_and_can_go_back() {
         ("new", 0, "from 1.9.0 to 1.10.0", "1.10.0"),
         ("new", 0, "installed already", "1.10.0"),
         ("old", 2, "is older", "1.10.0"),
+        ("candidate", 2, "is older", "1.10.0"),
         ("--back", 0, "from 1.10.0 to 1.9.0", "1.9.0"),
         ("new --json", 0, r#""to": "1.10.0""#, "1.10.0"),
         ("old --allow-older", 0, "to 1.9.0", "1.9.0"),

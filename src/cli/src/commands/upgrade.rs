@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use semver::{BuildMetadata, Version};
 use serde_json::json;
 use tokio::process::Command;
 
@@ -92,8 +93,9 @@ async fn stage(bundle: &Path, signed: &SignedFiles, next: &Path, version_min: Op
     copy.set_permissions(Permissions::from_mode(0o755)).and_then(|()| copy.sync_all()).map_err(failed)?;
     drop(copy);
     let version = version_of(next).await?;
-    let numbers = |version: &str| version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect::<Vec<u64>>();
-    match version_min.filter(|present| numbers(&version) < numbers(present)) {
+    // A version that cannot be read counts as the oldest.
+    let order = |version: &str| Version::parse(version).ok().map(|version| Version { build: BuildMetadata::EMPTY, ..version });
+    match version_min.filter(|present| order(&version) < order(present)) {
         Some(present) => {
             Err(Failure::usage(format!("{version} is older than {present}")).hint("add --allow-older if you mean it"))
         }
