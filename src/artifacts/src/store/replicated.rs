@@ -278,7 +278,7 @@ impl ContentStore for Replicated {
     }
 
     fn level(&self) -> Option<Level> {
-        self.servers.placement().level()
+        self.servers.level()
     }
 
     fn hand_over(&self, server: u64) -> BoxFuture<'_, Result<()>> {

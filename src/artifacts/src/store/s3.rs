@@ -326,7 +326,7 @@ impl ContentStore for S3Store {
 
     /// A bucket has no water marks, and deleting from it would free no disk.
     fn level(&self) -> Option<Level> {
-        self.servers.placement().level().map(|_| Level::Normal)
+        self.servers.level().map(|_| Level::Normal)
     }
 
     fn hand_over(&self, server: u64) -> BoxFuture<'_, Result<()>> {

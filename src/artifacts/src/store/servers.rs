@@ -153,8 +153,17 @@ impl Servers {
 
     /// The servers that keep copies. One that is leaving does not count itself, unless it is the last voter.
     pub fn placement(&self) -> Placement {
+        self.placement_of(!self.is_leaving())
+    }
+
+    /// How full the cluster's store is. A server that is leaving still counts: its removal may be refused.
+    pub fn level(&self) -> Option<Level> {
+        self.placement_of(true).level()
+    }
+
+    fn placement_of(&self, with_this_server: bool) -> Placement {
         let (id, voters, mut members) = (self.peers.id(), (self.voters)(), self.peers.others());
-        if !self.is_leaving() || voters.iter().all(|voter| *voter == id) {
+        if with_this_server || voters.iter().all(|voter| *voter == id) {
             members.push(id);
         }
         let contacts = self.contacts();

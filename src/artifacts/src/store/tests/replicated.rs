@@ -204,3 +204,14 @@ async fn leaving_server_stays_until_its_last_copy_is_elsewhere() {
     until("it has handed over", async || cluster.at(1).hand_over(1).await.is_ok()).await;
     assert_eq!(cluster.holders(digest), [1, 2]);
 }
+
+#[tokio::test]
+async fn refused_removal_does_not_make_the_store_seem_full() {
+    let mut cluster = Cluster::new(3, &[1, 3]).await;
+    cluster.start(2, EmbeddedOptions { high_water: Some(ByteSize(u64::MAX)), ..options() }).await;
+    cluster.maintain();
+    until("all have reported", async || cluster.at(1).usage_by_server().len() == 3).await;
+    cluster.put(1, "not on the full server").await;
+    assert!(cluster.at(1).hand_over(1).await.is_err());
+    until("the level is known", async || cluster.at(1).level() == Some(Level::Normal)).await;
+}
