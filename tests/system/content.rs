@@ -119,4 +119,8 @@ fn silent_server_with_the_only_copy_of_a_push_is_not_removed() {
         assert!(!output.status.success(), "{}", text(&output.stdout));
         text(&output.stderr).contains("only copy")
     });
+
+    let path = |name: &str| client.folder.path().join(name).display().to_string();
+    client.ok(&["backup", "keygen", &path("key")]);
+    assert!(client.fails(&["backup", "create", &path("backup"), "--to", &path("key.pub")], 1).contains("lacks 1 object"));
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use sha2::{Digest as _, Sha256};
 use tokio::{
     runtime::Handle,
@@ -23,7 +23,7 @@ use crate::{
     format::{Section, Writer},
     keys::Recipients,
 };
-use swell_artifacts::store::{ByteStream, ContentStore};
+use swell_artifacts::store::{ByteStream, ContentStore, StoreError, Stored};
 use swell_model::{
     backup::BackupManifest,
     cluster::Cluster,
@@ -148,19 +148,18 @@ impl Backups {
     /// An object that is lost is counted: a backup without it is better than none.
     fn write_object(&self, writer: &mut Writer<impl Write>, digest: Digest) -> Result<()> {
         let runtime = Handle::current();
-        let mut stored = runtime.block_on(self.content.stat(digest))?;
-        // A lease brings back what was deleted since the view was taken.
-        if stored.is_none() && runtime.block_on(self.content.lease(digest))? {
-            stored = runtime.block_on(self.content.stat(digest))?;
-        }
-        let Some(stored) = stored else {
+        let Some(stored) = runtime.block_on(self.find(digest))? else {
             tracing::warn!(%digest, "content is missing, backing up without it");
             writer.totals.missing_objects += 1;
             return Ok(());
         };
         writer.value(Section::Object, &(digest, stored.size))?;
         let (mut chunks, mut hash) = (runtime.block_on(self.content.get_range(digest, 0..stored.size))?, Sha256::new());
-        while let Ok(Some(Ok(chunk))) = runtime.block_on(timeout(STALL_MAX, chunks.next())) {
+        let next = |chunks: &mut ByteStream| {
+            let chunk = runtime.block_on(timeout(STALL_MAX, chunks.try_next())).unwrap_or_else(|late| Err(late.into()));
+            chunk.inspect_err(|error| tracing::warn!(%digest, %error, "failed to read content for a backup"))
+        };
+        while let Ok(Some(chunk)) = next(&mut chunks) {
             hash.update(&chunk);
             chunk.chunks(CHUNK_BYTES).try_for_each(|part| writer.frame(Section::Content, part))?;
         }
@@ -172,6 +171,20 @@ impl Backups {
         writer.totals.objects += 1;
         writer.totals.object_bytes += stored.size;
         Ok(())
+    }
+
+    /// `None` also where only a silent server may have it: while one is down, a backup matters most.
+    async fn find(&self, digest: Digest) -> Result<Option<Stored>, StoreError> {
+        let found = match self.content.stat(digest).await {
+            // A lease brings back what was deleted since the view was taken.
+            Ok(None) if self.content.lease(digest).await? => self.content.stat(digest).await,
+            found => found,
+        };
+        match found {
+            // A store that does not answer at all cannot list either.
+            Err(StoreError::Unavailable { .. }) => self.content.list(None, 1).await.map(|_| None),
+            found => found,
+        }
     }
 }
 
