@@ -18,6 +18,7 @@ use tokio::{
 use zeroize::Zeroizing;
 
 use crate::{
+    chain::Chain,
     contents::{essential_objects, recovery_point},
     error::{BackupError, Result},
     format::{Section, Writer},
@@ -35,7 +36,7 @@ use swell_model::{
     tables::Table,
 };
 use swell_raft::Node;
-use swell_storage::{EventsError, View, dump};
+use swell_storage::{EventStore, EventsError, View, dump};
 
 const EVENTS_AT_ONCE: usize = 256;
 /// Size and number of the chunks that wait for a client. Beyond them, writing waits.
@@ -102,7 +103,9 @@ impl Backups {
         let mut writer = Writer::new(out, recipients, &recovery_point(&view)?)?;
         writer.frame(Section::SealKey, self.seal_key.as_bytes())?;
         // First, since the view does not keep the archiver from removing them.
-        self.write_events(&mut writer, &Cluster::load(&view)?)?;
+        let cluster = Cluster::load(&view)?;
+        self.wait_for_events(&cluster)?;
+        write_events(&mut writer, &self.node.events(), &cluster)?;
         for table in Table::ALL {
             dump::export(&view, table, |run| {
                 writer.totals.state_bytes += run.len() as u64;
@@ -116,32 +119,11 @@ impl Backups {
         writer.finish()
     }
 
-    fn write_events(&self, writer: &mut Writer<impl Write>, cluster: &Cluster) -> Result<()> {
-        let (store, mut after) = (self.node.events(), cluster.events_archived_to);
+    fn wait_for_events(&self, cluster: &Cluster) -> Result<()> {
         // Events show a moment after the state that they led to.
         let mut shown = self.node.last_event();
         let is_shown = async { shown.wait_for(|shown| *shown >= cluster.last_event).await.is_ok() };
         Handle::current().block_on(timeout(STALL_MAX, is_shown)).map_err(|error| BackupError::Write(error.into()))?;
-        if after != EventSeq::default() {
-            writer.value(Section::Gap, &after)?;
-        }
-        while after < cluster.last_event {
-            let (mut events, gap_end) = match store.range(after, EVENTS_AT_ONCE) {
-                Ok(events) => (events, cluster.last_event),
-                Err(EventsError::Gone { resume_after, .. }) => (Vec::new(), resume_after.min(cluster.last_event)),
-                Err(EventsError::Fetching) => return Err(BackupError::Behind),
-                Err(EventsError::Storage(error)) => return Err(error.into()),
-            };
-            events.retain(|event| event.seq <= cluster.last_event);
-            after = events.last().map_or(gap_end, |last| last.seq);
-            if events.is_empty() {
-                writer.totals.event_gaps += 1;
-                writer.value(Section::Gap, &after)?;
-            } else {
-                writer.totals.events += events.len() as u64;
-                writer.value(Section::Events, &events)?;
-            }
-        }
         Ok(())
     }
 
@@ -186,6 +168,35 @@ impl Backups {
             found => found,
         }
     }
+}
+
+/// Writes the events that led to `cluster`. Checks their chain as a restore will, so that no backup counts which a restore would refuse.
+pub(crate) fn write_events(writer: &mut Writer<impl Write>, store: &EventStore, cluster: &Cluster) -> Result<()> {
+    let (mut after, mut chain) = (cluster.events_archived_to, Chain::new());
+    if after != EventSeq::default() {
+        chain.skip();
+        writer.value(Section::Gap, &after)?;
+    }
+    while after < cluster.last_event {
+        let (mut events, gap_end) = match store.range(after, EVENTS_AT_ONCE) {
+            Ok(events) => (events, cluster.last_event),
+            Err(EventsError::Gone { resume_after, .. }) => (Vec::new(), resume_after.min(cluster.last_event)),
+            Err(EventsError::Fetching) => return Err(BackupError::Behind),
+            Err(EventsError::Storage(error)) => return Err(error.into()),
+        };
+        events.retain(|event| event.seq <= cluster.last_event);
+        after = events.last().map_or(gap_end, |last| last.seq);
+        if events.is_empty() {
+            chain.skip();
+            writer.totals.event_gaps += 1;
+            writer.value(Section::Gap, &after)?;
+        } else {
+            chain.follow(&events).map_err(BackupError::BrokenChain)?;
+            writer.totals.events += events.len() as u64;
+            writer.value(Section::Events, &events)?;
+        }
+    }
+    if chain.may_end_at(cluster.event_head) { Ok(()) } else { Err(BackupError::BrokenChain(cluster.last_event)) }
 }
 
 struct ChunkSender(mpsc::Sender<Bytes>);

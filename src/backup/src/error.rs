@@ -3,7 +3,7 @@
 use std::{io, path::PathBuf};
 
 use swell_artifacts::store::StoreError;
-use swell_model::{digest::Digest, interfaces::ProposeError, tables::TablesError};
+use swell_model::{digest::Digest, event::EventSeq, interfaces::ProposeError, tables::TablesError};
 use swell_storage::StorageError;
 use swell_system::{disk_space::SpaceError, files::FileError};
 
@@ -28,6 +28,8 @@ pub enum BackupError {
     Busy,
     #[error("this server is still fetching earlier events from the others; try again, or ask another")]
     Behind,
+    #[error("the events of this server do not form a chain, at {0}; back up at another server, and replace this one")]
+    BrokenChain(EventSeq),
     #[error("failed to write the backup: {0}")]
     Write(io::Error),
     #[error("failed to read {0} intact from the content store; try again")]

@@ -7,6 +7,7 @@
 //! - `restore`: reads a backup, to verify it or to fill a folder
 //! - `error`: failures with the way out
 
+mod chain;
 mod contents;
 mod create;
 mod error;

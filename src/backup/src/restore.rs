@@ -10,6 +10,7 @@ use tokio::{runtime::Handle, sync::mpsc};
 use zeroize::Zeroizing;
 
 use crate::{
+    chain::Chain,
     error::{BackupError, Result, damaged},
     format::{Hashes, Reader, Section, decode},
     keys::RecoveryKey,
@@ -18,7 +19,7 @@ use swell_artifacts::store::{ContentStore, Scrubbed};
 use swell_model::{
     backup::{BackupManifest, RecoveryPoint},
     digest::Digest,
-    event::{Event, EventSeq, follow_chain},
+    event::{Event, EventSeq},
     tables::Table,
 };
 use swell_raft::offline::OfflineFolder;
@@ -53,21 +54,18 @@ impl Backup {
 
     /// Checks the hashes of all sections and objects, and the chain of events. After an error, `destination` is of no use.
     pub fn read(mut self, destination: Option<&Destination>) -> Result<BackupManifest> {
-        // Unknown after a gap.
-        let mut chain = Some(Digest::default());
+        let mut chain = Chain::new();
         let manifest: BackupManifest = loop {
             let (section, payload) = self.reader.frame()?;
             match section {
                 Section::Events => {
                     let events: Vec<Event> = decode(&payload)?;
-                    let previous = chain.or(events.first().map(|first| first.previous)).unwrap_or_default();
-                    chain =
-                        Some(follow_chain(previous, &events).map_err(|seq| damaged(format!("event {seq} breaks the chain")))?);
+                    chain.follow(&events).map_err(|seq| damaged(format!("event {seq} breaks the chain")))?;
                     destination.map_or(Ok(()), |to| to.folder.events().append(&events))?;
                 }
                 Section::Gap => {
                     let last: EventSeq = decode(&payload)?;
-                    chain = None;
+                    chain.skip();
                     destination.map_or(Ok(()), |to| to.folder.events().skip_to(last))?;
                 }
                 Section::State(table) => {
@@ -88,7 +86,7 @@ impl Backup {
             destination.map_or(Ok(()), |to| to.check_space(payload.len() as u64))?;
         };
         self.reader.finish(&manifest)?;
-        if manifest.point != self.point || chain.is_some_and(|head| head != self.point.event_head) {
+        if manifest.point != self.point || !chain.may_end_at(self.point.event_head) {
             return Err(damaged("its events do not lead to its recovery point"));
         }
         destination.map_or(Ok(()), |to| dump::flush(&to.folder.state().current()))?;

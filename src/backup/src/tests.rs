@@ -4,16 +4,20 @@ use std::{fs, path::PathBuf, sync::Arc};
 
 use crate::{
     Backup, BackupError, Destination, Recipients, RecoveryKey,
+    create::write_events,
     format::{MAGIC, Section, Writer},
 };
 use swell_artifacts::store::{Embedded, EmbeddedOptions};
 use swell_model::{
     backup::{BackupManifest, RecoveryPoint},
+    cluster::Cluster,
     digest::Digest,
+    event::{Event, EventKind, EventSeq, Subject},
+    principal::Principal,
     tables::Table,
 };
 use swell_raft::offline::OfflineFolder;
-use swell_storage::dump;
+use swell_storage::{EventStore, dump};
 
 const RECORD: &[u8] = b"\0\0\0\x01k\0\0\0\x01v";
 
@@ -115,6 +119,37 @@ async fn comparison_finds_a_byte_that_changed_after_it_was_restored() {
         assert!(matches!(huge, Err(BackupError::Space(_))), "{huge:?}");
     };
     tokio::task::spawn_blocking(restore).await.unwrap();
+}
+
+#[test]
+fn events_that_a_restore_would_refuse_fail_the_backup() {
+    let fixture = Fixture::new();
+    let event = |index, previous| Event {
+        seq: EventSeq { index, ordinal: 0 },
+        at: Default::default(),
+        principal: Principal::system("test"),
+        subject: Subject::Cluster,
+        kind: EventKind::PipelineCreated,
+        from: None,
+        to: None,
+        why: None,
+        rejection: None,
+        data: Default::default(),
+        previous,
+    };
+    let (first, other) = (event(1, Digest::default()), Digest::of(b"another history"));
+    let (second, foreign) = (event(2, first.chain_hash()), event(2, other));
+    let store = EventStore::open(&fixture.path("events")).unwrap();
+    store.append([&first]).unwrap();
+    let write = |last: &Event, event_head| {
+        store.discard_after(first.seq).and_then(|()| store.append([last])).unwrap();
+        store.show_up_to(last.seq);
+        let mut writer = Writer::new(Vec::new(), &fixture.recipients, &RecoveryPoint::default()).unwrap();
+        write_events(&mut writer, &store, &Cluster { last_event: last.seq, event_head, ..Cluster::default() })
+    };
+    write(&second, second.chain_hash()).unwrap();
+    assert!(matches!(write(&second, other), Err(BackupError::BrokenChain(_))));
+    assert!(matches!(write(&foreign, foreign.chain_hash()), Err(BackupError::BrokenChain(_))));
 }
 
 #[test]

@@ -1,0 +1,32 @@
+//! The hash chain over the events of a backup, which may have gaps. Knows nothing of where they come from.
+
+use swell_model::{
+    digest::Digest,
+    event::{Event, EventSeq, follow_chain},
+};
+
+/// The hash after the events so far; unknown after a gap.
+pub(crate) struct Chain(Option<Digest>);
+
+impl Chain {
+    /// The chain before the first event of a cluster.
+    pub fn new() -> Self {
+        Self(Some(Digest::default()))
+    }
+
+    /// Passes over events that are missing.
+    pub fn skip(&mut self) {
+        self.0 = None;
+    }
+
+    /// Follows the next events. The error is the first that breaks the chain.
+    pub fn follow(&mut self, events: &[Event]) -> Result<(), EventSeq> {
+        let previous = self.0.or(events.first().map(|first| first.previous)).unwrap_or_default();
+        self.0 = Some(follow_chain(previous, events)?);
+        Ok(())
+    }
+
+    pub fn may_end_at(&self, head: Digest) -> bool {
+        self.0.is_none_or(|own| own == head)
+    }
+}
