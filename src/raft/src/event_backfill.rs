@@ -1,4 +1,5 @@
-//! Fetches the events that this server never had, since its state came as a snapshot, from servers that have them.
+//! Fetches the events that this server never had, since its state came as a snapshot, from servers that have them and agree with
+//! its state.
 
 use std::{
     io,
@@ -6,9 +7,14 @@ use std::{
     time::Duration,
 };
 
-use swell_model::event::{Event, EventSeq, follow_chain};
+use futures::future::ready;
+use swell_model::{
+    cluster::Cluster,
+    digest::Digest,
+    event::{Event, EventSeq, follow_chain},
+};
 use swell_peers::{Channel, Method, Peers};
-use swell_storage::EventStore;
+use swell_storage::{EventStore, Gap, StateStore};
 use tokio::task::spawn_blocking;
 
 use crate::consensus::Consensus;
@@ -19,32 +25,75 @@ const PAGE_EVENTS: usize = 1000;
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// The events that follow one; none where the server lacks the next.
-const EVENTS: Method<EventSeq, Vec<Event>> =
+pub const EVENTS: Method<EventSeq, Vec<Event>> =
     Method::new("raft/events", Channel::Bulk).timeout(Duration::from_secs(10)).bytes_max(64 << 20);
+/// Asks for [`History::chain_head`].
+pub const CHAIN_HEAD: Method<EventSeq, Option<Digest>> =
+    Method::new("servers/chain-head", Channel::Calls).timeout(Duration::from_secs(2));
 
-/// Fills this server's gaps and answers the others. Once this is dropped, no handler keeps `events` open.
-pub async fn run(consensus: Arc<Consensus>, events: Arc<EventStore>) {
-    let Some(peers) = &consensus.peers else { return };
-    consensus.answer(&EVENTS, &Arc::downgrade(&events), page);
-    events.set_fetching(true);
-    loop {
-        if let Err(error) = fill(&consensus, peers, &events).await {
-            tracing::warn!(%error, "failed to store events of another server");
+/// The events of this server, and the state that they led to.
+pub struct History {
+    pub events: EventStore,
+    pub state: StateStore,
+}
+
+impl History {
+    /// The hash over all events up to `at`, if this server knows it. Does not look for the event `at` itself, which a server that has
+    /// diverged may lack.
+    pub fn chain_head(&self, at: EventSeq) -> Option<Digest> {
+        if swell_system::crash::setting("survey::other_chain") != 0 {
+            return Some(Digest::default());
         }
+        let view = self.state.view();
+        let cluster = Cluster::load(&view).ok().filter(|_| view.applied() >= at.index)?;
+        if cluster.last_event <= at { Some(cluster.event_head) } else { Some(self.events.range(at, 1).ok()?.first()?.previous) }
+    }
+}
+
+/// Fills this server's gaps and answers the others. Once this is dropped, no handler keeps `history` open.
+pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
+    let Some(peers) = &consensus.peers else { return };
+    consensus.answer(&EVENTS, &Arc::downgrade(&history), page);
+    consensus.answer(&CHAIN_HEAD, &Arc::downgrade(&history), |history, _, at| {
+        ready(history.upgrade().and_then(|history| history.chain_head(at)))
+    });
+    history.events.set_fetching(true);
+    // The gaps that no server could fill when all answered. One that falls silent afterwards keeps no reader waiting.
+    let mut lost = Vec::new();
+    loop {
+        let missing = history.events.missing();
+        match fill(&consensus, peers, &history, &missing).await {
+            Ok(true) if history.events.missing() == missing => lost = missing,
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "failed to store events of another server"),
+        }
+        history.events.set_fetching(lost.is_empty() || history.events.missing() != lost);
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
-async fn page(events: Weak<EventStore>, _: u64, after: EventSeq) -> Vec<Event> {
-    let read = spawn_blocking(move || events.upgrade()?.range(after, PAGE_EVENTS).ok());
+async fn page(history: Weak<History>, _: u64, after: EventSeq) -> Vec<Event> {
+    let read = spawn_blocking(move || history.upgrade()?.events.range(after, PAGE_EVENTS).ok());
     read.await.ok().flatten().unwrap_or_default()
 }
 
-async fn fill(consensus: &Consensus, peers: &Peers, events: &Arc<EventStore>) -> io::Result<()> {
-    let missing = events.missing();
+/// Returns whether all servers that were asked answered.
+async fn fill(consensus: &Consensus, peers: &Peers, history: &Arc<History>, missing: &[Gap]) -> io::Result<bool> {
     let mut all_answered = true;
     for mut gap in missing.iter().copied() {
         for server in peers.others() {
+            if gap.after >= gap.up_to {
+                break;
+            }
+            // The events of a server that has diverged form a chain too, but one that ends elsewhere.
+            let Some(theirs) = consensus.call(server, &CHAIN_HEAD, &gap.up_to).await else {
+                all_answered = false;
+                continue;
+            };
+            if theirs.zip(history.chain_head(gap.up_to)).is_some_and(|(theirs, ours)| theirs != ours) {
+                tracing::debug!(server, "events of another server lead to another state, asking the next");
+                continue;
+            }
             while gap.after < gap.up_to {
                 let after = gap.after;
                 let page = consensus.call(server, &EVENTS, &after).await;
@@ -57,12 +106,10 @@ async fn fill(consensus: &Consensus, peers: &Peers, events: &Arc<EventStore>) ->
                     break;
                 }
                 gap.after = last.seq;
-                let events = Arc::clone(events);
-                spawn_blocking(move || events.fill(after, &page)).await??;
+                let history = Arc::clone(history);
+                spawn_blocking(move || history.events.fill(after, &page)).await??;
             }
         }
     }
-    let nobody_has_them = all_answered && !missing.is_empty() && events.missing() == missing;
-    events.set_fetching(!nobody_has_them);
-    Ok(())
+    Ok(all_answered)
 }

@@ -17,7 +17,7 @@ use super::{
     consensus::Consensus,
     elections::Elections,
     error::Error,
-    event_backfill,
+    event_backfill::{self, History},
     folder::{self, EVENTS, LOG, Opened, SNAPSHOTS, STATE, verify_in_background},
     health::Health,
     log_store::LogStore,
@@ -31,6 +31,7 @@ use super::{
 };
 use swell_model::{
     command::Outcome,
+    digest::Digest,
     event::EventSeq,
     interfaces::{Proposal, ProposeError, Proposer},
     server::{Servers, feature_level::check_action},
@@ -49,8 +50,8 @@ struct Shared {
     clocks: Arc<Clocks>,
     reads: Arc<Reads>,
     elections: Arc<Elections>,
-    /// The events as the backfill and its handler hold them; the shutdown waits until they let go.
-    backfilled: Weak<EventStore>,
+    /// The databases as the backfill and its handlers hold them; the shutdown waits until they let go.
+    history: Weak<History>,
     /// `None` after the shutdown, which closes it.
     log: Mutex<Option<RaftLog>>,
     /// Reads all of state once; waited for by the shutdown.
@@ -105,10 +106,10 @@ impl Node {
             .map_err(stopped)?;
         let verifier = verify_in_background(state.current(), Arc::clone(&health))?;
         let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(stopped)?;
-        let store = LogStore::new(log.clone(), state, events.clone(), Arc::clone(&health), is_sole_voter);
+        let store = LogStore::new(log.clone(), state.clone(), events.clone(), Arc::clone(&health), is_sole_voter);
         let threads = ConsensusThreads::start().map_err(|error| Error::Stopped(format!("failed to start threads: {error}")))?;
-        let (its_machine, flushed, events) = (machine.clone(), log.flushed(), Arc::new(events));
-        let backfilled = Arc::downgrade(&events);
+        let (its_machine, flushed, its_history) = (machine.clone(), log.flushed(), Arc::new(History { events, state }));
+        let history = Arc::downgrade(&its_history);
         let starting = async move {
             let (machine, node_id) = (its_machine, options.node_id);
             if let Some(peers) = &peers {
@@ -130,7 +131,7 @@ impl Node {
             let consensus = Consensus::start(options, raft, peers, health, Arc::clone(&machine.progress));
             replica::serve(&consensus, flushed, Arc::clone(&machine.snapshots));
             members::serve(&consensus);
-            consensus.spawn(event_backfill::run(Arc::clone(&consensus), events));
+            consensus.spawn(event_backfill::run(Arc::clone(&consensus), its_history));
             let clocks = Clocks::start(&consensus);
             Ok::<_, Error>((
                 Queue::new(&consensus, Arc::clone(&clocks)),
@@ -144,7 +145,7 @@ impl Node {
         let (queue, clocks, reads, elections, consensus) =
             started.ok_or_else(|| stopped("consensus panicked at its start"))??;
         let (log, verifier) = (Mutex::new(Some(log)), Mutex::new(Some(verifier)));
-        let shared = Shared { consensus, machine, queue, clocks, reads, elections, backfilled, log, verifier, _threads: threads };
+        let shared = Shared { consensus, machine, queue, clocks, reads, elections, history, log, verifier, _threads: threads };
         Ok(Node { shared: Arc::new(shared) })
     }
 
@@ -162,7 +163,7 @@ impl Node {
         // openraft waits for its core, and not for all of its tasks: they may hold the log and the state a little longer.
         let released = async {
             while shared.machine.state.holders() > 1
-                || shared.backfilled.strong_count() > 0
+                || shared.history.strong_count() > 0
                 || log.as_ref().is_some_and(|log| log.holders() > 1)
             {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -226,6 +227,11 @@ impl Node {
     pub async fn wait_applied(&self, index: u64) -> Result<View, ProposeError> {
         self.shared.consensus.bounded(self.shared.machine.progress.reached(index)).await?;
         Ok(self.view())
+    }
+
+    /// [`History::chain_head`] of this server, until it stops.
+    pub(crate) fn chain_head(&self, at: EventSeq) -> Option<Digest> {
+        self.shared.history.upgrade()?.chain_head(at)
     }
 
     /// The other servers; `None` for a node without a network.

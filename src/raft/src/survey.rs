@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, time::Duration};
 use futures::future::{join_all, ready};
 use serde::{Serialize, de::DeserializeOwned};
 use swell_model::{
-    cluster::Cluster,
     digest::Digest,
     event::EventSeq,
     server::{
@@ -16,13 +15,12 @@ use swell_model::{
 };
 use swell_peers::{Channel, Method, PeerError};
 
-use crate::node::Node;
+use crate::{event_backfill::CHAIN_HEAD, node::Node};
 
 /// A person waits this long for the status while a server is silent.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 const REPORT: Method<(), ServerReport> = Method::new("servers/report", Channel::Calls).timeout(ANSWER_WITHIN);
-const CHAIN_HEAD: Method<EventSeq, Option<Digest>> = Method::new("servers/chain-head", Channel::Calls).timeout(ANSWER_WITHIN);
 
 impl Node {
     /// Answers the surveys of others from now on. Until the first call, they take this server for one that is starting.
@@ -30,8 +28,6 @@ impl Node {
         let Some(peers) = self.peers() else { return };
         let node = self.clone();
         peers.answer(&REPORT, move |_, ()| ready(ServerReport { is_stopping, ..node.report() }));
-        let node = self.clone();
-        peers.answer(&CHAIN_HEAD, move |_, at| ready(node.chain_head(at)));
     }
 
     /// Asks all members that this server knows of how they are.
@@ -78,15 +74,5 @@ impl Node {
         let has_joined = Servers::load(&view).is_ok_and(|servers| servers.members.contains_key(&self.id()));
         let is_in_touch = *self.in_touch().borrow();
         ServerReport { applied: has_joined.then(|| view.applied()), is_in_touch, is_stopping: false }
-    }
-
-    /// Does not look for the event `at` itself, which a server that has diverged may lack.
-    fn chain_head(&self, at: EventSeq) -> Option<Digest> {
-        if swell_system::crash::setting("survey::other_chain") != 0 {
-            return Some(Digest::default());
-        }
-        let view = self.view();
-        let cluster = Cluster::load(&view).ok().filter(|_| view.applied() >= at.index)?;
-        if cluster.last_event <= at { Some(cluster.event_head) } else { Some(self.events().range(at, 1).ok()?.first()?.previous) }
     }
 }

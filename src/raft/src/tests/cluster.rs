@@ -1,12 +1,17 @@
 //! Three servers: they elect, replicate, survive the loss of the leader, and bring a laggard forward with a snapshot.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, future::ready, path::PathBuf};
 
 use swell_peers::{PeerError, testing::Network};
 use tempfile::TempDir;
 
 use super::*;
-use crate::{MembersChange, clocks::CLOCK};
+use crate::{
+    MembersChange,
+    clocks::CLOCK,
+    event_backfill::{CHAIN_HEAD, EVENTS},
+};
+use swell_model::event::Event;
 use swell_storage::{
     EventsError,
     log::{RaftLog, gate::Passage},
@@ -237,6 +242,51 @@ async fn server_that_was_away_for_long_catches_up_with_a_snapshot() {
     })
     .await;
     assert_eq!(ours.by_subject(&all[20].subject, None, false, 9).unwrap(), all[20..21]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_of_a_server_that_has_diverged_are_not_fetched() {
+    let cluster = Cluster::start().await;
+    let away = cluster.leave_one_behind().await;
+    let (_, leader) = cluster.leader(Some(away)).await;
+    let all = leader.events().range(EventSeq::default(), 1000).unwrap();
+    let (mut other, mut head) = (all.clone(), all[10].previous);
+    for event in &mut other[10..] {
+        *event = Event { why: Some("another history".to_owned()), previous: head, ..event.clone() };
+        head = event.chain_hash();
+    }
+    let asked_first = cluster.nodes[&cluster.others(away)[0]].peers().unwrap();
+    asked_first.answer(&CHAIN_HEAD, move |_, _| ready(Some(head)));
+    asked_first.answer(&EVENTS, move |_, after| ready(other.iter().filter(|event| event.seq > after).cloned().collect()));
+    cluster.network.heal();
+    cluster.all_have("r99").await;
+    let ours = || cluster.nodes[&away].events().range(EventSeq::default(), 1000).unwrap();
+    eventually("the events of its absence are fetched", || ours().len() == all.len()).await;
+    assert_eq!(ours(), all);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() {
+    let mut cluster = Cluster::start().await;
+    let away = cluster.leave_one_behind().await;
+    let ([silent, last], asked) = (cluster.others(away), tokio::sync::watch::Sender::new(0));
+    for server in [silent, last] {
+        let asked = asked.clone();
+        cluster.nodes[&server].peers().unwrap().answer(&EVENTS, move |_, _| {
+            asked.send_modify(|count| *count += 1);
+            ready(Vec::new())
+        });
+    }
+    cluster.network.heal();
+    cluster.all_have("r99").await;
+    let is_waited_for = |cluster: &Cluster| cluster.nodes[&away].events().is_fetching_after(EventSeq::default());
+    eventually("readers go on without them", || !is_waited_for(&cluster)).await;
+    cluster.kill(silent).await;
+    let before = *asked.borrow();
+    eventually("the others are asked again", || *asked.borrow() >= before + 3).await;
+    assert!(!is_waited_for(&cluster));
     cluster.stop().await;
 }
 
