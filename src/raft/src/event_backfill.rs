@@ -14,7 +14,7 @@ use swell_model::{
     event::{Event, EventSeq, follow_chain},
 };
 use swell_peers::{Channel, Method, Peers};
-use swell_storage::{EventStore, Gap, StateStore};
+use swell_storage::{EventStore, StateStore, events::Gap};
 use tokio::task::spawn_blocking;
 
 use crate::consensus::Consensus;

@@ -10,8 +10,9 @@
 //! - `folder`: opens the databases
 //! - `machine`: applies entries, takes and installs snapshots
 //! - `feed`: applied changes, for projections and actors
-//! - `log_store`, `recent`: openraft's log storage, and its newest entries in memory
+//! - `log_store`, `recent`, `log_size`: openraft's log storage, its newest entries in memory, and its bound in bytes
 //! - `messages`, `network`, `replica`, `elections`: Raft between servers, its sender, and who answers
+//! - `appends`: when a follower hears of commits, and which answers count
 //! - `snapshot_files`, `event_backfill`: state and events for a server that was away for long
 //! - `types`, `format`: openraft with our types, and what is kept of it on disk
 //! - `survey`: asks the servers how they are
@@ -30,6 +31,7 @@ mod feed;
 mod folder;
 mod format;
 mod health;
+mod log_size;
 mod log_store;
 mod machine;
 mod members;

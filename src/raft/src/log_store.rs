@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use super::{
     format::{decode_entry, decode_id, decode_vote, encode_entry, encode_id, encode_vote},
     health::Health,
+    log_size::LogParts,
     recent::RecentEntries,
     types::{Entry, LogId, Types, Vote},
 };
@@ -34,6 +35,7 @@ pub struct LogStore {
     events: EventStore,
     health: Arc<Health>,
     recent: Arc<Mutex<RecentEntries>>,
+    parts: LogParts,
     /// The index after the last entry that was appended since the start.
     pub end: watch::Sender<u64>,
     /// Whether there is one voter, as the newest membership that was appended says. Then consensus has nothing to do while an entry is
@@ -44,8 +46,8 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    pub fn new(log: RaftLog, state: StateStore, events: EventStore, health: Arc<Health>, is_sole_voter: bool) -> Self {
-        Self { log, state, events, health, recent: Arc::default(), end: watch::Sender::new(0), is_sole_voter, next_to_send: 0 }
+    pub fn new(log: RaftLog, state: StateStore, events: EventStore, health: Arc<Health>, parts: LogParts, is_sole_voter: bool) -> Self {
+        Self { log, state, events, health, recent: Arc::default(), parts, end: watch::Sender::new(0), is_sole_voter, next_to_send: 0 }
     }
 
     fn recent(&self) -> MutexGuard<'_, RecentEntries> {
@@ -133,6 +135,7 @@ impl RaftLogStorage<Types> for LogStore {
         if let Some(members) = entries.iter().rev().find_map(|(_, entry)| entry.get_membership()) {
             self.is_sole_voter = members.voter_ids().count() == 1;
         }
+        entries.iter().for_each(|(bytes, entry)| self.parts.append(entry.log_id.index, bytes.len()));
         let last = entries.last().map(|(_, entry)| entry.log_id.index);
         let entries = {
             let mut recent = self.recent();

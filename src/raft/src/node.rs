@@ -20,6 +20,7 @@ use super::{
     event_backfill::{self, History},
     folder::{self, EVENTS, LOG, Opened, SNAPSHOTS, STATE, verify_in_background},
     health::Health,
+    log_size::LogParts,
     log_store::LogStore,
     machine::{Machine, Raft},
     members::{self, Members, MembersChange, MembersError},
@@ -106,7 +107,8 @@ impl Node {
             .map_err(stopped)?;
         let verifier = verify_in_background(state.current(), Arc::clone(&health))?;
         let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(stopped)?;
-        let store = LogStore::new(log.clone(), state.clone(), events.clone(), Arc::clone(&health), is_sole_voter);
+        let parts = LogParts::new(options.snapshot_every_bytes);
+        let store = LogStore::new(log.clone(), state.clone(), events.clone(), Arc::clone(&health), parts.clone(), is_sole_voter);
         let threads = ConsensusThreads::start().map_err(|error| Error::Stopped(format!("failed to start threads: {error}")))?;
         let (its_machine, flushed, its_history) = (machine.clone(), log.flushed(), Arc::new(History { events, state }));
         let history = Arc::downgrade(&its_history);
@@ -132,6 +134,7 @@ impl Node {
             replica::serve(&consensus, flushed, Arc::clone(&machine.snapshots));
             members::serve(&consensus);
             consensus.spawn(event_backfill::run(Arc::clone(&consensus), its_history));
+            consensus.spawn(parts.purge(Arc::clone(&consensus)));
             let clocks = Clocks::start(&consensus);
             Ok::<_, Error>((
                 Queue::new(&consensus, Arc::clone(&clocks)),

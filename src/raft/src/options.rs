@@ -24,6 +24,8 @@ pub struct Options {
     pub election_timeout_min: Duration,
     /// Log entries between two snapshots. 20,000.
     pub snapshot_every_entries: u64,
+    /// Most bytes of entries between two snapshots. The log has about twice as many at most, counted since the start. 256 MiB.
+    pub snapshot_every_bytes: usize,
     /// Log entries kept although a snapshot covers them, so that a server that was away briefly need not fetch
     /// it. 5,000; also how many are purged at once, since purging often slows RocksDB down.
     pub keep_entries: u64,
@@ -46,6 +48,7 @@ impl Options {
             heartbeat: Duration::from_millis(100),
             election_timeout_min: Duration::from_millis(500),
             snapshot_every_entries: 20_000,
+            snapshot_every_bytes: 256 << 20,
             keep_entries: 5_000,
             feed_bytes_max: 128 << 20,
         }

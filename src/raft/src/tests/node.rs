@@ -109,6 +109,19 @@ async fn proposal_beyond_the_queue_is_refused_as_busy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_of_few_and_large_entries_is_purged() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(Options { snapshot_every_bytes: 4096, ..Options::new(dir.path(), 1) }).await.unwrap();
+    leads(&node).await;
+    for number in (0..).take_while(|_| node.purged().is_none()) {
+        assert!(number < 2000, "the log only grows");
+        node.propose(create(&format!("r{number}"))).await.unwrap();
+    }
+    assert!(node.purged() <= node.status().snapshot);
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_state_comes_back_from_the_snapshot_behind_a_purged_log() {
     let dir = TempDir::new().unwrap();
     let options = Options { snapshot_every_entries: 20, keep_entries: 5, ..Options::new(dir.path(), 1) };

@@ -23,7 +23,7 @@ impl StoreBuilder<Types, LogStore, Machine, TempDir> for Builder {
         let events = EventStore::open(&dir.path().join("events")).unwrap();
         let machine =
             Machine::new(state.clone(), snapshots, events.clone(), log.flushed(), 1 << 20, Arc::clone(&health)).unwrap();
-        Ok((dir, LogStore::new(log, state, events, health, false), machine))
+        Ok((dir, LogStore::new(log, state, events, health, crate::log_size::LogParts::new(usize::MAX), false), machine))
     }
 }
 

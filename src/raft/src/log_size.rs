@@ -1,0 +1,44 @@
+//! Bounds the log in bytes. openraft counts entries, and one entry may have a thousand times the bytes of another.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use crate::consensus::Consensus;
+
+/// Divides the log into parts of a given size, as it is appended to.
+#[derive(Clone)]
+pub struct LogParts {
+    part_bytes: usize,
+    appended_bytes: usize,
+    /// The index at which the newest whole part ends.
+    end: watch::Sender<u64>,
+}
+
+impl LogParts {
+    pub fn new(part_bytes: usize) -> Self {
+        Self { part_bytes, appended_bytes: 0, end: watch::Sender::new(0) }
+    }
+
+    /// Counts the entry at `index`.
+    pub fn append(&mut self, index: u64, bytes: usize) {
+        self.appended_bytes += bytes;
+        if self.appended_bytes >= self.part_bytes {
+            self.appended_bytes = 0;
+            self.end.send_replace(index);
+        }
+    }
+
+    /// Takes a snapshot with each whole part, and purges the part before, as far as a snapshot covers it.
+    pub async fn purge(self, consensus: Arc<Consensus>) {
+        let (mut ends, mut before) = (self.end.subscribe(), 0);
+        while let Ok(end) = ends.wait_for(|end| *end != before).await.map(|end| *end) {
+            let covered = consensus.metrics(|metrics| metrics.snapshot).map_or(0, |snapshot| snapshot.index.min(before));
+            let trigger = consensus.raft.trigger();
+            if (covered > 0 && trigger.purge_log(covered).await.is_err()) || trigger.snapshot().await.is_err() {
+                return;
+            }
+            before = end;
+        }
+    }
+}
