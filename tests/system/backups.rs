@@ -3,9 +3,11 @@
 use std::{fs, os::unix::process::ExitStatusExt as _, process::Command};
 
 use crate::{
+    bucket::Bucket,
     faults::instances_below,
     harness::{Repo, SWELL, example, isolation_is_here, text},
     push::{HOST, hurry},
+    runners::assert_built_once,
     servers::{Servers, Setup},
     traffic::{Traffic, ask},
 };
@@ -130,6 +132,35 @@ fn survivor_recovers_all_that_it_acknowledged_and_refuses_stale_servers() {
     servers.join(stale);
     servers.assert_converged();
     client.ok(&["audit", "verify"]);
+}
+
+#[test]
+fn push_to_servers_with_a_bucket_outlives_two_of_them_and_all_their_content() {
+    if !isolation_is_here() {
+        return;
+    }
+    let bucket = Bucket::start();
+    let servers = Servers::start(Setup { server_config: bucket.server_config(), ..Setup::default() });
+    let client = servers.at(3);
+    client.ok(&["repo", "create", "shop"]);
+    client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
+    let repo = Repo::of(client.folder.path(), "shop", &example("hello"));
+    repo.write("swell.toml", "[package]\nrun = 'echo 1 > $OUT/version'\n").commit("first");
+    repo.push(&servers.at(1), "shop");
+    let build = client.newest_build("shop", 0);
+    (1..=2).for_each(|server| servers.empty(server));
+    servers.kill(3);
+    for folder in ["content/objects", "repositories"] {
+        fs::remove_dir_all(servers.data(3).join(folder)).unwrap();
+    }
+
+    finish_despite_crashes(&servers, 3, &["cluster", "recover", "--yes"], &[]);
+    servers.add_runner(1, None);
+    assert_built_once(&client, &build);
+    let path = |name: &str| client.folder.path().join(name).display().to_string();
+    client.ok(&["backup", "keygen", &path("key")]);
+    client.ok(&["backup", "create", &path("backup"), "--to", &path("key.pub")]);
+    client.ok(&["backup", "rehearse", &path("backup"), "--key", &path("key"), "--in", &path("")]);
 }
 
 #[test]

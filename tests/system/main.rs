@@ -4,6 +4,7 @@
 
 mod actors;
 mod backups;
+mod bucket;
 mod build_limits;
 mod caches;
 mod changes;
