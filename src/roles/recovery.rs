@@ -31,8 +31,8 @@ use tokio::runtime::Handle;
 
 use super::{member::until_leading, options, private_folder, unfinished::Unfinished};
 
-/// The folders that a restore writes, and the cache that would contradict them.
-const FOLDERS: [&str; 7] = ["identity", "raft", "state", "events", "snapshots", "content", "repositories"];
+/// The folders that a restore writes beside those of consensus, and the cache that would contradict them.
+const FOLDERS: [&str; 3] = ["identity", "content", "repositories"];
 const ARTIFACTS_AT_ONCE: usize = 500;
 
 /// Works on the files of this machine.
@@ -99,14 +99,20 @@ fn open_content(data: &Path) -> Result<Arc<dyn ContentStore>> {
 }
 
 fn check_unused(data: &Path) -> Result<()> {
-    let is_used = FOLDERS.iter().any(|name| data.join(name).exists()) && !Unfinished::Restore.is_marked(data);
+    let is_used =
+        FOLDERS.iter().chain(&swell_raft::FOLDERS).any(|name| data.join(name).exists()) && !Unfinished::Restore.is_marked(data);
     ensure!(!is_used, "{} holds a server's data; move it away, or name an empty folder with --data", data.display());
     Ok(())
 }
 
 fn restore(backup: Backup, data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
     let clear = || {
-        let written = FOLDERS.iter().map(|name| data.join(name)).filter(|path| path.exists()).try_for_each(fs::remove_dir_all);
+        let written = FOLDERS
+            .iter()
+            .chain(&swell_raft::FOLDERS)
+            .map(|name| data.join(name))
+            .filter(|path| path.exists())
+            .try_for_each(fs::remove_dir_all);
         written.with_context(|| format!("failed to remove an unfinished restore from {}", data.display()))
     };
     check_unused(data)?;

@@ -35,6 +35,8 @@ impl Bucket {
     /// The lines of a server's file with which it keeps content here.
     pub fn server_config(&self) -> String {
         let (address, credentials) = (self.address, self.folder.path().join("credentials"));
-        format!("[content.s3]\nbucket = 'swell'\nprefix = 'test'\nendpoint = 'http://{address}'\ncredentials_file = {credentials:?}\n")
+        format!(
+            "[content.s3]\nbucket = 'swell'\nprefix = 'test'\nendpoint = 'http://{address}'\ncredentials_file = {credentials:?}\n"
+        )
     }
 }

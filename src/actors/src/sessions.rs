@@ -180,7 +180,7 @@ impl Sessions {
 }
 
 impl SessionSink for Sessions {
-    fn is_in_touch(&self) -> bool {
+    fn may_serve(&self) -> bool {
         *self.agents.lease.borrow() != Lease::Expired
     }
 

@@ -1,4 +1,9 @@
 //! The content store: bytes by their SHA-256. Knows nothing of what the bytes mean or who may read them.
+//!
+//! - `interface`: what every store does
+//! - `embedded`, `layout`, `uploads`, `scrubbing`: one disk
+//! - `replicated`, `repair`, `servers`, `protocol`: the disks of several servers
+//! - `s3`, `bucket`: a bucket
 
 mod bucket;
 mod count;

@@ -54,7 +54,7 @@ pub async fn guard(State(app): State<App>, matched: MatchedPath, request: Reques
         }
         Err(problem) => return challenge(rule, problem),
     }
-    if rule.class.needs_majority() && !app.sessions.is_in_touch() {
+    if rule.class.needs_majority() && !app.sessions.may_serve() {
         let (detail, hint) = ("this server has lost touch with the majority", "use another server; see `swell cluster status`");
         return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_majority", detail, hint).retryable().into_response();
     }

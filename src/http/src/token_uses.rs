@@ -101,7 +101,7 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
             check(&node, &uses, token, now);
             tokio::task::consume_budget().await;
         }
-        if !sessions.is_in_touch() {
+        if !sessions.may_serve() {
             let cut = std::mem::take(&mut lock(&uses).needing_majority);
             cut.values().filter_map(Weak::upgrade).for_each(|peer| peer.cut());
         }

@@ -118,7 +118,7 @@ pub struct LinkClosed;
 pub trait SessionSink: Send + Sync {
     /// False once this server has not reached the majority for longer than elections take. Sessions and streams must end then, so that
     /// their clients look for another server.
-    fn is_in_touch(&self) -> bool;
+    fn may_serve(&self) -> bool;
 
     /// Serves an agent's session until it ends.
     fn agent<'s>(&'s self, link: &'s mut Link<AgentToServer, ServerToAgent>) -> BoxFuture<'s, ()>;

@@ -13,7 +13,7 @@ use swell_model::interfaces::ProposeError;
 use swell_peers::{Method, Peers};
 use tokio::sync::watch;
 
-use crate::{health::Health, machine::Raft, options::Options, progress::Progress, status::Leadership, types::Metrics};
+use crate::{machine::Raft, options::Options, progress::Progress, status::Leadership, stop_signal::StopSignal, types::Metrics};
 
 /// Election time-outs without a leader after which a server is out of touch. An election, and a second one, end sooner.
 const IN_TOUCH_TIMEOUTS: u32 = 6;
@@ -26,7 +26,7 @@ pub struct Consensus {
     pub options: Options,
     pub raft: Raft,
     pub peers: Option<Peers>,
-    pub health: Arc<Health>,
+    pub stop_signal: Arc<StopSignal>,
     pub progress: Arc<Progress>,
     pub leadership: watch::Receiver<Leadership>,
     pub in_touch: watch::Sender<bool>,
@@ -36,10 +36,16 @@ pub struct Consensus {
 
 impl Consensus {
     /// Begins to follow the metrics of `raft`, until it ends.
-    pub fn start(options: Options, raft: Raft, peers: Option<Peers>, health: Arc<Health>, progress: Arc<Progress>) -> Arc<Self> {
+    pub fn start(
+        options: Options,
+        raft: Raft,
+        peers: Option<Peers>,
+        stop_signal: Arc<StopSignal>,
+        progress: Arc<Progress>,
+    ) -> Arc<Self> {
         let (leads, leadership) = watch::channel(Leadership::default());
         let (in_touch, last_contact) = (watch::Sender::new(false), Mutex::new(Instant::now()));
-        let consensus = Arc::new(Self { options, raft, peers, health, progress, leadership, in_touch, last_contact });
+        let consensus = Arc::new(Self { options, raft, peers, stop_signal, progress, leadership, in_touch, last_contact });
         consensus.publish_addresses();
         tokio::spawn(Arc::clone(&consensus).follow_metrics(leads));
         consensus
@@ -52,11 +58,11 @@ impl Consensus {
 
     /// Runs `task` until the node stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let health = Arc::clone(&self.health);
+        let stop_signal = Arc::clone(&self.stop_signal);
         tokio::spawn(async move {
             tokio::select! {
                 () = task => {}
-                _ = health.until_stopped() => {}
+                _ = stop_signal.until_stopped() => {}
             }
         });
     }
@@ -100,7 +106,7 @@ impl Consensus {
 
     /// Bounds `work` by the time-out of proposals, and by the life of the node.
     pub async fn bounded<T>(&self, work: impl Future<Output = T>) -> Result<T, ProposeError> {
-        if let Some(why) = self.health.stopped() {
+        if let Some(why) = self.stop_signal.stopped() {
             return Err(ProposeError::Stopped(why));
         }
         tokio::select! {
@@ -108,15 +114,15 @@ impl Consensus {
             done = tokio::time::timeout(self.options.propose_timeout, work) => {
                 done.map_err(|_| if *self.in_touch.borrow() { ProposeError::TimedOut } else { ProposeError::NoLeader })
             }
-            why = self.health.until_stopped() => Err(ProposeError::Stopped(why)),
+            why = self.stop_signal.until_stopped() => Err(ProposeError::Stopped(why)),
         }
     }
 
     /// Notes a sign, `ago`, of a leader that has a majority.
-    pub fn hear(&self, ago: Duration) {
+    pub fn record_leader_contact(&self, ago: Duration) {
         let mut last_contact = self.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
         *last_contact = Instant::now().checked_sub(ago).map_or(*last_contact, |at| at.max(*last_contact));
-        if ago < self.silence_max() && self.health.stopped().is_none() {
+        if ago < self.silence_max() && self.stop_signal.stopped().is_none() {
             self.set_in_touch(true);
         }
     }
@@ -134,7 +140,7 @@ impl Consensus {
     /// Brings `in_touch` up to date.
     pub fn check_contact(&self) {
         if let Some(ago) = self.metrics(since_majority) {
-            self.hear(ago);
+            self.record_leader_contact(ago);
         }
         if self.silence() >= self.silence_max() && self.set_in_touch(false) {
             tracing::warn!("lost touch with the majority of servers");
@@ -170,7 +176,7 @@ impl Consensus {
                 (now, members, metrics.running_state.clone())
             });
             if let Err(fatal) = running {
-                self.health.stop(&fatal);
+                self.stop_signal.stop(&fatal);
                 break;
             }
             if published.replace(members) != Some(members) {
@@ -178,7 +184,7 @@ impl Consensus {
             }
             if *leadership.borrow() != now {
                 if now.is_leader {
-                    self.hear(Duration::ZERO);
+                    self.record_leader_contact(Duration::ZERO);
                 }
                 if let Some(leader) = now.leader {
                     tracing::info!(leader, term = now.term, "leader elected");
@@ -186,7 +192,7 @@ impl Consensus {
                 leadership.send_replace(now);
             }
             if metrics.changed().await.is_err() {
-                self.health.stop(&"consensus panicked");
+                self.stop_signal.stop(&"consensus panicked");
                 break;
             }
         }

@@ -115,9 +115,9 @@ impl Elections {
     }
 
     async fn vote(self: Arc<Self>, candidate: u64, candidacy: Candidacy) -> Option<Ballot> {
-        let Consensus { raft, health, options, .. } = &*self.consensus;
+        let Consensus { raft, stop_signal, options, .. } = &*self.consensus;
         // Every voter had entries once. One without has lost them, and would elect a server that lacks them too.
-        if health.stopped().is_some() || self.consensus.metrics(|metrics| metrics.last_log_index.is_none()) {
+        if stop_signal.stopped().is_some() || self.consensus.metrics(|metrics| metrics.last_log_index.is_none()) {
             return None;
         }
         let (vote, last_log_id) = (Vote::new(candidacy.term, candidate), candidacy.last.map(id_of));

@@ -14,9 +14,9 @@ use swell_storage::{EventStore, StateStore, StorageError, checkpoint::SnapshotSt
 use crate::{
     error::Error,
     format::decode_id,
-    health::Health,
     machine::{LogBounds, reconcile, recover_events},
     options::Options,
+    stop_signal::StopSignal,
     types::LogId,
 };
 
@@ -24,6 +24,9 @@ pub(super) const LOG: &str = "raft";
 pub(super) const STATE: &str = "state";
 pub(super) const EVENTS: &str = "events";
 pub(super) const SNAPSHOTS: &str = "snapshots";
+
+/// All that a node keeps in its data folder.
+pub const FOLDERS: [&str; 4] = [LOG, STATE, EVENTS, SNAPSHOTS];
 
 /// A file beside the log that keeps the server from starting again.
 pub(super) const OUTDATED: &str = "OUTDATED";
@@ -78,17 +81,17 @@ pub fn mark_outdated(options: &Options) -> Error {
 
 /// Reads all of state once, on a thread of its own, so that damage is found soon and a start does not wait for it. It takes a fifth of one
 /// processor: agents that come back need the others.
-pub fn verify_in_background(state: Arc<StateDb>, health: Arc<Health>) -> Result<JoinHandle<()>, Error> {
+pub fn verify_in_background(state: Arc<StateDb>, stop_signal: Arc<StopSignal>) -> Result<JoinHandle<()>, Error> {
     const PAUSE_MAX: Duration = Duration::from_millis(100);
     let verify = move || {
         let resumed = Cell::new(Instant::now());
         let go_on = || {
             thread::sleep((4 * resumed.get().elapsed()).min(PAUSE_MAX));
             resumed.set(Instant::now());
-            health.stopped().is_none()
+            stop_signal.stopped().is_none()
         };
         if let Err(error) = state.verify(go_on) {
-            health.stop(&error);
+            stop_signal.stop(&error);
         }
     };
     let thread = thread::Builder::new().name("verify-state".to_owned()).spawn(verify);

@@ -1,7 +1,7 @@
 //! Consensus: openraft over storage, the network between servers, and the node as everyone else sees it. Nothing outside knows openraft.
 //!
 //! - `node`: the node as everyone else sees it: propose, read, follow
-//! - `options`, `status`, `health`, `error`: how it is tuned, whether it leads, and why it stopped
+//! - `options`, `status`, `stop_signal`, `error`: how it is tuned, whether it leads, and why it stopped
 //! - `proposer`: groups waiting commands into log entries
 //! - `writes`, `progress`, `clocks`: gets an entry into the log once, whoever leads, with the time of the majority
 //! - `reads`: linearizable reads on any server
@@ -30,7 +30,6 @@ mod event_backfill;
 mod feed;
 mod folder;
 mod format;
-mod health;
 mod log_size;
 mod log_store;
 mod machine;
@@ -47,6 +46,7 @@ mod recent;
 mod replica;
 mod snapshot_files;
 mod status;
+mod stop_signal;
 mod survey;
 mod threads;
 mod types;
@@ -57,6 +57,7 @@ mod tests;
 
 pub use error::Error;
 pub use feed::{ChangeFeed, FeedItem};
+pub use folder::FOLDERS;
 pub use members::{Member, Members, MembersChange, MembersError};
 pub use node::Node;
 pub use options::Options;

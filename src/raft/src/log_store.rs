@@ -17,9 +17,9 @@ use tokio::sync::watch;
 
 use super::{
     format::{decode_entry, decode_id, decode_vote, encode_entry, encode_id, encode_vote},
-    health::Health,
     log_size::LogParts,
     recent::RecentEntries,
+    stop_signal::StopSignal,
     types::{Entry, LogId, Types, Vote},
 };
 use swell_storage::{EventStore, StateStore, log::RaftLog};
@@ -33,7 +33,7 @@ pub struct LogStore {
     log: RaftLog,
     state: StateStore,
     events: EventStore,
-    health: Arc<Health>,
+    stop_signal: Arc<StopSignal>,
     recent: Arc<Mutex<RecentEntries>>,
     parts: LogParts,
     /// The index after the last entry that was appended since the start.
@@ -46,8 +46,25 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    pub fn new(log: RaftLog, state: StateStore, events: EventStore, health: Arc<Health>, parts: LogParts, is_sole_voter: bool) -> Self {
-        Self { log, state, events, health, recent: Arc::default(), parts, end: watch::Sender::new(0), is_sole_voter, next_to_send: 0 }
+    pub fn new(
+        log: RaftLog,
+        state: StateStore,
+        events: EventStore,
+        stop_signal: Arc<StopSignal>,
+        parts: LogParts,
+        is_sole_voter: bool,
+    ) -> Self {
+        Self {
+            log,
+            state,
+            events,
+            stop_signal,
+            recent: Arc::default(),
+            parts,
+            end: watch::Sender::new(0),
+            is_sole_voter,
+            next_to_send: 0,
+        }
     }
 
     fn recent(&self) -> MutexGuard<'_, RecentEntries> {
@@ -64,7 +81,7 @@ impl LogStore {
         let read =
             move || -> io::Result<Vec<Entry>> { log.read(range, bytes)?.iter().map(|entry| decode_entry(entry)).collect() };
         let entries = tokio::task::spawn_blocking(read).await.map_err(io::Error::other).flatten();
-        entries.inspect_err(|error| self.health.stop(error))
+        entries.inspect_err(|error| self.stop_signal.stop(error))
     }
 }
 
@@ -122,7 +139,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let saved = self.log.save_vote(encode_vote(vote)?).await;
-        saved.map_err(|error| self.health.stopped_by(error))
+        saved.map_err(|error| self.stop_signal.stopped_by(error))
     }
 
     /// Returns once the entries are queued and readable; `flushed` is completed once they are on disk.
@@ -146,8 +163,9 @@ impl RaftLogStorage<Types> for LogStore {
             };
             entries.into_iter().map(note).collect()
         };
-        let health = Arc::clone(&self.health);
-        let done = Box::new(move |result: Result<(), _>| flushed.io_completed(result.map_err(|error| health.stopped_by(error))));
+        let stop_signal = Arc::clone(&self.stop_signal);
+        let done =
+            Box::new(move |result: Result<(), _>| flushed.io_completed(result.map_err(|error| stop_signal.stopped_by(error))));
         let appended = match self.is_sole_voter {
             true => self.log.append_here(entries, done).await,
             false => self.log.append(entries, done).await,
@@ -155,14 +173,14 @@ impl RaftLogStorage<Types> for LogStore {
         if let Some(last) = last {
             self.end.send_replace(last + 1);
         }
-        appended.map_err(|error| self.health.stopped_by(error))
+        appended.map_err(|error| self.stop_signal.stopped_by(error))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
         self.recent().truncate(from);
         let truncated = self.log.truncate(from).await;
-        truncated.map_err(|error| self.health.stopped_by(error))
+        truncated.map_err(|error| self.stop_signal.stopped_by(error))
     }
 
     /// What is purged can never be applied again, so events and state are synced first.
@@ -170,10 +188,10 @@ impl RaftLogStorage<Types> for LogStore {
         let (state, events) = (self.state.current(), self.events.clone());
         let sync = move || events.sync().and_then(|()| state.sync());
         let synced = tokio::task::spawn_blocking(sync).await.map_err(io::Error::other)?;
-        synced.map_err(|error| self.health.stopped_by(error))?;
+        synced.map_err(|error| self.stop_signal.stopped_by(error))?;
         self.recent().purge(last.index);
         let purged = self.log.purge(last.index, encode_id(last)?).await;
-        purged.map_err(|error| self.health.stopped_by(error))
+        purged.map_err(|error| self.stop_signal.stopped_by(error))
     }
 }
 

@@ -20,8 +20,8 @@ use tokio::{sync::watch, task::spawn_blocking};
 use super::{
     feed::Publisher,
     format::{Position, decode_position, encode_position},
-    health::Health,
     progress::Progress,
+    stop_signal::StopSignal,
     types::{Answers, Commands, Entry, LogId, Membership, Snapshot, SnapshotMeta, Ticket, Types},
 };
 use swell_model::{
@@ -65,7 +65,7 @@ pub struct Machine {
     pub progress: Arc<Progress>,
     /// The thread that removes forgotten events: a day of them takes longer than applying may wait.
     forgetter: Arc<Mutex<Option<JoinHandle<()>>>>,
-    pub health: Arc<Health>,
+    pub stop_signal: Arc<StopSignal>,
 }
 
 pub type Raft = openraft::Raft<Types, Machine>;
@@ -77,11 +77,12 @@ impl Machine {
         events: EventStore,
         flushed: FlushedLog,
         feed_bytes_max: usize,
-        health: Arc<Health>,
+        stop_signal: Arc<StopSignal>,
     ) -> io::Result<Self> {
         let last_event = watch::Sender::new(EventSeq::default());
         let (feed, forgetter) = (Publisher::new(feed_bytes_max), Arc::default());
-        let machine = Self { state, snapshots, events, flushed, last_event, feed, progress: Arc::default(), forgetter, health };
+        let machine =
+            Self { state, snapshots, events, flushed, last_event, feed, progress: Arc::default(), forgetter, stop_signal };
         machine.announce()?;
         Ok(machine)
     }
@@ -102,13 +103,13 @@ impl Machine {
             return Ok(());
         }
         let mut forgetter = self.forgetter.lock().unwrap_or_else(PoisonError::into_inner);
-        let (events, health, before) = (self.events.clone(), Arc::clone(&self.health), forgetter.take());
+        let (events, stop_signal, before) = (self.events.clone(), Arc::clone(&self.stop_signal), forgetter.take());
         let forget = move || {
             if before.is_some_and(|before| before.join().is_err()) {
                 tracing::error!("the thread that removes forgotten events panicked");
             }
-            if let Err(error) = events.forget_up_to(up_to, || health.stopped().is_none()) {
-                health.stop(&error);
+            if let Err(error) = events.forget_up_to(up_to, || stop_signal.stopped().is_none()) {
+                stop_signal.stop(&error);
             }
         };
         *forgetter = Some(thread::Builder::new().name("forget-events".to_owned()).spawn(forget)?);
@@ -129,7 +130,7 @@ impl Machine {
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Machine) -> io::Result<T> + Send + 'static) -> io::Result<T> {
         let machine = self.clone();
         let result = spawn_blocking(move || work(&machine)).await.map_err(io::Error::other).flatten();
-        result.inspect_err(|error| self.health.stop(error))
+        result.inspect_err(|error| self.stop_signal.stop(error))
     }
 
     fn apply_batch(&self, mut position: Position, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
@@ -254,12 +255,12 @@ impl RaftStateMachine<Types> for Machine {
     {
         let mut batches = entries.ready_chunks(BATCH_ENTRIES_MAX);
         while let Some(batch) = batches.next().await {
-            let batch = batch.into_iter().collect::<io::Result<Vec<_>>>().inspect_err(|error| self.health.stop(error))?;
+            let batch = batch.into_iter().collect::<io::Result<Vec<_>>>().inspect_err(|error| self.stop_signal.stop(error))?;
             self.feed.ready().await;
-            let position = position(&self.state.current()).inspect_err(|error| self.health.stop(error))?;
+            let position = position(&self.state.current()).inspect_err(|error| self.stop_signal.stop(error))?;
             if position.membership.membership().nodes().count() == 1 {
                 // No other server waits for a heartbeat, and another thread takes longer to wake up than most batches take.
-                self.apply_batch(position, batch).inspect_err(|error| self.health.stop(error))?;
+                self.apply_batch(position, batch).inspect_err(|error| self.stop_signal.stop(error))?;
             } else {
                 self.blocking(move |machine| machine.apply_batch(position, batch)).await?;
             }

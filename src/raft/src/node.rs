@@ -19,7 +19,6 @@ use super::{
     error::Error,
     event_backfill::{self, History},
     folder::{self, EVENTS, LOG, Opened, SNAPSHOTS, STATE, verify_in_background},
-    health::Health,
     log_size::LogParts,
     log_store::LogStore,
     machine::{Machine, Raft},
@@ -28,6 +27,7 @@ use super::{
     proposer::Queue,
     reads::Reads,
     replica,
+    stop_signal::StopSignal,
     threads::ConsensusThreads,
 };
 use swell_model::{
@@ -98,17 +98,19 @@ impl Node {
 
     async fn start_with(options: Options, peers: Option<Peers>, founder: Option<BasicNode>) -> Result<Node, Error> {
         let config = Arc::new(config(&options)?);
-        let health = Arc::new(Health::new());
+        let stop_signal = Arc::new(StopSignal::new());
         let its_options = options.clone();
         let opened = tokio::task::spawn_blocking(move || folder::open(&its_options)).await;
         let Opened { log, state, snapshots, events } = opened.map_err(stopped)??;
         let (snapshots, feed_bytes_max) = (Arc::new(snapshots), options.feed_bytes_max);
-        let machine = Machine::new(state.clone(), snapshots, events.clone(), log.flushed(), feed_bytes_max, Arc::clone(&health))
-            .map_err(stopped)?;
-        let verifier = verify_in_background(state.current(), Arc::clone(&health))?;
+        let machine =
+            Machine::new(state.clone(), snapshots, events.clone(), log.flushed(), feed_bytes_max, Arc::clone(&stop_signal))
+                .map_err(stopped)?;
+        let verifier = verify_in_background(state.current(), Arc::clone(&stop_signal))?;
         let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(stopped)?;
         let parts = LogParts::new(options.snapshot_every_bytes);
-        let store = LogStore::new(log.clone(), state.clone(), events.clone(), Arc::clone(&health), parts.clone(), is_sole_voter);
+        let store =
+            LogStore::new(log.clone(), state.clone(), events.clone(), Arc::clone(&stop_signal), parts.clone(), is_sole_voter);
         let threads = ConsensusThreads::start().map_err(|error| Error::Stopped(format!("failed to start threads: {error}")))?;
         let (its_machine, flushed, its_history) = (machine.clone(), log.flushed(), Arc::new(History { events, state }));
         let history = Arc::downgrade(&its_history);
@@ -130,7 +132,7 @@ impl Node {
                 // There is nobody else to wait for: the election need not wait for its timeout after a restart.
                 raft.trigger().elect(true).await.map_err(stopped)?;
             }
-            let consensus = Consensus::start(options, raft, peers, health, Arc::clone(&machine.progress));
+            let consensus = Consensus::start(options, raft, peers, stop_signal, Arc::clone(&machine.progress));
             replica::serve(&consensus, flushed, Arc::clone(&machine.snapshots));
             members::serve(&consensus);
             consensus.spawn(event_backfill::run(Arc::clone(&consensus), its_history));
@@ -160,7 +162,7 @@ impl Node {
     pub async fn shutdown(&self) -> Result<(), Error> {
         let shared = &self.shared;
         // First, since openraft reports its own end as a failure.
-        let before = shared.consensus.health.shut_down();
+        let before = shared.consensus.stop_signal.shut_down();
         let log = shared.log.lock().unwrap_or_else(PoisonError::into_inner).take();
         let stopped = tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.consensus.raft.shutdown()).await;
         // openraft waits for its core, and not for all of its tasks: they may hold the log and the state a little longer.
@@ -195,7 +197,7 @@ impl Node {
     /// Waits until the node has stopped, such as for a full disk, and says why. It does not start again by itself: the process must end,
     /// so that a new one finds out whether the cause is gone.
     pub async fn stopped(&self) -> String {
-        self.shared.consensus.health.until_stopped().await
+        self.shared.consensus.stop_signal.until_stopped().await
     }
 
     /// The wall clock of the majority of servers, so that one clock that jumps neither ends nor revives a token.
@@ -318,7 +320,7 @@ impl Node {
             state_bytes: size(STATE),
             event_bytes: size(EVENTS),
             snapshot_bytes: size(SNAPSHOTS),
-            stopped: self.shared.consensus.health.stopped(),
+            stopped: self.shared.consensus.stop_signal.stopped(),
         }
     }
 

@@ -74,7 +74,7 @@ impl Queue {
     }
 
     fn stopped(&self) -> ProposeError {
-        ProposeError::Stopped(self.consensus.health.stopped().unwrap_or_else(|| "it was shut down".to_owned()))
+        ProposeError::Stopped(self.consensus.stop_signal.stopped().unwrap_or_else(|| "it was shut down".to_owned()))
     }
 }
 

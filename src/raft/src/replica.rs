@@ -42,17 +42,17 @@ pub fn serve(consensus: &Arc<Consensus>, flushed: FlushedLog, snapshots: Arc<Sna
 impl Replica {
     /// Stops this server for good if its log is shorter than the leader knows it to be: it has forgotten its votes too.
     async fn check(&self, Replication { term, acknowledged }: Replication) -> Result<(), String> {
-        let Consensus { raft, health, progress, options, .. } = &*self.consensus;
+        let Consensus { raft, stop_signal, progress, options, .. } = &*self.consensus;
         let held = self.flushed.last().max(progress.last().map(|last| last.index));
         // The leader of a later term may have cut off what an earlier one sent.
         if held < acknowledged
             && swell_system::crash::setting("bug::acknowledge_before_sync") == 0
-            && health.stopped().is_none()
+            && stop_signal.stopped().is_none()
             && raft.with_raft_state(move |state| state.vote_ref().leader_id.term <= term).await.unwrap_or(false)
         {
-            health.stop(&folder::mark_outdated(options));
+            stop_signal.stop(&folder::mark_outdated(options));
         }
-        health.stopped().map_or(Ok(()), Err)
+        stop_signal.stopped().map_or(Ok(()), Err)
     }
 
     async fn append(
@@ -82,7 +82,7 @@ impl Replica {
     fn request(&self, vote: Vote, append: Append<'_>) -> io::Result<AppendEntriesRequest<Types>> {
         let entries: Vec<Entry> = append.entries.into_iter().map(entry_of).collect::<io::Result<_>>()?;
         if append.has_majority && vote.leader_id.term >= self.consensus.leadership.borrow().term {
-            self.consensus.hear(Duration::ZERO);
+            self.consensus.record_leader_contact(Duration::ZERO);
         }
         Ok(AppendEntriesRequest {
             vote,

@@ -74,7 +74,9 @@ impl PushSink for RaftPushSink {
     }
 
     fn bundle<'a>(&'a self, bundle: &'a Bundle, destination: &'a Path) -> BoxFuture<'a, Result<(), SinkError>> {
-        Box::pin(async move { fetch(&*self.content, bundle.digest, bundle.size, destination).await.map_err(SinkError::failed("fetch a bundle")) })
+        Box::pin(async move {
+            fetch(&*self.content, bundle.digest, bundle.size, destination).await.map_err(SinkError::failed("fetch a bundle"))
+        })
     }
 
     fn merge<'a>(

@@ -126,7 +126,11 @@ impl PushSink for Cluster {
         Box::pin(async move { Ok(self.order.lock().unwrap().clone()) })
     }
 
-    fn bundle<'a>(&'a self, Bundle { digest: bundle, .. }: &'a Bundle, destination: &'a Path) -> BoxFuture<'a, Result<(), SinkError>> {
+    fn bundle<'a>(
+        &'a self,
+        Bundle { digest: bundle, .. }: &'a Bundle,
+        destination: &'a Path,
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
             self.fetched.lock().unwrap().push(*bundle);
             let bytes = self.bundles.lock().unwrap().get(bundle).cloned();

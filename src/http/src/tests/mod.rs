@@ -200,7 +200,7 @@ pub struct Sessions {
 }
 
 impl SessionSink for Sessions {
-    fn is_in_touch(&self) -> bool {
+    fn may_serve(&self) -> bool {
         true
     }
 

@@ -8,7 +8,7 @@ use openraft::{
 };
 use tempfile::TempDir;
 
-use super::super::{health::Health, log_store::LogStore, machine::Machine, types::Types};
+use super::super::{log_store::LogStore, machine::Machine, stop_signal::StopSignal, types::Types};
 use swell_storage::{EventStore, StateStore, checkpoint::SnapshotStore, log::RaftLog};
 
 struct Builder;
@@ -16,14 +16,14 @@ struct Builder;
 impl StoreBuilder<Types, LogStore, Machine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<Types>> {
         let dir = TempDir::new().unwrap();
-        let health = Arc::new(Health::new());
+        let stop_signal = Arc::new(StopSignal::new());
         let log = RaftLog::open(&dir.path().join("raft")).unwrap();
         let state = StateStore::open(&dir.path().join("state")).unwrap();
         let snapshots = Arc::new(SnapshotStore::open(&dir.path().join("snapshots")).unwrap());
         let events = EventStore::open(&dir.path().join("events")).unwrap();
         let machine =
-            Machine::new(state.clone(), snapshots, events.clone(), log.flushed(), 1 << 20, Arc::clone(&health)).unwrap();
-        Ok((dir, LogStore::new(log, state, events, health, crate::log_size::LogParts::new(usize::MAX), false), machine))
+            Machine::new(state.clone(), snapshots, events.clone(), log.flushed(), 1 << 20, Arc::clone(&stop_signal)).unwrap();
+        Ok((dir, LogStore::new(log, state, events, stop_signal, crate::log_size::LogParts::new(usize::MAX), false), machine))
     }
 }
 

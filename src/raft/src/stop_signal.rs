@@ -8,11 +8,11 @@ use swell_storage::StorageError;
 
 /// Shared by everything that can stop the node.
 #[derive(Debug)]
-pub struct Health {
+pub struct StopSignal {
     stopped: watch::Sender<Option<String>>,
 }
 
-impl Health {
+impl StopSignal {
     pub fn new() -> Self {
         Self { stopped: watch::Sender::new(None) }
     }
