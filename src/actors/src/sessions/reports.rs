@@ -1,7 +1,12 @@
 //! Gathers what the agents of this server report into commands, bounded in count and bytes, two of them under way; says to each session
 //! what was applied.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque},
+    convert::Infallible,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::StreamExt as _;
 use tokio::{
@@ -201,7 +206,7 @@ impl Reports {
     pub async fn run(self) -> Result<(), Infallible> {
         let inbox = Arc::clone(&self.inbox).lock_owned().await;
         let (content, sessions) = (Arc::clone(&self.content), Arc::clone(&self.sessions));
-        let gatherer = Gatherer { inbox, content, sessions, pause_until: Instant::now() };
+        let gatherer = Gatherer { inbox, waiting: Waiting::default(), content, sessions, pause_until: Instant::now() };
         let batches = futures::stream::unfold(gatherer, Gatherer::next);
         // In order: an acknowledgement says that everything before it is applied, too.
         let recorded = batches.map(|batch| self.record(batch)).buffered(COMMANDS_MAX);
@@ -259,6 +264,7 @@ impl Reports {
 /// Gathers batches one after the other.
 struct Gatherer {
     inbox: OwnedMutexGuard<mpsc::Receiver<Message>>,
+    waiting: Waiting,
     content: Arc<dyn ContentStore>,
     sessions: Arc<SessionTable>,
     pause_until: Instant,
@@ -269,26 +275,62 @@ impl Gatherer {
     async fn next(mut self) -> Option<(Batch, Self)> {
         tokio::time::sleep_until(self.pause_until).await;
         self.sessions.changes_seen().await;
-        let batch = gather(&mut self.inbox, &*self.content).await?;
+        let batch = self.gather().await?;
         // A full one shows that more waits.
         let pause = if batch.is_full() { Duration::ZERO } else { BATCH_EVERY };
         self.pause_until = Instant::now() + pause;
         Some((batch, self))
     }
+
+    /// Waits for a message and takes all that are there, up to the bounds.
+    async fn gather(&mut self) -> Option<Batch> {
+        if self.waiting.order.is_empty() {
+            self.waiting.push(self.inbox.recv().await?);
+        }
+        while let Ok(message) = self.inbox.try_recv() {
+            self.waiting.push(message);
+        }
+        let mut batch = Batch::default();
+        while !batch.is_full()
+            && let Some(messages) = self.waiting.pop()
+        {
+            for mut message in messages {
+                for report in &mut message.reports {
+                    trim_output(report, &*self.content).await;
+                }
+                batch.add(message);
+            }
+        }
+        Some(batch)
+    }
 }
 
-/// Waits for a message and takes all that are there, up to the bounds.
-async fn gather(inbox: &mut mpsc::Receiver<Message>, content: &dyn ContentStore) -> Option<Batch> {
-    let mut batch = Batch::default();
-    let mut next = inbox.recv().await;
-    while let Some(mut message) = next.take() {
-        for report in &mut message.reports {
-            trim_output(report, content).await;
-        }
-        batch.add(message);
-        next = if batch.is_full() { None } else { inbox.try_recv().ok() };
+/// Messages that are in no batch yet. Those of a target go together, so that a report which was outdated while it waited is never
+/// applied: the longer the queue, the less each target costs.
+#[derive(Default)]
+struct Waiting {
+    /// Targets, by their oldest message.
+    order: VecDeque<u32>,
+    messages: HashMap<u32, Vec<Message>>,
+}
+
+impl Waiting {
+    fn push(&mut self, message: Message) {
+        let messages = self.messages.entry(message.target).or_insert_with(|| {
+            self.order.push_back(message.target);
+            Vec::with_capacity(1)
+        });
+        messages.push(message);
     }
-    (!batch.messages.is_empty()).then_some(batch)
+
+    fn pop(&mut self) -> Option<Vec<Message>> {
+        let Some(target) = self.order.pop_front() else {
+            // A wave of the whole fleet leaves megabytes behind.
+            *self = Self::default();
+            return None;
+        };
+        self.messages.remove(&target)
+    }
 }
 
 #[cfg(test)]
@@ -330,6 +372,25 @@ mod tests {
         AwaitedRoutes::new(no_gateway).applied(1, batch.messages.into_iter().map(|message| message.answer.accept()));
         let pending = outbox.take().await;
         assert_eq!((pending.acknowledged, pending.routed), (Some(6), Some(6)), "one answer says both");
+    }
+
+    #[tokio::test]
+    async fn report_that_was_outdated_while_it_waited_is_in_no_batch() {
+        let dir = tempfile::tempdir().unwrap();
+        let content = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
+        let (outbox, targets) = (Arc::new(Outbox::new(0)), 2 * BATCH_REPORTS_MAX);
+        let (sender, receiver) = mpsc::channel(2 * targets);
+        for (sequence, progress) in [(1, Progress::Starting), (2, Progress::Healthy)] {
+            (0..targets as u32).for_each(|target| sender.try_send(message(target, sequence, "shop", progress, &outbox)).unwrap());
+        }
+        drop(sender);
+        let (inbox, sessions) = (Arc::new(Mutex::new(receiver)).lock_owned().await, Arc::new(SessionTable::new()));
+        let gatherer = Gatherer { inbox, waiting: Waiting::default(), content, sessions, pause_until: Instant::now() };
+        let batches: Vec<Batch> = futures::stream::unfold(gatherer, Gatherer::next).collect().await;
+        let reports =
+            batches.iter().flat_map(|batch| &batch.reports).map(|((target, _), (_, report))| (*target, report.progress));
+        assert!(reports.eq((0..targets as u32).map(|target| (target, Progress::Healthy))));
+        assert_eq!(batches.iter().map(|batch| batch.messages.len()).collect::<Vec<_>>(), [targets; 2]);
     }
 
     #[tokio::test]
