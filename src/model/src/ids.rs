@@ -3,6 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use smol_str::SmolStr;
 
 use crate::digest::Digest;
 
@@ -48,7 +49,7 @@ macro_rules! names {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
         #[serde(transparent)]
-        pub struct $name(String);
+        pub struct $name(SmolStr);
 
         impl $name {
             /// The name as text.
@@ -61,7 +62,7 @@ macro_rules! names {
             type Err = IdError;
 
             fn from_str(text: &str) -> Result<Self, IdError> {
-                if is_name(text) { Ok(Self(text.to_owned())) } else { Err(IdError { text: text.to_owned(), expected: $expected }) }
+                if is_name(text) { Ok(Self(SmolStr::new(text))) } else { Err(IdError { text: text.to_owned(), expected: $expected }) }
             }
         }
 
@@ -73,7 +74,7 @@ macro_rules! names {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+                SmolStr::deserialize(deserializer)?.parse().map_err(de::Error::custom)
             }
         }
     )*};
