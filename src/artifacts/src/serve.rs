@@ -142,7 +142,9 @@ fn empty() -> ContentBody {
 fn refusal(error: &StoreError) -> Response<ContentBody> {
     match error {
         StoreError::NotFound(_) => problem(StatusCode::NOT_FOUND, &error.to_string()),
-        StoreError::Unavailable { .. } => problem(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
+        StoreError::Unavailable { .. } | StoreError::HolderSilent(_) => {
+            problem(StatusCode::SERVICE_UNAVAILABLE, &error.to_string())
+        }
         _ => {
             tracing::error!(error = error as &dyn std::error::Error, "failed to serve content");
             problem(

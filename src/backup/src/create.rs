@@ -130,7 +130,12 @@ impl Backups {
     /// An object that is lost is counted: a backup without it is better than none.
     fn write_object(&self, writer: &mut Writer<impl Write>, digest: Digest) -> Result<()> {
         let runtime = Handle::current();
-        let Some(stored) = runtime.block_on(self.find(digest))? else {
+        let found = match runtime.block_on(self.find(digest)) {
+            // While a server is down, a backup matters most.
+            Err(StoreError::HolderSilent(_)) => None,
+            found => found?,
+        };
+        let Some(stored) = found else {
             tracing::warn!(%digest, "content is missing, backing up without it");
             writer.totals.missing_objects += 1;
             return Ok(());
@@ -155,17 +160,11 @@ impl Backups {
         Ok(())
     }
 
-    /// `None` also where only a silent server may have it: while one is down, a backup matters most.
     async fn find(&self, digest: Digest) -> Result<Option<Stored>, StoreError> {
-        let found = match self.content.stat(digest).await {
+        match self.content.stat(digest).await? {
             // A lease brings back what was deleted since the view was taken.
-            Ok(None) if self.content.lease(digest).await? => self.content.stat(digest).await,
-            found => found,
-        };
-        match found {
-            // A store that does not answer at all cannot list either.
-            Err(StoreError::Unavailable { .. }) => self.content.list(None, 1).await.map(|_| None),
-            found => found,
+            None if self.content.lease(digest).await? => self.content.stat(digest).await,
+            found => Ok(found),
         }
     }
 }

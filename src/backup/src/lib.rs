@@ -2,6 +2,7 @@
 //!
 //! - `keys`: recovery keys, and the recipients that a backup is encrypted to
 //! - `format`: the file as frames, compressed and encrypted, with a manifest at its end
+//! - `chain`: the hash chain over its events
 //! - `contents`: the recovery point and the objects that belong to a state
 //! - `create`, `schedule`: a running server writes a backup, on request or into a folder
 //! - `restore`: reads a backup, to verify it or to fill a folder

@@ -312,7 +312,7 @@ impl From<StoreError> for Problem {
             StoreError::Offset { .. } | StoreError::Busy(_) => {
                 (StatusCode::CONFLICT, "upload_conflict", "ask where the upload continues")
             }
-            StoreError::Unavailable { .. } => (
+            StoreError::Unavailable { .. } | StoreError::HolderSilent(_) => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "content_unavailable",
                 "try again; `swell cluster status` shows each server's content",

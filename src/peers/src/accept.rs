@@ -27,7 +27,7 @@ use crate::{
     wire::{self, Body, PeerStream},
 };
 
-/// Most connections that have not shown the certificate of a server. See [`giving_way`] for one more.
+/// Most connections that have not shown the certificate of a server. See [`eviction_index`] for one more.
 const STRANGERS_MAX: usize = 128;
 /// Delay after a failed accept, such as for too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -59,7 +59,7 @@ impl Acceptor {
                     Ok((socket, from)) => {
                         strangers.retain(|(_, handshake)| !handshake.is_finished());
                         if strangers.len() >= STRANGERS_MAX
-                            && let Some((_, handshake)) = strangers.remove(giving_way(strangers.iter().map(|(from, _)| *from)))
+                            && let Some((_, handshake)) = strangers.remove(eviction_index(strangers.iter().map(|(from, _)| *from)))
                         {
                             handshake.abort();
                         }
@@ -145,7 +145,7 @@ impl Acceptor {
 
 /// The position of the connection that gives way, among those from `addresses`, the oldest first: the oldest of the sender who has the
 /// most. So neither silent connections nor a flood of new ones keep a server out. An IPv6 sender has a whole /64.
-fn giving_way(addresses: impl Iterator<Item = IpAddr>) -> usize {
+fn eviction_index(addresses: impl Iterator<Item = IpAddr>) -> usize {
     let mut senders = BTreeMap::new();
     for (position, address) in addresses.enumerate() {
         let sender = match address.to_canonical() {
@@ -166,11 +166,11 @@ fn failure(status: StatusCode, reason: &str) -> Response<Body> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::giving_way;
+    use super::eviction_index;
 
     #[test]
     fn flood_on_the_peer_port_displaces_its_own_connections() {
-        let position = |addresses: &str| giving_way(addresses.split(' ').map(|address| address.parse().unwrap()));
+        let position = |addresses: &str| eviction_index(addresses.split(' ').map(|address| address.parse().unwrap()));
         assert_eq!(position("10.0.0.2 10.0.0.1 10.0.0.3"), 0);
         assert_eq!(position("10.0.0.1 10.0.0.9 10.0.0.2 10.0.0.9"), 1);
         assert_eq!(position("::ffff:10.0.0.1 ::ffff:10.0.0.2 2001:db8::1 2001:db8::2"), 2);

@@ -1,7 +1,7 @@
-//! Fetches the events that this server never had, since its state came as a snapshot, from servers that have them and agree with
-//! its state.
+//! Fetches the events that this server never had, since its state came as a snapshot, from servers that have them.
 
 use std::{
+    collections::VecDeque,
     io,
     sync::{Arc, Weak},
     time::Duration,
@@ -81,19 +81,17 @@ async fn page(history: Weak<History>, _: u64, after: EventSeq) -> Vec<Event> {
 async fn fill(consensus: &Consensus, peers: &Peers, history: &Arc<History>, missing: &[Gap]) -> io::Result<bool> {
     let mut all_answered = true;
     for mut gap in missing.iter().copied() {
+        // The events of a server that has diverged form a chain too, but one that ends elsewhere. Those that cannot say come last.
+        let (ours, mut sources) = (history.chain_head(gap.up_to), VecDeque::new());
         for server in peers.others() {
-            if gap.after >= gap.up_to {
-                break;
+            match (consensus.call(server, &CHAIN_HEAD, &gap.up_to).await, ours) {
+                (None, _) => all_answered = false,
+                (Some(Some(theirs)), Some(ours)) if theirs == ours => sources.push_front(server),
+                (Some(Some(_)), Some(_)) => tracing::debug!(server, "events of another server lead to another state"),
+                (Some(_), _) => sources.push_back(server),
             }
-            // The events of a server that has diverged form a chain too, but one that ends elsewhere.
-            let Some(theirs) = consensus.call(server, &CHAIN_HEAD, &gap.up_to).await else {
-                all_answered = false;
-                continue;
-            };
-            if theirs.zip(history.chain_head(gap.up_to)).is_some_and(|(theirs, ours)| theirs != ours) {
-                tracing::debug!(server, "events of another server lead to another state, asking the next");
-                continue;
-            }
+        }
+        for server in sources {
             while gap.after < gap.up_to {
                 let after = gap.after;
                 let page = consensus.call(server, &EVENTS, &after).await;

@@ -24,7 +24,7 @@ fn set_niceness(value: i32) {
 ///
 /// It has one thread for tasks: an entry passes through several of openraft's, and waking another thread for each takes longer than their
 /// work. What may take long while other servers wait (applying, reading the log, snapshots) has further threads. Those have the usual
-/// priority, or a wave of reports would starve the sessions that pass on an abort.
+/// priority, or a wave of reports would starve the sessions that pass on an abort. A lone server applies on the thread for tasks.
 pub(super) struct ConsensusThreads(Option<Runtime>);
 
 impl ConsensusThreads {

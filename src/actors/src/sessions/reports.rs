@@ -100,10 +100,10 @@ pub(super) struct ReportsInbox {
 
 impl ReportsInbox {
     /// An inbox, and what the task that empties it needs.
-    pub fn new() -> (Self, Arc<Mutex<mpsc::Receiver<Message>>>) {
+    pub fn new() -> (Self, Arc<Mutex<Waiting>>) {
         // Bounded by the bytes that are taken first: a message never waits for a place.
         let (messages, receiver) = mpsc::channel(WAITING_BYTES_MAX / MESSAGE_BYTES_MIN);
-        (Self { messages, bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) }, Arc::new(Mutex::new(receiver)))
+        (Self { messages, bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) }, Arc::new(Mutex::new(Waiting::new(receiver))))
     }
 
     /// Whether so much waits that no further agent should come.
@@ -195,7 +195,7 @@ impl Batch {
 pub(super) struct Reports {
     pub proposer: Arc<dyn Proposer>,
     pub content: Arc<dyn ContentStore>,
-    pub inbox: Arc<Mutex<mpsc::Receiver<Message>>>,
+    pub inbox: Arc<Mutex<Waiting>>,
     pub sessions: Arc<SessionTable>,
     /// The sessions that wait for gateways once their reports are applied.
     pub awaited_routes: AwaitedRoutes,
@@ -206,7 +206,7 @@ impl Reports {
     pub async fn run(self) -> Result<(), Infallible> {
         let inbox = Arc::clone(&self.inbox).lock_owned().await;
         let (content, sessions) = (Arc::clone(&self.content), Arc::clone(&self.sessions));
-        let gatherer = Gatherer { inbox, waiting: Waiting::default(), content, sessions, pause_until: Instant::now() };
+        let gatherer = Gatherer { inbox, content, sessions, pause_until: Instant::now() };
         let batches = futures::stream::unfold(gatherer, Gatherer::next);
         // In order: an acknowledgement says that everything before it is applied, too.
         let recorded = batches.map(|batch| self.record(batch)).buffered(COMMANDS_MAX);
@@ -263,8 +263,7 @@ impl Reports {
 
 /// Gathers batches one after the other.
 struct Gatherer {
-    inbox: OwnedMutexGuard<mpsc::Receiver<Message>>,
-    waiting: Waiting,
+    inbox: OwnedMutexGuard<Waiting>,
     content: Arc<dyn ContentStore>,
     sessions: Arc<SessionTable>,
     pause_until: Instant,
@@ -284,15 +283,10 @@ impl Gatherer {
 
     /// Waits for a message and takes all that are there, up to the bounds.
     async fn gather(&mut self) -> Option<Batch> {
-        if self.waiting.order.is_empty() {
-            self.waiting.push(self.inbox.recv().await?);
-        }
-        while let Ok(message) = self.inbox.try_recv() {
-            self.waiting.push(message);
-        }
+        self.inbox.receive().await?;
         let mut batch = Batch::default();
         while !batch.is_full()
-            && let Some(messages) = self.waiting.pop()
+            && let Some(messages) = self.inbox.pop()
         {
             for mut message in messages {
                 for report in &mut message.reports {
@@ -307,14 +301,32 @@ impl Gatherer {
 
 /// Messages that are in no batch yet. Those of a target go together, so that a report which was outdated while it waited is never
 /// applied: the longer the queue, the less each target costs.
-#[derive(Default)]
-struct Waiting {
+pub(super) struct Waiting {
+    arriving: mpsc::Receiver<Message>,
     /// Targets, by their oldest message.
     order: VecDeque<u32>,
     messages: HashMap<u32, Vec<Message>>,
 }
 
 impl Waiting {
+    fn new(arriving: mpsc::Receiver<Message>) -> Self {
+        Self { arriving, order: VecDeque::new(), messages: HashMap::new() }
+    }
+
+    /// Takes in all that have arrived, and waits while there is none. `None`: the server stops.
+    async fn receive(&mut self) -> Option<()> {
+        if self.order.is_empty() {
+            // A wave of the whole fleet leaves megabytes behind.
+            (self.order, self.messages) = Default::default();
+            let first = self.arriving.recv().await?;
+            self.push(first);
+        }
+        while let Ok(message) = self.arriving.try_recv() {
+            self.push(message);
+        }
+        Some(())
+    }
+
     fn push(&mut self, message: Message) {
         let messages = self.messages.entry(message.target).or_insert_with(|| {
             self.order.push_back(message.target);
@@ -324,12 +336,7 @@ impl Waiting {
     }
 
     fn pop(&mut self) -> Option<Vec<Message>> {
-        let Some(target) = self.order.pop_front() else {
-            // A wave of the whole fleet leaves megabytes behind.
-            *self = Self::default();
-            return None;
-        };
-        self.messages.remove(&target)
+        self.messages.remove(&self.order.pop_front()?)
     }
 }
 
@@ -384,8 +391,8 @@ mod tests {
             (0..targets as u32).for_each(|target| sender.try_send(message(target, sequence, "shop", progress, &outbox)).unwrap());
         }
         drop(sender);
-        let (inbox, sessions) = (Arc::new(Mutex::new(receiver)).lock_owned().await, Arc::new(SessionTable::new()));
-        let gatherer = Gatherer { inbox, waiting: Waiting::default(), content, sessions, pause_until: Instant::now() };
+        let (inbox, sessions) = (Arc::new(Mutex::new(Waiting::new(receiver))).lock_owned().await, Arc::new(SessionTable::new()));
+        let gatherer = Gatherer { inbox, content, sessions, pause_until: Instant::now() };
         let batches: Vec<Batch> = futures::stream::unfold(gatherer, Gatherer::next).collect().await;
         let reports =
             batches.iter().flat_map(|batch| &batch.reports).map(|((target, _), (_, report))| (*target, report.progress));
@@ -424,7 +431,7 @@ mod tests {
         let reports = Reports {
             proposer: Arc::new(HeldCommands(held)),
             content,
-            inbox: Arc::new(Mutex::new(receiver)),
+            inbox: Arc::new(Mutex::new(Waiting::new(receiver))),
             sessions: Arc::new(SessionTable::new()),
             awaited_routes: AwaitedRoutes::new(no_gateway),
         };

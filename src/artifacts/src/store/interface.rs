@@ -135,6 +135,9 @@ pub enum StoreError {
     /// Other servers or the bucket do not answer. Says nothing of whether an object exists.
     #[error("failed to {action}: {cause}")]
     Unavailable { action: &'static str, cause: String },
+    /// The servers that answer lack the object, and a voter is silent.
+    #[error("only a server that does not answer may have this content: {0}")]
+    HolderSilent(String),
     /// Larger than any object may be.
     #[error("the content is larger than the {0} bytes an object may have")]
     TooLarge(u64),
@@ -173,6 +176,7 @@ impl StoreError {
                 | Self::Mismatch { .. }
                 | Self::Offset { .. }
                 | Self::Unavailable { .. }
+                | Self::HolderSilent(_)
         )
     }
 
@@ -271,7 +275,7 @@ pub async fn read_small(store: &dyn ContentStore, digest: Digest, bytes_max: u64
 pub async fn is_lost(store: &dyn ContentStore, digest: Digest) -> Result<bool> {
     // What is damaged is set aside, and cannot be leased.
     match store.scrub(digest).and_then(|_| store.lease(digest)).await {
-        Err(StoreError::Unavailable { .. }) => Ok(true),
+        Err(StoreError::Unavailable { .. } | StoreError::HolderSilent(_)) => Ok(true),
         leased => Ok(!leased?),
     }
 }

@@ -107,7 +107,7 @@ impl Replicated {
     fn check_absent(&self, failures: Vec<(u64, String)>) -> Result<()> {
         let voters = (self.servers.voters)();
         match failures.into_iter().find(|(server, _)| voters.contains(server)) {
-            Some((_, failure)) => Err(StoreError::unavailable("ask all servers for content", failure)),
+            Some((_, failure)) => Err(StoreError::HolderSilent(failure)),
             None if voters.is_empty() => Err(StoreError::unavailable("find content", "this server has not joined yet")),
             None => Ok(()),
         }

@@ -37,6 +37,10 @@ impl Authority {
     pub fn read<T: ReadTables>(tables: &T) -> Result<Option<Self>, TablesError> {
         tables.get(&key(0_u64))
     }
+
+    pub(crate) fn was_rotated_after<T: ReadTables>(tables: &T, uptime: Millis) -> Result<bool, TablesError> {
+        Ok(Self::read(tables)?.is_some_and(|authority| authority.replaced_at.first().is_some_and(|last| *last > uptime)))
+    }
 }
 
 impl Record for Authority {

@@ -62,8 +62,7 @@ impl<'a> Join<'a> {
             return Err(IdentityRejection::UsedUp(id).into());
         }
         // Its text names the former CA, whose thief could pass for a server and be given the secret.
-        let rotated_at = Authority::read(tables)?.and_then(|authority| authority.replaced_at.first().copied());
-        if rotated_at.is_some_and(|rotated_at| self.token.expires_at_uptime.0 < rotated_at.0 + self.token.lifetime.0) {
+        if Authority::was_rotated_after(tables, self.token.issued_at_uptime())? {
             return Err(IdentityRejection::FormerAuthority(id).into());
         }
         if let Joiner::Machine(grant) = &joiner {

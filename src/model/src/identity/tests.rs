@@ -144,6 +144,7 @@ fn rotation_ends_the_join_tokens_from_before() {
     world.now.0 += 1;
     world.ok(set_authority(2));
     assert_eq!(world.refused(join(2, 12, agent("after"))), "join_token_of_former_ca");
+    assert_eq!(world.refused(TokenAction::Renew { token: id(2), lifetime: None, why: None }), "join_token_of_former_ca");
     world.ok(join(1, 11, agent("before")));
     world.ok(join_token(3, Role::Agent, uses(1)));
     world.ok(join(3, 12, agent("after")));

@@ -11,6 +11,7 @@ use crate::{
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     fleet::{environment_apply::check_labels, join_apply::check_property},
+    identity::{Authority, IdentityRejection},
     ids::{RunnerName, TargetName, TokenId},
     principal::{Role, is_user},
     rejection::{Rejection, RuleError},
@@ -44,6 +45,11 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenActio
         }
         TokenAction::Renew { token, lifetime, why } => {
             let before = unrevoked(context, *token)?;
+            if matches!(before.credential, Credential::Join(_))
+                && Authority::was_rotated_after(context.tables, before.issued_at_uptime())?
+            {
+                return Err(IdentityRejection::FormerAuthority(*token).into());
+            }
             let lifetime = checked_lifetime(lifetime.unwrap_or(before.lifetime))?;
             let renewed = extend(context, before, lifetime)?;
             event(context, &renewed, EventKind::TokenRenewed).why_given(why.as_ref());

@@ -93,6 +93,11 @@ impl Token {
         uptime >= self.expires_at_uptime
     }
 
+    /// The cluster's uptime at its creation or last renewal.
+    pub(crate) fn issued_at_uptime(&self) -> Millis {
+        Millis(self.expires_at_uptime.0.saturating_sub(self.lifetime.0))
+    }
+
     /// Whether only an administrator can renew this key.
     pub(crate) fn has_lapsed(&self, uptime: Millis) -> bool {
         let grace = if is_enforced(Check::RenewalGrace) { RENEWAL_GRACE } else { Millis(0) };

@@ -256,9 +256,11 @@ async fn events_of_a_server_that_has_diverged_are_not_fetched() {
         *event = Event { why: Some("another history".to_owned()), previous: head, ..event.clone() };
         head = event.chain_hash();
     }
-    let asked_first = cluster.nodes[&cluster.others(away)[0]].peers().unwrap();
-    asked_first.answer(&CHAIN_HEAD, move |_, _| ready(Some(head)));
-    asked_first.answer(&EVENTS, move |_, after| ready(other.iter().filter(|event| event.seq > after).cloned().collect()));
+    // The other one cannot say where its chain ends, and is asked all the same.
+    let [diverged, unsure] = cluster.others(away).map(|server| cluster.nodes[&server].peers().unwrap());
+    unsure.answer(&CHAIN_HEAD, |_, _| ready(None));
+    diverged.answer(&CHAIN_HEAD, move |_, _| ready(Some(head)));
+    diverged.answer(&EVENTS, move |_, after| ready(other.iter().filter(|event| event.seq > after).cloned().collect()));
     cluster.network.heal();
     cluster.all_have("r99").await;
     let ours = || cluster.nodes[&away].events().range(EventSeq::default(), 1000).unwrap();

@@ -122,7 +122,10 @@ async fn minority_neither_acknowledges_nor_deletes_nor_says_not_found() {
         store.lease(digest),
         store.delete(digest)
     );
-    for error in [put.unwrap_err(), stat.unwrap_err(), got.unwrap_err(), lease.unwrap_err(), delete.unwrap_err()] {
+    for error in [stat.unwrap_err(), got.unwrap_err(), lease.unwrap_err()] {
+        assert!(matches!(error, StoreError::HolderSilent(_)) && error.retryable(), "{error}");
+    }
+    for error in [put.unwrap_err(), delete.unwrap_err()] {
         assert!(matches!(error, StoreError::Unavailable { .. }) && error.retryable(), "{error}");
     }
 }
