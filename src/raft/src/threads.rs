@@ -5,26 +5,20 @@ use std::io;
 
 use tokio::runtime::{Builder, Runtime};
 
-/// The nice value of the thread for tasks. On a busy machine it would answer heartbeats too late, and one election would follow another.
+/// Threads for tasks. An entry passes through several of openraft's tasks, and waking another thread for each takes longer than their work.
+/// What may take long while other servers wait (applying, reading the log, snapshots) has further threads of this runtime.
+const THREADS: usize = 1;
+
+/// The nice value of these threads. On a busy machine they would answer heartbeats too late, and one election would follow another.
 const NICENESS: i32 = -10;
 
-/// The nice value of the calling thread.
-fn niceness() -> i32 {
-    // SAFETY: only numbers go in and out. It cannot fail for the caller itself.
-    unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) }
-}
-
-/// Lowering it has no effect without the right to: `LimitNICE` in the unit, or root.
-fn set_niceness(value: i32) {
+/// Has no effect without the right to it: `LimitNICE` in the unit, or root.
+fn raise_priority() {
     // SAFETY: only numbers go in. On Linux it concerns the calling thread alone.
-    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, value) };
+    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
 }
 
 /// A runtime that may be dropped anywhere; what still runs on it then ends by itself.
-///
-/// It has one thread for tasks: an entry passes through several of openraft's, and waking another thread for each takes longer than their
-/// work. What may take long while other servers wait (applying, reading the log, snapshots) has further threads. Those have the usual
-/// priority, or a wave of reports would starve the sessions that pass on an abort. A lone server applies on the thread for tasks.
 pub(super) struct ConsensusThreads(Option<Runtime>);
 
 impl ConsensusThreads {
@@ -33,15 +27,12 @@ impl ConsensusThreads {
     /// # Errors
     /// When the system allows no further thread.
     pub fn start() -> io::Result<Self> {
-        let usual = niceness();
         let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
+            .worker_threads(THREADS)
             .thread_name("consensus")
-            // A thread begins with the value of the one that starts it.
-            .on_thread_start(move || set_niceness(usual))
+            .on_thread_start(raise_priority)
             .enable_all()
             .build()?;
-        runtime.spawn(async { set_niceness(NICENESS) });
         Ok(Self(Some(runtime)))
     }
 
@@ -57,21 +48,5 @@ impl Drop for ConsensusThreads {
             // Waiting for them is not allowed in async code.
             runtime.shutdown_background();
         }
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn only_the_thread_for_tasks_has_a_higher_priority() {
-        let allowed = std::thread::spawn(|| {
-            set_niceness(NICENESS);
-            niceness()
-        });
-        let both = async { (niceness(), tokio::task::spawn_blocking(niceness).await.unwrap()) };
-        assert_eq!(ConsensusThreads::start().unwrap().run(both).await, Some((allowed.join().unwrap(), niceness())));
     }
 }
