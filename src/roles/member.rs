@@ -94,6 +94,11 @@ impl Member {
             Some(identity) => identity,
             None => join_cluster(data, join, &info).await?,
         };
+        let token = join.and_then(|token| token.parse::<JoinToken>().ok());
+        if token.is_some_and(|token| token.authority != identity.identity.authority()) {
+            let hint = "to join the token's cluster, stop this server and empty its data folder; if the CA was rotated, remove the token";
+            tracing::warn!(data = %data.display(), hint, "join token ignored, this folder belongs to a cluster with another CA");
+        }
         let (id, is_new) = (identity.id, data.join(JOINING_FILE).exists());
         if !is_new && !has_log(data) {
             let hint = format!("run `swell cluster remove {id}` on another server, empty this folder, and join again");

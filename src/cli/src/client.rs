@@ -311,7 +311,7 @@ fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
     let detail =
         if error.is_timeout() { format!("{addr} did not answer in time") } else { format!("failed to reach {addr}: {cause}") };
     let failure = Failure::new(Exit::Unreachable, "unreachable", detail)
-        .hint("start a server with `swell dev`, or name another with --addr or SWELL_ADDR; `swell doctor` checks the connection");
+        .hint("start the server (for a trial, `swell dev`), or name another with --addr or SWELL_ADDR; `swell doctor` checks the connection");
     RequestError { failure, retryable: !error.is_builder(), retry_after: Duration::ZERO }
 }
 

@@ -71,8 +71,9 @@ impl MembersView {
     /// Puts `survey` into words.
     pub fn of(survey: &Survey, mut content: BTreeMap<u64, ServerUsage>) -> Self {
         let tolerance = failure_tolerance(&survey.servers.in_state(ServerState::Voter), &survey.healthy());
+        let view = |(id, server): (&u64, &Server)| member(survey, *id, server, content.remove(id), tolerance.is_some());
         Self {
-            servers: survey.servers.members.iter().map(|(id, server)| member(survey, *id, server, content.remove(id))).collect(),
+            servers: survey.servers.members.iter().map(view).collect(),
             failure_tolerance: tolerance,
             feature_level: survey.servers.feature_level,
             advice: advice(survey, tolerance),
@@ -80,9 +81,9 @@ impl MembersView {
     }
 }
 
-fn member(survey: &Survey, id: u64, server: &Server, content: Option<ServerUsage>) -> MemberView {
+fn member(survey: &Survey, id: u64, server: &Server, content: Option<ServerUsage>, has_majority: bool) -> MemberView {
     let info = server.info.clone();
-    let (problem, hint) = survey.problem(id).map(|problem| explain(id, &info.peer_address, problem)).unzip();
+    let (problem, hint) = survey.problem(id).map(|problem| explain(id, &info.peer_address, problem, has_majority)).unzip();
     MemberView {
         id,
         name: info.name.to_string(),
@@ -104,7 +105,7 @@ fn member(survey: &Survey, id: u64, server: &Server, content: Option<ServerUsage
     }
 }
 
-fn explain(id: u64, address: &str, problem: ServerProblem) -> (String, String) {
+fn explain(id: u64, address: &str, problem: ServerProblem, has_majority: bool) -> (String, String) {
     match problem {
         ServerProblem::Diverged => (
             "has other events than the rest, so its state cannot be trusted".into(),
@@ -113,10 +114,11 @@ fn explain(id: u64, address: &str, problem: ServerProblem) -> (String, String) {
             ),
         ),
         ServerProblem::OutOfSpace => ("stepped aside: its disk is full".into(), "free space there; it returns by itself".into()),
-        ServerProblem::Unreachable(cause) => (
-            format!("does not answer: {cause}"),
-            format!("start it, or open the way to {address}; if it is gone for good, run `swell cluster remove {id}`"),
-        ),
+        ServerProblem::Unreachable(cause) => {
+            let removal =
+                if has_majority { format!("; if it is gone for good, run `swell cluster remove {id}`") } else { String::new() };
+            (format!("does not answer: {cause}"), format!("start it, or open the way to {address}{removal}"))
+        }
         ServerProblem::Stopping => ("is stopping".into(), "start it again before you stop another".into()),
         ServerProblem::NoLeader => ("knows no leader".into(), "it needs to reach a majority of the voters".into()),
         ServerProblem::Behind(entries) => (format!("is {entries} log entries behind"), "wait until it has caught up".into()),
@@ -131,7 +133,8 @@ fn advice(survey: &Survey, tolerance: Option<usize>) -> Option<String> {
     Some(match tolerance {
         None if answering < needed => format!(
             "This server reaches {answering} of {all} voters, and changes need {needed}; services keep running. Bring the others back. \
-             Only if they are lost for good, stop this server and run `swell cluster recover` on its machine."
+             If the cluster was recovered or restored without this server, empty its data folder and join again. \
+             Only if all others are lost for good, stop this server and run `swell cluster recover` on its machine."
         ),
         None => {
             "Enough voters answer, but too few are healthy. An election takes seconds; if this lasts, read their logs.".into()
