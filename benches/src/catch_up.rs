@@ -25,6 +25,8 @@ const FEW_CLIENTS: usize = 3;
 const CLIENTS_MEANWHILE: usize = 16;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// A leader purges its log only between two attempts to reach the server that is away.
+const PURGED_WITHIN: Duration = Duration::from_secs(3);
 /// The longest that each step may take.
 const PATIENCE: Duration = Duration::from_secs(900);
 
@@ -58,6 +60,7 @@ async fn absence(
     let load = Load::start(&apis, clients).await?;
     until(&load, async || Ok(cluster.figure(leader, to).await? >= enough)).await?;
     load.stop().await?;
+    sleep(PURGED_WITHIN).await;
 
     let (load, began) = (Load::start(&apis, CLIENTS_MEANWHILE).await?, Instant::now());
     cluster.servers[away].resume().await?;
