@@ -103,7 +103,8 @@ fn run() -> Result<()> {
         return runtime()?.block_on(history::make::make(&folder, size));
     }
     if arguments == [fleet::generator::GENERATE] {
-        return runtime()?.block_on(fleet::generator::generate());
+        // One thread serves its agents in the order in which their frames came. Several let an overflow of their queues wait for seconds.
+        return one_thread()?.block_on(fleet::generator::generate());
     }
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {

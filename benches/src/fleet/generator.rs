@@ -26,6 +26,9 @@ pub const GENERATE: &str = "generate";
 /// Interval of a generator's news, by which times of rollouts come out too long at most.
 const NEWS_EVERY: Duration = Duration::from_millis(10);
 
+/// That of the servers' consensus. A generator stands for thousands of machines, whose frames do not wait while a server applies reports.
+const NICENESS: &str = "-10";
+
 /// The agents of one generator.
 #[derive(Serialize, Deserialize)]
 pub struct Share {
@@ -83,8 +86,9 @@ pub struct Generator {
 impl Generator {
     /// Starts one and waits until its agents are connected. Adds what happens to their targets to `counters`.
     pub async fn start(share: Share, counters: Arc<Counters>) -> Result<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
-        let mut child = command.arg(GENERATE).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let mut command = Command::new("nice");
+        command.args(["-n", NICENESS]).arg(std::env::current_exe()?).arg(GENERATE);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
         let (sender, news) = watch::channel(News::default());
         tokio::spawn(follow(child.stdout.take().context("a generator without output")?, sender, counters));
         let mut generator = Self { agents: share.agents, news, child };
