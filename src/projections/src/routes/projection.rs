@@ -31,7 +31,8 @@ use super::{
 pub struct Routes {
     state_version: StateVersion,
     members: BTreeMap<EnvironmentName, RoaringBitmap>,
-    targets: BTreeMap<u32, TargetAddress>,
+    /// By target number: each comparison of a gateway looks up every instance of the services that changed.
+    targets: Vec<Option<TargetAddress>>,
     lost: RoaringBitmap,
     /// The traffic port of each service by release; `None` for services that take no traffic. Only of releases that were in use since the
     /// projection was built: state has those of a month.
@@ -208,7 +209,7 @@ impl Routes {
         for (release, by_target) in instances.of(&service.service) {
             let port = self.releases.get(release).and_then(|ports| ports.get(&service.service)?.as_ref());
             let candidate = |(target, observed): (u32, &Observed)| {
-                let place = self.targets.get(&target)?;
+                let place = self.targets.get(target as usize)?.as_ref()?;
                 let address = SocketAddr::new(place.address, observed.port(port)?);
                 Some(Candidate { target, place, address, state: observed.state })
             };
@@ -266,8 +267,10 @@ impl Routes {
             address: info.address,
             is_cordoned: target.cordoned.is_some(),
         };
-        if self.targets.get(&target.index) != Some(&address) {
-            self.targets.insert(target.index, address);
+        let index = target.index as usize;
+        self.targets.resize(self.targets.len().max(index + 1), None);
+        if self.targets[index].as_ref() != Some(&address) {
+            self.targets[index] = Some(address);
             self.touch_targets(&RoaringBitmap::from([target.index]), touched);
         }
     }
@@ -371,7 +374,7 @@ impl Routes {
             }
             (Table::Targets, [KeyPart::Number(number)]) => {
                 let number = *number as u32;
-                self.targets.remove(&number);
+                self.targets.get_mut(number as usize).and_then(Option::take);
                 self.touch_targets(&RoaringBitmap::from([number]), touched);
             }
             (Table::Releases, [KeyPart::Text(pipeline), KeyPart::Number(number)]) => {
