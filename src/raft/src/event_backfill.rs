@@ -7,17 +7,16 @@ use std::{
     time::Duration,
 };
 
-use futures::future::ready;
-use swell_model::{
-    cluster::Cluster,
-    digest::Digest,
-    event::{Event, EventSeq, follow_chain},
-};
+use futures::future::{join_all, ready};
+use swell_model::event::{Event, EventSeq, follow_chain};
 use swell_peers::{Channel, Method, Peers};
-use swell_storage::{EventStore, StateStore, events::Gap};
+use swell_storage::events::Gap;
 use tokio::task::spawn_blocking;
 
-use crate::consensus::Consensus;
+use crate::{
+    consensus::Consensus,
+    history::{CHAIN_HEAD, History},
+};
 
 /// Events in one answer.
 const PAGE_EVENTS: usize = 1000;
@@ -27,28 +26,6 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The events that follow one; none where the server lacks the next.
 pub const EVENTS: Method<EventSeq, Vec<Event>> =
     Method::new("raft/events", Channel::Bulk).timeout(Duration::from_secs(10)).bytes_max(64 << 20);
-/// Asks for [`History::chain_head`].
-pub const CHAIN_HEAD: Method<EventSeq, Option<Digest>> =
-    Method::new("servers/chain-head", Channel::Calls).timeout(Duration::from_secs(2));
-
-/// The events of this server, and the state that they led to.
-pub struct History {
-    pub events: EventStore,
-    pub state: StateStore,
-}
-
-impl History {
-    /// The hash over all events up to `at`, if this server knows it. Does not look for the event `at` itself, which a server that has
-    /// diverged may lack.
-    pub fn chain_head(&self, at: EventSeq) -> Option<Digest> {
-        if swell_system::crash::setting("survey::other_chain") != 0 {
-            return Some(Digest::default());
-        }
-        let view = self.state.view();
-        let cluster = Cluster::load(&view).ok().filter(|_| view.applied() >= at.index)?;
-        if cluster.last_event <= at { Some(cluster.event_head) } else { Some(self.events.range(at, 1).ok()?.first()?.previous) }
-    }
-}
 
 /// Fills this server's gaps and answers the others. Once this is dropped, no handler keeps `history` open.
 pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
@@ -83,8 +60,9 @@ async fn fill(consensus: &Consensus, peers: &Peers, history: &Arc<History>, miss
     for mut gap in missing.iter().copied() {
         // The events of a server that has diverged form a chain too, but one that ends elsewhere. Those that cannot say come last.
         let (ours, mut sources) = (history.chain_head(gap.up_to), VecDeque::new());
-        for server in peers.others() {
-            match (consensus.call(server, &CHAIN_HEAD, &gap.up_to).await, ours) {
+        let ask = |server| async move { (server, consensus.call(server, &CHAIN_HEAD, &gap.up_to).await) };
+        for (server, head) in join_all(peers.others().into_iter().map(ask)).await {
+            match (head, ours) {
                 (None, _) => all_answered = false,
                 (Some(Some(theirs)), Some(ours)) if theirs == ours => sources.push_front(server),
                 (Some(Some(_)), Some(_)) => tracing::debug!(server, "events of another server lead to another state"),

@@ -15,7 +15,7 @@
 //! - `appends`: when a follower hears of commits, and which answers count
 //! - `snapshot_files`, `event_backfill`: state and events for a server that was away for long
 //! - `types`, `format`: openraft with our types, and what is kept of it on disk
-//! - `survey`: asks the servers how they are
+//! - `survey`, `history`: asks the servers how they are, and where their events end
 //! - `threads`: threads that consensus shares with nobody
 //! - `offline`: changes the folder of a node that does not run, for a restore or recovery
 //! - `bulk`: fills a folder with a long history, for benchmarks
@@ -30,6 +30,7 @@ mod event_backfill;
 mod feed;
 mod folder;
 mod format;
+mod history;
 mod log_size;
 mod log_store;
 mod machine;

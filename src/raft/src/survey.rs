@@ -15,7 +15,7 @@ use swell_model::{
 };
 use swell_peers::{Channel, Method, PeerError};
 
-use crate::{event_backfill::CHAIN_HEAD, node::Node};
+use crate::{history::CHAIN_HEAD, node::Node};
 
 /// A person waits this long for the status while a server is silent.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);

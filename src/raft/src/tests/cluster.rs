@@ -6,11 +6,7 @@ use swell_peers::{PeerError, testing::Network};
 use tempfile::TempDir;
 
 use super::*;
-use crate::{
-    MembersChange,
-    clocks::CLOCK,
-    event_backfill::{CHAIN_HEAD, EVENTS},
-};
+use crate::{MembersChange, clocks::CLOCK, event_backfill::EVENTS, history::CHAIN_HEAD};
 use swell_model::event::Event;
 use swell_storage::{
     EventsError,

@@ -1,0 +1,30 @@
+//! Where this server's chain of events ends, by which servers compare their histories. Knows nothing of who asks.
+
+use std::time::Duration;
+
+use swell_model::{cluster::Cluster, digest::Digest, event::EventSeq};
+use swell_peers::{Channel, Method};
+use swell_storage::{EventStore, StateStore};
+
+/// Asks for [`History::chain_head`].
+pub const CHAIN_HEAD: Method<EventSeq, Option<Digest>> =
+    Method::new("servers/chain-head", Channel::Calls).timeout(Duration::from_secs(2));
+
+/// The events of this server, and the state that they led to.
+pub struct History {
+    pub events: EventStore,
+    pub state: StateStore,
+}
+
+impl History {
+    /// The hash over all events up to `at`, if this server knows it. Does not look for the event `at` itself, which a server that has
+    /// diverged may lack.
+    pub fn chain_head(&self, at: EventSeq) -> Option<Digest> {
+        if swell_system::crash::setting("survey::other_chain") != 0 {
+            return Some(Digest::default());
+        }
+        let view = self.state.view();
+        let cluster = Cluster::load(&view).ok().filter(|_| view.applied() >= at.index)?;
+        if cluster.last_event <= at { Some(cluster.event_head) } else { Some(self.events.range(at, 1).ok()?.first()?.previous) }
+    }
+}
