@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use swell_model::{
+    backup::first_routes,
     change::Change,
     interfaces::Link,
     rollout::assignment::StateVersion,
@@ -279,7 +280,7 @@ impl Session {
             tokio::select! {
                 due = pace.due(), if !gateway.is_unacknowledged() => {
                     due?;
-                    reported = reported.or_else(|| restored_state::first_routes(node, hello.state_version, began.elapsed()));
+                    reported = reported.or_else(|| first_routes(&node.view(), hello.state_version, began.elapsed()).ok()?);
                     if reported.is_none() {
                         self.shared.gateways().found_ahead(self.number);
                         pace.compare_again_after(BEHIND_EVERY);

@@ -1,6 +1,9 @@
 //! Backups: the content that they hold, their description, and the cluster's record of them. Knows nothing of files or encryption.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +16,7 @@ use crate::{
     image::StoredImage,
     release::{Artifact, ArtifactUse, Release},
     repository::Bundle,
+    rollout::assignment::StateVersion,
     server::Servers,
     tables::{Key, ReadTables, Record, Scan, Table, TablesError},
     units::Timestamp,
@@ -97,8 +101,24 @@ pub fn next_generation(former: u64, now: Timestamp) -> u64 {
     former.saturating_add(1).max(now.0 / 1000)
 }
 
-/// Whether each target has reported to a present server, or is lost. Until then, restored state names instances that may be long gone.
-pub fn has_fleet_reported<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
+/// The longest that a gateway waits for the fleet's reports: longer than a target takes to be declared lost.
+const REPORTS_AWAITED_MAX: Duration = Duration::from_secs(90);
+
+/// The log index from which routes are good for a gateway that holds those of `held` and has `waited`. None while it should keep its own:
+/// they are of an earlier generation, and restored state names instances that may be long gone.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn first_routes<T: ReadTables>(tables: &T, held: StateVersion, waited: Duration) -> Result<Option<u64>, TablesError> {
+    let cluster = Cluster::load(tables)?;
+    if held == StateVersion::default() || held.cluster >= cluster.generation {
+        return Ok(Some(0));
+    }
+    Ok((waited > REPORTS_AWAITED_MAX || has_fleet_reported(tables)?).then_some(cluster.revision))
+}
+
+/// Whether each target has reported to a present server, or is lost.
+fn has_fleet_reported<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
     let mut known = lost(tables)?;
     for server in Servers::load(tables)?.members.into_keys() {
         known |= connected_to(tables, server)?;
@@ -151,13 +171,19 @@ mod tests {
     };
 
     #[test]
-    fn sessions_with_a_former_server_are_no_reports() {
+    fn gateway_keeps_routes_of_an_earlier_generation_until_the_fleet_has_reported_to_present_servers() {
         let (mut world, _) = World::with_fleet(2, FILE);
         world.ok(ServerAction::Found { server: 4, info: server_info(4).into() });
         world.connect(4, &[0].into());
-        assert!(!has_fleet_reported(&world.tables).unwrap());
+        let Cluster { generation, revision, .. } = Cluster::load(&world.tables).unwrap();
+        let (earlier, present) =
+            (StateVersion { cluster: generation - 1, index: 9 }, StateVersion { cluster: generation, index: 9 });
+        let first = |world: &World, held, waited| first_routes(&world.tables, held, waited).unwrap();
+        assert_eq!(first(&world, earlier, REPORTS_AWAITED_MAX), None);
+        assert_eq!(first(&world, earlier, Duration::MAX), Some(revision));
+        assert_eq!([present, StateVersion::default()].map(|held| first(&world, held, Duration::ZERO)), [Some(0); 2]);
         world.connect(4, &[0, 1].into());
-        assert!(has_fleet_reported(&world.tables).unwrap());
+        assert!(first(&world, earlier, Duration::ZERO) > Some(revision));
     }
 
     #[test]
