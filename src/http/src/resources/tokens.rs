@@ -46,7 +46,7 @@ pub struct TokenView {
     kind: String,
     /// The uses that a join token has left, and what joiners may claim: `uses=3 zones=a,b`.
     terms: Option<String>,
-    /// `active`, `expiring` (within 14 days), `expired` or `revoked`.
+    /// `active`, `expiring` (within 14 days), `expired` or `revoked`. A rotation of the CA revokes the join tokens from before.
     #[schema(value_type = String)]
     state: TokenState,
     /// Region with which an agent must join.
@@ -68,7 +68,7 @@ pub struct TokenView {
 }
 
 impl TokenView {
-    fn new(token: &Token, now: Timestamp) -> Self {
+    fn new(token: &Token, state: TokenState) -> Self {
         let target = token.grant.target.as_ref();
         let (kind, terms) = match &token.credential {
             Credential::Secret => ("secret", None),
@@ -82,7 +82,7 @@ impl TokenView {
             role: token.grant.role.to_string(),
             kind: kind.to_owned(),
             terms,
-            state: token.state(now),
+            state,
             region: target.map(|target| target.region.clone()),
             zone: target.map(|target| target.zone.clone()),
             labels: target.map(|target| target.labels.clone()).unwrap_or_default(),
@@ -125,12 +125,12 @@ pub async fn list(State(app): State<App>, Params(query): Params<TokenFilter>) ->
     let after: Option<Cursor> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let now = Timestamp(unix_ms());
-        let is_wanted = |token: &Token| {
-            query.role.is_none_or(|role| role == token.grant.role) && query.state.is_none_or(|state| state == token.state(now))
-        };
         let scan = page::scan(query.holder.as_deref().map_or_else(Key::all, key), after.map(|cursor| cursor.0));
         let (items, last) = page::collect_indexed(view, scan, limit, |listed: &TokenByName| {
-            Ok(view.get(&key(listed.token.0))?.filter(is_wanted).map(|token| TokenView::new(&token, now)))
+            let has_role = |token: &Token| query.role.is_none_or(|role| role == token.grant.role);
+            let Some(token) = view.get(&key(listed.token.0))?.filter(has_role) else { return Ok(None) };
+            let state = token.shown_state(view, now)?;
+            Ok(query.state.is_none_or(|wanted| wanted == state).then(|| TokenView::new(&token, state)))
         })?;
         Ok(Json(Page { items, next: last.map(|last| format!("{}.{}", last.token, last.name)), as_of: view.applied() }))
     })
@@ -300,6 +300,7 @@ pub async fn revoke(
 fn shown(app: &App, id: TokenId, secret: Option<String>) -> Result<Answer<TokenView>, Problem> {
     app.read_here(|view| {
         let token: Token = existing(view, &key(id.0), || Subject::Token(id))?;
-        Ok(Answer::read(view, TokenView { token: secret, ..TokenView::new(&token, Timestamp(unix_ms())) }, None))
+        let state = token.shown_state(view, Timestamp(unix_ms()))?;
+        Ok(Answer::read(view, TokenView { token: secret, ..TokenView::new(&token, state) }, None))
     })
 }

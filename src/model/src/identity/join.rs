@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{authority::Authority, messages::Applicant, rejection::IdentityRejection};
+use super::{messages::Applicant, rejection::IdentityRejection};
 use crate::{
     check::{Check, is_enforced},
     digest::Digest,
@@ -61,8 +61,7 @@ impl<'a> Join<'a> {
         if terms.uses_left == 0 && is_enforced(Check::JoinTokenUses) {
             return Err(IdentityRejection::UsedUp(id).into());
         }
-        // Its text names the former CA, whose thief could pass for a server and be given the secret.
-        if Authority::was_rotated_after(tables, self.token.issued_at_uptime())? {
+        if self.token.is_of_former_authority(tables)? {
             return Err(IdentityRejection::FormerAuthority(id).into());
         }
         if let Joiner::Machine(grant) = &joiner {

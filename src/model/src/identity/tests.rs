@@ -10,8 +10,9 @@ use crate::{
     ids::TokenId,
     principal::Role,
     server::{ServerAction, Servers},
+    tables::{ReadTables as _, key},
     token::{
-        Denial, Grant, JoinTerms, TokenAction, next_machine_expiry,
+        Denial, Grant, JoinTerms, Token, TokenAction, TokenState, next_machine_expiry,
         proof::{Finding, Proof, Usage},
     },
 };
@@ -148,6 +149,11 @@ fn rotation_ends_the_join_tokens_from_before() {
     world.ok(join(1, 11, agent("before")));
     world.ok(join_token(3, Role::Agent, uses(1)));
     world.ok(join(3, 12, agent("after")));
+    let shown = |number| {
+        let token: Token = world.tables.get(&key(id(number).0)).unwrap().unwrap();
+        token.shown_state(&world.tables, token.created_at).unwrap()
+    };
+    assert_eq!([2, 3, 11].map(shown), [TokenState::Revoked, TokenState::Active, TokenState::Active]);
 }
 
 #[test]

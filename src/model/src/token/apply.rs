@@ -11,7 +11,7 @@ use crate::{
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     fleet::{environment_apply::check_labels, join_apply::check_property},
-    identity::{Authority, IdentityRejection},
+    identity::IdentityRejection,
     ids::{RunnerName, TargetName, TokenId},
     principal::{Role, is_user},
     rejection::{Rejection, RuleError},
@@ -45,9 +45,7 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenActio
         }
         TokenAction::Renew { token, lifetime, why } => {
             let before = unrevoked(context, *token)?;
-            if matches!(before.credential, Credential::Join(_))
-                && Authority::was_rotated_after(context.tables, before.issued_at_uptime())?
-            {
+            if before.is_of_former_authority(context.tables)? {
                 return Err(IdentityRejection::FormerAuthority(*token).into());
             }
             let lifetime = checked_lifetime(lifetime.unwrap_or(before.lifetime))?;

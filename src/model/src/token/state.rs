@@ -7,6 +7,7 @@ use super::{action::Denial, credential::Credential, grant::Grant};
 use crate::{
     check::{Check, is_enforced},
     digest::Digest,
+    identity::Authority,
     ids::TokenId,
     principal::Principal,
     tables::{Key, ReadTables, Record, Scan, Table, TablesError, key},
@@ -73,6 +74,14 @@ impl Token {
         }
     }
 
+    /// The same as people are shown it: a join token that a rotation of the CA has ended counts as revoked.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn shown_state<T: ReadTables>(&self, tables: &T, now: Timestamp) -> Result<TokenState, TablesError> {
+        Ok(if self.is_of_former_authority(tables)? { TokenState::Revoked } else { self.state(now) })
+    }
+
     /// The reason for which it proves nothing at `now`. None while it is valid.
     pub fn denial(&self, now: Timestamp) -> Option<Denial> {
         match self.state(now) {
@@ -93,9 +102,11 @@ impl Token {
         uptime >= self.expires_at_uptime
     }
 
-    /// The cluster's uptime at its creation or last renewal.
-    pub(crate) fn issued_at_uptime(&self) -> Millis {
-        Millis(self.expires_at_uptime.0.saturating_sub(self.lifetime.0))
+    /// Whether it is a join token from before the last rotation. Its text names the former CA, whose thief could pass for a server and be
+    /// given the secret.
+    pub(crate) fn is_of_former_authority<T: ReadTables>(&self, tables: &T) -> Result<bool, TablesError> {
+        let issued_at_uptime = Millis(self.expires_at_uptime.0.saturating_sub(self.lifetime.0));
+        Ok(matches!(self.credential, Credential::Join(_)) && Authority::was_rotated_after(tables, issued_at_uptime)?)
     }
 
     /// Whether only an administrator can renew this key.
