@@ -167,7 +167,7 @@ views! {
     /// A part of the chain of events, as the server hashed it anew.
     Chain { events: u64, up_to: String, previous: String, head: Option<String>, broken_at: Option<String>, }
     /// The certificate authority of the cluster.
-    Authority { number: u64, hash: String, certificate: String, created_at: u64, }
+    Authority { number: u64, hash: String, certificate: String, created_at: u64, unconfirmed_servers: BTreeMap<String, String>, }
     /// A token; with its secret only when it is created.
     Token {
         id: String, token: String, name: String, role: String, state: String, region: Option<String>, zone: Option<String>,

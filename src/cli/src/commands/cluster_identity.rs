@@ -5,13 +5,12 @@ use std::{collections::BTreeMap, net::IpAddr};
 use serde_json::json;
 
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Result},
     flag_values::key_value,
     human,
     output::info,
-    views::{self, Authority, Members, Token},
+    views::{self, Authority, Token},
 };
 use swell_model::{principal::Role, units::Millis};
 
@@ -97,26 +96,16 @@ pub async fn authority(context: &Context, command: AuthorityCommand) -> Result<E
                 "Machines stop trusting the former CA within a day. Replace your join tokens: those from before are refused.\n\
                  Take a backup now, since earlier ones have only that CA.",
             );
-            warn_of_absent_servers(context, &client).await;
             (value, false)
         }
     };
-    let Authority { number, hash, certificate, created_at } = views::read(&value)?;
-    let facts = [("hash", hash), ("number", number.to_string()), ("created", human::date_time(created_at, &context.zone))];
-    context.output.result(&value, || if is_pem { certificate } else { info(facts) })?;
-    Ok(Exit::Done)
-}
-
-/// A server that missed a rotation takes entries from whoever has the former CA's key, and may pass them on.
-async fn warn_of_absent_servers(context: &Context, client: &Client) {
-    let members = client.get_once(&["v1", "cluster", "servers"]).await.and_then(|value| views::read::<Members>(&value));
-    let Ok(members) = members else {
-        return context.output.error_line("failed to learn whether all servers have the new CA; run `swell cluster status`");
-    };
-    for server in members.servers.iter().filter(|server| server.problem.is_some()) {
-        let (id, name) = (server.id, &server.name);
+    let Authority { number, hash, certificate, created_at, unconfirmed_servers } = views::read(&value)?;
+    for (id, name) in unconfirmed_servers {
         context.output.error_line(format!(
             "server {id} ({name}) may still trust the former CA; if that was stolen, run `swell cluster remove {id}` before it returns"
         ));
     }
+    let facts = [("hash", hash), ("number", number.to_string()), ("created", human::date_time(created_at, &context.zone))];
+    context.output.result(&value, || if is_pem { certificate } else { info(facts) })?;
+    Ok(Exit::Done)
 }

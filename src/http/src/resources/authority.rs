@@ -1,10 +1,11 @@
 //! `/v1/cluster/ca`: the certificate authority of the cluster. Its key is in no answer.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
 use crate::{
@@ -16,8 +17,11 @@ use crate::{
 use swell_model::identity::{Authority, IdentityAction};
 use swell_security::ServerIdentity;
 
-/// How often a request looks whether this server has a certificate of a new CA. The request's time-out bounds the wait.
+/// How often a request looks whether servers have a new CA. The request's time-out bounds the wait for this one.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// How long a rotation waits for the other servers to confirm it.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The certificate authority (CA) that signs the certificates of all machines.
 #[derive(Debug, Serialize, ToSchema)]
@@ -30,6 +34,10 @@ pub struct AuthorityView {
     certificate: String,
     /// Time of its creation.
     created_at: u64,
+    /// Only in the answer to a rotation: the names of the servers that did not confirm it, by id. They may still take entries from whoever
+    /// has the former CA's key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unconfirmed_servers: Option<BTreeMap<u64, String>>,
 }
 
 /// Shows the certificate authority of the cluster.
@@ -38,7 +46,13 @@ pub struct AuthorityView {
 )]
 pub async fn get(State(app): State<App>) -> Result<Json<AuthorityView>, Problem> {
     let (_, Authority { number, hash, root, created_at, .. }) = signer(&app).await?;
-    Ok(Json(AuthorityView { number, hash: hash.to_string(), certificate: root, created_at: created_at.0 }))
+    Ok(Json(AuthorityView {
+        number,
+        hash: hash.to_string(),
+        certificate: root,
+        created_at: created_at.0,
+        unconfirmed_servers: None,
+    }))
 }
 
 /// Replaces the certificate authority. Servers follow at once, other machines with their next daily renewal.
@@ -55,8 +69,23 @@ pub async fn rotate(
     app.node.linearizable_view().await?;
     let (server, present) = signer(&app).await?;
     let authority = Box::new(server.next_authority(&present).map_err(Problem::internal)?);
-    app.propose(caller, guards, IdentityAction::SetAuthority { authority, why }).await?;
-    get(State(app)).await
+    let outcome = app.propose(caller, guards, IdentityAction::SetAuthority { authority, why }).await?;
+    let unconfirmed_servers = Some(servers_behind(&app, outcome.index).await?);
+    Ok(Json(AuthorityView { unconfirmed_servers, ..get(State(app)).await?.0 }))
+}
+
+/// The names of the servers that do not say within [`CONFIRMED_WITHIN`] that they have applied the log up to `index`, by id.
+async fn servers_behind(app: &App, index: u64) -> Result<BTreeMap<u64, String>, Problem> {
+    let deadline = Instant::now() + CONFIRMED_WITHIN;
+    loop {
+        let survey = app.node.survey().await?;
+        let behind = survey.behind(index);
+        if behind.is_empty() || Instant::now() >= deadline {
+            let members = survey.servers.members.into_iter().filter(|(server, _)| behind.contains(server));
+            return Ok(members.map(|(server, member)| (server, member.info.name.to_string())).collect());
+        }
+        sleep(LOOK_EVERY).await;
+    }
 }
 
 /// This server and the CA, once the server's own certificate is of that CA: a client that is told to trust it must not refuse the server.
@@ -72,6 +101,6 @@ pub(super) async fn signer(app: &App) -> Result<(&ServerIdentity, Authority), Pr
         if server.identity.authority() == authority.hash {
             return Ok((server, authority));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        sleep(LOOK_EVERY).await;
     }
 }

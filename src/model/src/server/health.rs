@@ -61,6 +61,12 @@ impl Survey {
     pub fn healthy(&self) -> BTreeSet<u64> {
         self.reports.keys().copied().filter(|server| self.problem(*server).is_none()).collect()
     }
+
+    /// The members that are not known to have applied the log up to `index`.
+    pub fn behind(&self, index: u64) -> BTreeSet<u64> {
+        let applied = |server: &u64| self.reports.get(server)?.as_ref().ok()?.applied;
+        self.servers.members.keys().copied().filter(|server| applied(server) < Some(index)).collect()
+    }
 }
 
 /// The servers whose head of the event chain, at one and the same event, is not that of most; in a tie, not that of `leader`. Nobody is

@@ -139,6 +139,14 @@ fn server_is_healthy_only_if_it_answers_follows_and_has_caught_up() {
 }
 
 #[test]
+fn server_is_behind_an_entry_until_it_says_that_it_applied_it() {
+    let at = |applied| Ok(ServerReport { applied, is_in_touch: true, is_stopping: false });
+    let reports = [(1, at(Some(7))), (2, at(Some(6))), (3, at(None)), (4, Err("off".to_owned()))].into();
+    let survey = Survey { servers: servers(&with_voters(5)), reports };
+    assert_eq!((survey.behind(7), survey.behind(6)), ([2, 3, 4, 5].into(), [3, 4, 5].into()));
+}
+
+#[test]
 fn minority_is_blamed_for_another_chain_also_when_it_leads() {
     let heads = |heads: &[u8]| (1..).zip(heads.iter().map(|head| Digest::of(&[*head]))).collect::<BTreeMap<u64, _>>();
     assert_eq!(diverged(&heads(b"abb"), 3, 1), [1]);
