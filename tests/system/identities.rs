@@ -183,11 +183,14 @@ fn machines_that_missed_two_rotations_return_after_all_were_off_for_40_days() {
     start_agent(&servers, "web-1", &["--name=web-1", "--join", &token]);
     servers.at(1).wait_for_agents(1);
     servers.kill("web-1");
-    servers.kill(3);
+    // Silent at the first rotation, and refusing connections at the second.
+    servers.pause(3);
     for _ in 0..2 {
         let rotated = servers.at(1).swell(&["cluster", "ca", "rotate"]);
-        assert!(rotated.status.success(), "{}", text(&rotated.stderr));
-        assert_has(text(&rotated.stderr), "server 3 (server-3) may still trust the former CA");
+        let warnings = text(&rotated.stderr);
+        assert!(rotated.status.success() && !warnings.contains("server 2"), "{warnings}");
+        assert_has(warnings, "server 3 (server-3) may still trust the former CA");
+        servers.kill(3);
     }
     let authority: Digest = servers.at(1).get("/v1/cluster/ca")["hash"].as_str().unwrap().parse().unwrap();
     let root = servers.data("ca.pem");

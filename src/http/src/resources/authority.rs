@@ -78,9 +78,11 @@ pub async fn rotate(
 async fn servers_behind(app: &App, index: u64) -> Result<BTreeMap<u64, String>, Problem> {
     let deadline = Instant::now() + CONFIRMED_WITHIN;
     loop {
+        // Before the survey: a silent server makes it last, and the answers of the others are old by then.
+        let is_last = Instant::now() >= deadline;
         let survey = app.node.survey().await?;
         let behind = survey.behind(index);
-        if behind.is_empty() || Instant::now() >= deadline {
+        if behind.is_empty() || is_last {
             let members = survey.servers.members.into_iter().filter(|(server, _)| behind.contains(server));
             return Ok(members.map(|(server, member)| (server, member.info.name.to_string())).collect());
         }
