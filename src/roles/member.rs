@@ -96,8 +96,9 @@ impl Member {
         };
         let token = join.and_then(|token| token.parse::<JoinToken>().ok());
         if token.is_some_and(|token| token.authority != identity.identity.authority()) {
-            let hint = "to join the token's cluster, stop this server and empty its data folder; if the CA was rotated, remove the token";
-            tracing::warn!(data = %data.display(), hint, "join token ignored, this folder belongs to a cluster with another CA");
+            let hint =
+                "if the CA was rotated, remove the token; to join another cluster, stop this server and empty its data folder";
+            tracing::warn!(data = %data.display(), hint, "join token ignored, it names another CA");
         }
         let (id, is_new) = (identity.id, data.join(JOINING_FILE).exists());
         if !is_new && !has_log(data) {
