@@ -32,7 +32,7 @@ pub(super) fn options() -> Options {
     options.set_allow_concurrent_memtable_write(false);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_max_background_jobs(2);
-    // Lost or truncated files are noticed when the database is opened.
+    // A lost write-ahead log is noticed when the database is opened, a damaged table at the latest when it is read.
     options.set_paranoid_checks(true);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_log_level(LogLevel::Warn);

@@ -31,7 +31,7 @@ use super::{
 pub struct Routes {
     state_version: StateVersion,
     members: BTreeMap<EnvironmentName, RoaringBitmap>,
-    /// By target number: each comparison of a gateway looks up every instance of the services that changed.
+    /// By target number, with some 80 bytes for each target that ever joined: a gateway's comparison looks up every instance of a service.
     targets: Vec<Option<TargetAddress>>,
     lost: RoaringBitmap,
     /// The traffic port of each service by release; `None` for services that take no traffic. Only of releases that were in use since the
