@@ -167,6 +167,7 @@ mod tests {
     use super::*;
     use crate::{
         apply::testing::{FILE, World, server_info},
+        command::ClusterAction,
         server::ServerAction,
     };
 
@@ -190,6 +191,15 @@ mod tests {
     fn later_restore_of_one_backup_has_the_later_generation_and_no_clock_lowers_it() {
         assert!(next_generation(1, Timestamp(9000)) > next_generation(1, Timestamp(8000)));
         assert_eq!(next_generation(50, Timestamp(0)), 51);
+    }
+
+    #[test]
+    fn export_of_the_seal_key_is_recorded_beside_the_newest_backup() {
+        let mut world = World::new();
+        let backup = world.ok(ClusterAction::RecordBackup { manifest: Digest::default(), missing_objects: 2 }).events[0].at;
+        let export = world.ok(ClusterAction::ExportSealKey).events[0].at;
+        let expected = BackupStatus { created_at: Some(backup), missing_objects: 2, seal_key_exported_at: Some(export) };
+        assert_eq!(BackupStatus::load(&world.tables).unwrap(), expected);
     }
 
     #[test]

@@ -1,20 +1,27 @@
 //! Joining, renewal and the CA.
 
+use std::collections::BTreeMap;
+
 use super::{
     peer::{PeerRefusal, identify},
     testing::{DAY, agent, hash, id, join, join_token, set_authority, uses},
     *,
 };
 use crate::{
-    apply::testing::{World, server_info},
+    apply::testing::{World, name, server_info},
+    build::Runner,
     ids::TokenId,
     principal::Role,
+    rejection::Rejection,
     server::{ServerAction, Servers},
     tables::{ReadTables as _, key},
     token::{
-        Denial, Grant, JoinTerms, Token, TokenAction, TokenState, next_machine_expiry,
+        Denial, Grant, JoinTerms, Token, TokenAction, TokenState,
+        apply::LISTED_MAX,
+        next_machine_expiry,
         proof::{Finding, Proof, Usage},
     },
+    units::Millis,
 };
 
 fn denial(world: &World, proof: Proof, usage: Usage) -> Option<Denial> {
@@ -83,6 +90,46 @@ fn joiner_claims_only_what_its_token_allows() {
 }
 
 #[test]
+fn join_token_names_environments_only_for_gateways_and_labels_only_with_printable_or_empty_values() {
+    let environments = |count: usize| {
+        let listed = (0..count).map(|number| name(&format!("stage-{number}"))).collect();
+        JoinTerms { environments: Some(listed), ..uses(1) }
+    };
+    let label = |value: &str| JoinTerms { labels: [("role".to_owned(), [value.to_owned()].into())].into(), ..uses(1) };
+    for (role, terms, is_valid) in [
+        (Role::Gateway, environments(0), false),
+        (Role::Gateway, environments(1), true),
+        (Role::Gateway, environments(LISTED_MAX), true),
+        (Role::Gateway, environments(LISTED_MAX + 1), false),
+        (Role::Agent, environments(1), false),
+        (Role::Agent, label(""), true),
+        (Role::Agent, label("a\nb"), false),
+    ] {
+        let refused = World::new().try_apply(join_token(1, role, terms.clone())).err().map(|rejection| rejection.code());
+        assert_eq!(refused, (!is_valid).then_some("invalid"), "{role} {terms:?}");
+    }
+}
+
+#[test]
+fn runner_gets_the_labels_of_its_join_token_and_none_of_a_former_runner() {
+    let mut world = World::new();
+    let with_label = |label: &str, values: Vec<&str>| {
+        let labels = BTreeMap::from([(label.to_owned(), values.into_iter().map(String::from).collect())]);
+        join_token(1, Role::Runner, JoinTerms { labels, ..uses(1) })
+    };
+    for (label, values) in [("gpu", vec![]), ("gpu", vec!["yes", "no"]), ("gpu", vec!["*"]), ("os", vec!["linux"])] {
+        assert_eq!(world.refused(with_label(label, values.clone())), "invalid", "{label}={values:?}");
+    }
+    world.ok(with_label("gpu", vec!["yes"]));
+    world.ok(join(1, 10, Applicant::Runner { name: "r1".into() }));
+    assert_eq!(world.get::<Runner>(key("r1")).labels, BTreeMap::from([("gpu".to_owned(), "yes".to_owned())]));
+    world.ok(TokenAction::Revoke { token: id(10), why: None });
+    world.ok(join_token(2, Role::Runner, uses(1)));
+    world.ok(join(2, 11, Applicant::Runner { name: "r1".into() }));
+    assert_eq!(world.get::<Runner>(key("r1")).labels, BTreeMap::new());
+}
+
+#[test]
 fn each_credential_proves_only_its_own_kind_of_request() {
     let mut world = joined();
     assert_eq!(next_machine_expiry(&world.tables, world.now).unwrap(), None, "nobody is asked to renew these");
@@ -125,12 +172,18 @@ fn expired_key_renews_for_90_days_then_needs_an_administrator_and_then_is_forgot
 fn rotation_is_refused_while_it_would_strand_a_machine_that_may_renew() {
     let mut world = World::new();
     for number in 1..=6 {
-        world.ok(set_authority(number));
+        let event = world.ok(set_authority(number)).events.remove(0);
+        assert_eq!((event.from, event.to), (Some((number - 1).to_string()), Some(number.to_string())));
     }
-    assert_eq!(world.refused(set_authority(6)), "ca_changed");
-    world.now.0 += 119 * DAY.0;
-    assert_eq!(world.refused(set_authority(7)), "rotated_too_often");
-    world.now.0 += DAY.0;
+    // Each command comes a second after `world.now`, so the first CA was replaced four seconds ago.
+    let allowed_at = world.now.0 - 4000 + 120 * DAY.0;
+    assert_eq!([6, 7].map(|number| world.refused(set_authority(number))), ["ca_changed", "rotated_too_often"]);
+    for wait in [DAY, Millis(1)] {
+        world.now.0 = allowed_at - wait.0 - 1000;
+        let rejection = world.try_apply(set_authority(7)).unwrap_err();
+        assert_eq!(rejection, Rejection::Identity(IdentityRejection::RotatedTooOften { wait }));
+    }
+    world.now.0 = allowed_at - 1000;
     world.ok(set_authority(7));
     assert_eq!(Authority::read(&world.tables).unwrap().unwrap().replaced_at.len(), AUTHORITIES_KEPT - 1);
 }

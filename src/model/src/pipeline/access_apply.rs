@@ -95,8 +95,31 @@ mod tests {
             login("https://ada:pw@h", None, None),
             login("https://h", Some("a\nurl=x"), None),
             login("/srv", None, None),
+            login("git@h:team", Some("ada"), Some("ssh-ed25519 AAAAC3")),
+            login("https://h", None, Some("ssh-ed25519 AAAAC3")),
+            login("https://h", Some("ada:pw"), None),
         ] {
             assert!(wrong.check().is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn access_is_accepted_up_to_its_bounds() {
+        let user = |bytes: usize| vec![login("https://h", Some(&"a".repeat(bytes)), None)];
+        let host_key = |bytes: usize| vec![login("git@h:team", None, Some(&format!("{:A<bytes$}", "ssh-rsa ")))];
+        let logins = |count: usize| Vec::from_iter((0..count).map(|number| login(&format!("https://h/{number}"), None, None)));
+        let repositories = |count: usize| {
+            let names = (0..count).map(|number| format!("lib-{number}").parse().unwrap());
+            vec![SourceAccessEdit { submodule_repositories: Some(names.collect()), ..SourceAccessEdit::default() }]
+        };
+        for (what, at_bound, beyond) in [
+            ("user", user(USER_BYTES_MAX), user(USER_BYTES_MAX + 1)),
+            ("host keys", host_key(HOST_KEYS_BYTES_MAX), host_key(HOST_KEYS_BYTES_MAX + 1)),
+            ("logins", logins(LOGINS_MAX), logins(LOGINS_MAX + 1)),
+            ("repositories", repositories(REPOSITORIES_MAX), repositories(REPOSITORIES_MAX + 1)),
+        ] {
+            let results = [at_bound, beyond].map(|all| all.into_iter().try_fold(SourceAccess::default(), SourceAccess::edited));
+            assert_eq!(results.map(|result| result.is_ok()), [true, false], "{what}");
         }
     }
 

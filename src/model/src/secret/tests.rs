@@ -4,7 +4,7 @@ use super::{access::*, apply::VERSIONS_MAX, *};
 use crate::{
     apply::testing::{FILE, World, agent_grant, artifact, commit, name},
     build::{AttemptEnd, BuildFailure, Cause, Phase},
-    command::{BuildAction, EnvironmentAction, PipelineAction, RolloutAction},
+    command::{BuildAction, Command, EnvironmentAction, PipelineAction, RolloutAction},
     event::{EventKind, Subject},
     ids::ReleaseId,
     pipeline::{PipelineEdit, SkipReason, Source},
@@ -223,12 +223,59 @@ fn versions_are_bounded_but_one_that_runs_stays_and_no_number_returns() {
 }
 
 #[test]
+fn new_value_of_an_environment_takes_over_only_the_services_of_the_general_scope() {
+    let (mut world, _) = fleet();
+    let services = Scope { branches: ["main".into()].into(), ..shop() };
+    world.ok(set(None, Scope { builds: true, webhooks: true, hosts: ["git.example".into()].into(), ..services.clone() }));
+    let version = Some(NewVersion { content: Content::Sealed(vec![2]), is_text: true });
+    world.ok(SecretAction::Set { name: name("db"), environment: Some(name("production")), version, scope: None, why: None });
+    assert_eq!(world.get::<Secret>(key("db")).entries[1].scope, services);
+}
+
+#[test]
+fn value_of_an_environment_is_removed_alone_and_only_by_force_while_it_runs_there() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, shop()));
+    world.ok(set(Some("production"), shop()));
+    let release = world.deployed(1, &file);
+    let remove = |force| SecretAction::Remove { name: name("db"), environment: Some(name("production")), force };
+    assert_eq!(world.refused(remove(false)), "in_use");
+    world.ok(remove(true));
+    assert_eq!(given(&world, &release), Some(1), "the general value takes its place");
+    assert_eq!(world.refused(remove(true)), "invalid");
+}
+
+#[test]
+fn second_change_from_the_same_revision_of_a_secret_is_refused() {
+    let (mut world, _) = fleet();
+    let if_revision = Some(world.ok(set(None, shop())).outcome.index);
+    for expected in [None, Some("revision_changed")] {
+        let command = Command { if_revision, ..world.command(set(None, shop())) };
+        assert_eq!(world.propose(command).err().map(|rejection| rejection.code()), expected);
+    }
+}
+
+#[test]
+fn scope_has_at_most_256_names_of_at_most_255_bytes() {
+    let (mut world, _) = fleet();
+    let names = |count: usize| (0..count).map(|number| format!("name-{number}"));
+    let many = |hosts: usize| Scope { branches: names(200).collect(), hosts: names(hosts).collect(), ..shop() };
+    let long = |bytes: usize| Scope { branches: ["b".repeat(bytes)].into(), ..shop() };
+    for (at_bound, beyond) in [(many(55), many(56)), (long(255), long(256)), (long(1), long(0))] {
+        world.ok(set(None, at_bound));
+        assert_eq!(world.refused(set(None, beyond)), "invalid");
+    }
+}
+
+#[test]
 fn scope_that_cannot_be_meant_is_refused() {
     let (mut world, _) = fleet();
     for wrong in [
         set(None, Scope { services: false, ..shop() }),
         set(None, Scope { builds: true, ..Scope::default() }),
         set(None, Scope { branches: ["*/x".into()].into(), ..shop() }),
+        set(None, Scope { branches: ["main next".into()].into(), ..shop() }),
+        set(None, Scope { branches: ["main\n".into()].into(), ..shop() }),
         set(None, Scope { hosts: ["https://git.example".into()].into(), ..shop() }),
         set(Some("production"), Scope { builds: true, ..shop() }),
     ] {

@@ -21,7 +21,7 @@ use crate::{
     },
     cluster::Cluster,
     digest::Digest,
-    event::EventSeq,
+    event::{EventKind, EventSeq},
     rejection::RuleError,
 };
 
@@ -53,6 +53,10 @@ fn remove(server: u64, healthy: &[u64], force: bool) -> ServerAction {
     ServerAction::Remove { server, healthy: healthy.iter().copied().collect(), force }
 }
 
+fn event_kinds(world: &mut World, action: ServerAction) -> Vec<EventKind> {
+    world.ok(action).events.iter().map(|event| event.kind).collect()
+}
+
 #[test]
 fn id_of_a_removed_server_never_returns() {
     let mut world = with_voters(3);
@@ -77,11 +81,13 @@ fn joiner_that_does_not_fit_is_refused() {
         (ServerInfo { name: name("2"), ..server_info(3) }, "invalid"),
         (ServerInfo { api_address: "a/b:1".into(), ..server_info(3) }, "invalid"),
         (ServerInfo { version: "\u{1b}".into(), ..server_info(3) }, "invalid"),
+        (ServerInfo { version: "1".repeat(65), ..server_info(3) }, "invalid"),
         (ServerInfo { peer_address: "127.0.0.1:7401".into(), ..server_info(3) }, "unreachable_address"),
         (ServerInfo { feature_levels: FeatureLevels { min: 7, max: 8 }, ..server_info(3) }, "feature_level"),
     ] {
         assert_eq!(join(&mut world, &info), Err(code), "{info:?}");
     }
+    assert_eq!(join(&mut world, &ServerInfo { version: "1".repeat(64), ..server_info(3) }), Ok(3));
     assert_eq!(join(&mut with_voters(9), &server_info(10)), Err("too_many_servers"));
 }
 
@@ -106,6 +112,30 @@ fn of_disks_that_fill_together_only_a_minority_steps_aside() {
 }
 
 #[test]
+fn repeated_removal_full_disk_or_divergence_is_recorded_once() {
+    for (action, kind) in [
+        (remove(3, &[1, 2], false), EventKind::ServerRemovalRequested),
+        (ServerAction::StepAside { server: 3, healthy: [1, 2].into(), has_stopped: false }, EventKind::ServerSteppedAside),
+        (ServerAction::RecordDivergence { server: 3, at: EventSeq::default() }, EventKind::ServerDiverged),
+    ] {
+        let mut world = with_voters(3);
+        assert_eq!(event_kinds(&mut world, action.clone()), [kind]);
+        assert!(event_kinds(&mut world, action).is_empty(), "{kind}");
+    }
+}
+
+#[test]
+fn leader_asks_for_health_only_while_a_member_is_no_voter_or_it_has_diverged_itself() {
+    let mut world = with_voters(3);
+    let by_leader = |world: &World| [1, 2].map(|leader| needs_health(&servers(world), leader));
+    assert_eq!(by_leader(&world), [false, false]);
+    world.ok(ServerAction::RecordDivergence { server: 2, at: EventSeq::default() });
+    assert_eq!(by_leader(&world), [false, true]);
+    join(&mut world, &server_info(4)).unwrap();
+    assert_eq!(by_leader(&world), [true, true]);
+}
+
+#[test]
 fn feature_level_rises_once_all_support_it_and_then_keeps_older_programs_out() {
     let (mut world, level) = (with_voters(2), FeatureLevels::SUPPORTED.max + 1);
     for server in [1, 2] {
@@ -114,7 +144,8 @@ fn feature_level_rises_once_all_support_it_and_then_keeps_older_programs_out() {
         assert_eq!(world.ok(ServerAction::Announce { server, info: info.into() }).events.len(), 1);
     }
     assert!(check_needed(level, || servers(&world).feature_level).is_err());
-    world.ok(ServerAction::RaiseFeatureLevel { level });
+    assert_eq!(event_kinds(&mut world, ServerAction::RaiseFeatureLevel { level }), [EventKind::ClusterFeatureLevelRaised]);
+    assert!(event_kinds(&mut world, ServerAction::RaiseFeatureLevel { level }).is_empty());
     assert!(check_needed(level, || servers(&world).feature_level).is_ok());
     assert_eq!(world.refused(ServerAction::RaiseFeatureLevel { level: level - 1 }), "feature_level");
     assert_eq!(world.refused(ServerAction::Announce { server: 1, info: server_info(1).into() }), "feature_level");

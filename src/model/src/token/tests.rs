@@ -2,7 +2,7 @@
 
 use super::{
     admission::{admit_agent, admit_gateway},
-    apply::KEPT_AFTER_END,
+    apply::{KEPT_AFTER_END, LISTED_MAX},
     *,
 };
 use crate::{
@@ -79,6 +79,15 @@ fn expired_token_can_be_renewed_and_revoked_one_cannot() {
 }
 
 #[test]
+fn renewal_without_a_lifetime_repeats_that_of_the_last_renewal() {
+    let (mut world, hour) = (World::new(), Millis::from_secs(3600));
+    world.ok(create(1, ada()));
+    world.ok(renew(1, Some(hour)));
+    world.ok(renew(1, None));
+    assert_eq!(token(&world, 1).unwrap().expires_at, world.now.plus(hour));
+}
+
+#[test]
 fn secret_with_the_same_id_proves_nothing() {
     let mut world = World::new();
     world.ok(create(1, ada()));
@@ -100,12 +109,22 @@ fn token_without_expiry_or_with_a_grant_of_another_role_is_refused() {
         Grant::new(Role::Viewer, "ada lovelace"),
         Grant::new(Role::Runner, "Big"),
         Grant::new(Role::Agent, "web-1"),
+        Grant { name: "Big".into(), ..agent(&[]) },
         Grant { role: Role::Viewer, ..agent(&[]) },
         Grant { environments: Some([name("staging")].into()), ..ada() },
         Grant { environments: Some([].into()), ..Grant::new(Role::Gateway, "edge") },
     ] {
         assert_eq!(world.refused(create(2, grant.clone())), "invalid", "{grant:?}");
     }
+}
+
+#[test]
+fn addresses_of_an_agent_are_bounded() {
+    let mut world = World::new();
+    let addresses: Vec<String> = (0..=LISTED_MAX).map(|host| format!("192.0.2.{host}")).collect();
+    let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
+    assert_eq!(world.refused(create(1, agent(&addresses))), "invalid");
+    world.ok(create(1, agent(&addresses[..LISTED_MAX])));
 }
 
 #[test]

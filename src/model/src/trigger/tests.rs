@@ -14,6 +14,7 @@ use crate::{
     pipeline_file::PipelineFile,
     principal::{Principal, Role},
     tables::{ReadTables, Record, Scan, key},
+    units::Millis,
 };
 
 fn world() -> World {
@@ -42,6 +43,57 @@ fn developer_leaves_forks_on_but_does_not_turn_them_on_again() {
     world.ok(set_forks(true));
     set_forks_as_admin(&mut world, false);
     assert_eq!(world.refused(set_forks(true)), "invalid");
+}
+
+#[test]
+fn poll_is_set_within_its_bounds_and_events_show_the_change() {
+    let mut world = world();
+    let set_poll = |millis: u64| {
+        let settings = TriggerSettings { poll: Some(Millis(millis)), ..Default::default() };
+        TriggerAction::Set { pipeline: name("shop"), settings }
+    };
+    for (bound, beyond, from, to) in [(5000, 4999, "none", "5s"), (86_400_000, 86_400_001, "5s", "1d")] {
+        assert_eq!(world.refused(set_poll(beyond)), "invalid");
+        let events = world.ok(set_poll(bound)).events;
+        let changes = Vec::from_iter(events.iter().map(|event| (event.from.as_deref(), event.to.as_deref())));
+        assert_eq!(changes, [(Some(from), Some(to))]);
+    }
+}
+
+#[test]
+fn pull_request_of_a_fork_is_followed_until_it_is_closed_or_forks_are_turned_off() {
+    let mut world = world();
+    let open = |world: &World| world.get::<Trigger>(key("shop")).open_pull_requests;
+    set_forks_as_admin(&mut world, true);
+    for (number, is_open, is_of_fork, expected) in [
+        (1, true, true, vec![1]),
+        (2, true, true, vec![1, 2]),
+        (1, true, true, vec![2, 1]),
+        (3, true, false, vec![2, 1]),
+        (2, false, true, vec![1]),
+    ] {
+        let pull_request = Some(PullRequest { number, is_open, is_of_fork });
+        world.ok(TriggerAction::Deliver { pipelines: vec![name("shop")], pull_request });
+        assert_eq!(open(&world), expected, "{pull_request:?}");
+    }
+    world.ok(set_forks(true));
+    assert_eq!(open(&world), [1]);
+    world.ok(set_forks(false));
+    assert!(open(&world).is_empty());
+}
+
+#[test]
+fn forge_with_a_malformed_or_too_long_owner_is_refused() {
+    let mut world = world();
+    let set_owner = |owner: &str| {
+        let owned = Forge { owner: Some(owner.into()), ..forge(Provider::Gitlab, "https://hub") };
+        TriggerAction::SetForge(owned.into())
+    };
+    world.ok(set_owner("team/web-2"));
+    world.ok(set_owner(&"a".repeat(255)));
+    for wrong in ["", "team//web", "team?x", "a".repeat(256).as_str()] {
+        assert_eq!(world.refused(set_owner(wrong)), "invalid", "{wrong}");
+    }
 }
 
 #[test]
@@ -107,6 +159,16 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
     assert_eq!(all::<PendingStatus>(&world)[0].state, BuildState::Queued, "the newest build speaks for the commit");
     world.ok(TriggerAction::RemoveForge { name: name("hub") });
     assert!(all::<PendingStatus>(&world).is_empty() && all::<Trigger>(&world).is_empty());
+}
+
+#[test]
+fn pending_status_follows_its_pipeline_to_a_new_name() {
+    let mut world = world();
+    let build = world.request(1);
+    world.ok(BuildAction::Cancel { build, why: None });
+    let pending = all::<PendingStatus>(&world).remove(0);
+    world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
+    assert_eq!(all::<PendingStatus>(&world), [PendingStatus { pipeline: name("store"), ..pending }]);
 }
 
 #[test]

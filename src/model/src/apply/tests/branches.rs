@@ -2,13 +2,18 @@
 
 use crate::{
     apply::testing::{FILE, World, commit, name},
-    build::{Cause, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, queue::scheduler_input},
+    build::{Build, BuildState, Cause, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, queue::scheduler_input},
     command::{BuildAction, RepositoryAction},
+    event::Subject,
     ids::BuildId,
     pipeline::{Pipeline, Source},
+    pipeline_file::PipelineFile,
     repository::RefUpdate,
     tables::key,
 };
+
+const MAIN: &str = "refs/heads/main";
+const FORK: &str = "refs/pull/7/head";
 
 /// A world whose pipeline `shop` builds the hosted repository `code`.
 fn world() -> World {
@@ -34,6 +39,13 @@ fn unprotect(branch: &str) -> RepositoryAction {
 fn request(branch: &str, number: u8) -> BuildAction {
     let (git_ref, resources) = (format!("refs/heads/{branch}"), Resources::default());
     BuildAction::Request { pipeline: name("shop"), commit: commit(number), git_ref, cause: Cause::Push, again: false, resources }
+}
+
+fn build_for(world: &mut World, git_ref: &str, number: u8, cause: Cause) -> BuildId {
+    let (pipeline, commit, again, resources) = (name("shop"), commit(number), cause != Cause::Push, Resources::default());
+    let applied = world.ok(BuildAction::Request { pipeline, commit, git_ref: git_ref.into(), cause, again, resources });
+    let Subject::Build(build) = applied.outcome.subject else { panic!("not a build") };
+    build
 }
 
 #[test]
@@ -85,4 +97,43 @@ fn default_branch_is_built_before_older_builds_and_when_other_branches_fill_the_
     // A fast-forward to a commit whose build is queued.
     world.ok(request("main", 2));
     assert_eq!(next(&world), BuildId(first + 1));
+}
+
+#[test]
+fn commit_of_a_fork_is_built_again_once_it_is_merged() {
+    let mut world = world();
+    let of_fork = build_for(&mut world, FORK, 1, Cause::Push);
+    assert_eq!(build_for(&mut world, FORK, 1, Cause::Push), of_fork, "the same push, delivered again");
+    assert_ne!(build_for(&mut world, MAIN, 1, Cause::Push), of_fork);
+}
+
+#[test]
+fn queued_build_passes_to_the_default_branch_first_and_to_no_fork_or_branch_with_its_own_build() {
+    let (topic, other) = ("refs/heads/topic", "refs/heads/a");
+    let cases = [
+        (vec![(other, Cause::Push), (MAIN, Cause::Push)], (BuildState::Queued, MAIN, true)),
+        (vec![(other, Cause::Push)], (BuildState::Queued, other, false)),
+        (vec![(FORK, Cause::Push)], (BuildState::Superseded, topic, false)),
+        (vec![(other, Cause::Push), (other, Cause::Manual)], (BuildState::Superseded, topic, false)),
+    ];
+    for (requests, expected) in cases {
+        let mut world = world();
+        let first = build_for(&mut world, topic, 1, Cause::Push);
+        for (git_ref, cause) in &requests {
+            build_for(&mut world, git_ref, 1, cause.clone());
+        }
+        build_for(&mut world, topic, 2, Cause::Push);
+        let build: Build = world.get(key(first.0));
+        assert_eq!((build.state, build.git_ref.as_str(), build.is_of_default_branch), expected, "{requests:?}");
+    }
+}
+
+#[test]
+fn default_release_is_forgotten_when_another_branch_becomes_the_default() {
+    let mut world = world();
+    world.release(1, &PipelineFile::parse(FILE).unwrap());
+    for (branch, expected) in [("main", Some(1)), ("trunk", None)] {
+        world.ok(RepositoryAction::SetDefaultBranch { name: name("code"), branch: branch.into() });
+        assert_eq!(world.get::<Pipeline>(key("shop")).default_release, expected, "{branch}");
+    }
 }

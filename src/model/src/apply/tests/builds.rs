@@ -131,6 +131,19 @@ fn commit_of_a_canceled_build_is_built_when_it_is_pushed_to_another_branch() {
 }
 
 #[test]
+fn failed_commit_is_built_again_only_for_another_branch_and_only_if_its_checkout_failed() {
+    for (phase, is_built_again) in [(Phase::Checkout, true), (Phase::Build, false)] {
+        let mut world = world();
+        let build = world.request(1);
+        reach(&mut world, build, 1, phase);
+        world.ok(end(build, 1, failed(phase)));
+        world.request(2);
+        assert_eq!(world.request(1), build, "{phase}: its own branch came back to it");
+        assert_eq!(other_branch(&mut world, 1) != build, is_built_again, "{phase}");
+    }
+}
+
+#[test]
 fn phase_that_ended_is_not_reported_again_and_never_goes_back() {
     let mut world = world();
     let build = world.request(1);

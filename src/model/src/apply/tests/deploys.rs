@@ -9,6 +9,7 @@ use crate::{
     ids::{BuildId, ReleaseId},
     pipeline::{Pipeline, Retention, SkipReason},
     pipeline_file::PipelineFile,
+    principal::{Principal, Role},
     release::{Release, ReleaseUse, release_key},
     rollout::{Gate, Purpose, Verdict},
     tables::key,
@@ -215,13 +216,16 @@ fn reconfiguration_rolls_out_the_same_artifact_and_never_brings_older_code_back(
     let other_phases = PipelineFile::parse("[build]\nrun = \"make other\"\n").unwrap();
     assert_eq!(world.refused(reconfigure(&first, &other_phases)), "needs_build");
     let verbose = with_variable(&file, "LOG", Some("debug")).unwrap();
-    let Subject::Rollout(id) = world.ok(reconfigure(&first, &verbose)).outcome.subject else { unreachable!() };
+    let command = Command { principal: Principal::new(Role::Developer, "grace"), ..world.command(reconfigure(&first, &verbose)) };
+    let at = command.at;
+    let Subject::Rollout(id) = world.propose(command).unwrap().outcome.subject else { unreachable!() };
     assert_eq!(world.refused(reconfigure(&first, &verbose)), "held");
     world.begin(id);
     world.complete(id);
     assert_eq!(world.refused(reconfigure(&first, &verbose)), "not_stable");
     let [before, after] = [&first, &world.assigned(0).unwrap()].map(|id| world.get::<Release>(release_key(id)));
     assert_eq!((after.id.number, after.artifact, after.file), (2, before.artifact, verbose));
+    assert_eq!((after.by.name.as_str(), after.created_at), ("grace", at));
     assert_eq!(before.file, file);
     assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(2));
     assert_eq!(world.release(2, &file).number, 3);

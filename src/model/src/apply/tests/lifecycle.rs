@@ -13,15 +13,15 @@ use crate::{
     fleet::{Environment, EnvironmentEdit, PolicyLimits, PortLeases, Target, TargetInfo, observation::Progress},
     ids::ReleaseId,
     lifecycle::{Blocker, Consequence, Leftovers, cleanup::CLEANED_AT_ONCE_MAX, consequences},
-    pipeline::{Pipeline, PipelineEdit, Retention, Source},
+    pipeline::{Pipeline, PipelineEdit, Retention, Source, SourceAccessEdit},
     pipeline_file::PipelineFile,
     principal::Principal,
-    rejection::Rejection,
+    rejection::{Rejection, RuleError},
     release::{ArtifactUse, Release, retention::expired_artifacts},
     repository::{Bundle, Ref, RefUpdate, Repository},
     rollout::{Deployment, Purpose},
     routing::derive::route_table,
-    tables::{Table, key},
+    tables::{MemoryTables, Table, key},
     units::{ByteSize, Millis},
 };
 
@@ -78,6 +78,19 @@ fn rolled_back() -> (World, PipelineFile) {
     let back = world.start(&first, Purpose::Rollback).unwrap();
     world.complete(back);
     (world, file)
+}
+
+#[test]
+fn dry_run_gives_the_reason_for_which_its_action_would_be_refused() {
+    let (world, _) = World::with_fleet(1, FILE);
+    let refused = |tables: &MemoryTables, action: EnvironmentAction, if_revision| {
+        let result = dry_run(tables, action.into(), Principal::system("test"), if_revision);
+        let Err(RuleError::Rejected(rejection)) = result else { panic!("it is not refused") };
+        rejection.code()
+    };
+    assert_eq!(refused(&world.tables, undeploy(), None), "not_deployed");
+    assert_eq!(refused(&world.tables, select(gold()), Some(1)), "revision_changed");
+    assert_eq!(refused(&MemoryTables::new(), select(gold()), None), "not_found", "before the first event");
 }
 
 #[test]
@@ -151,6 +164,7 @@ fn edit_of_a_policy_leaves_the_rest() {
     edited(Some(5000), None);
     assert_eq!(edited(None, Some("1")), PolicyLimits { min_bake: Some(Millis(5000)), max_first_wave: "1".parse().ok() });
     assert_eq!(edited(Some(0), Some("100%")), PolicyLimits::default());
+    assert_eq!(world.get::<Environment>(key("production")).revision, world.index);
 }
 
 #[test]
@@ -158,6 +172,7 @@ fn drained_target_runs_nothing_until_it_is_uncordoned() {
     let (mut world, file) = World::with_fleet(2, FILE);
     world.deployed(1, &file);
     assert_eq!(change(&mut world, FleetAction::Drain { name: name("web-1"), why: None }), [stops(1, 1)]);
+    assert_eq!(world.get::<Target>(key(1_u32)).revision, world.index);
     assert_eq!(Leftovers::of(&world.tables, &Subject::Target(name("web-1"))).unwrap().stopping, [1].into());
     world.ok(FleetAction::Join { info: TargetInfo { labels: gold(), ..info(1) } });
     world.ok(select(BTreeMap::new()));
@@ -194,11 +209,13 @@ fn edit_of_a_pipeline_is_checked_as_its_creation_and_waits_for_builds() {
     assert_eq!(world.refused(edit(PipelineEdit { file: Some("../x".into()), ..PipelineEdit::default() })), "invalid");
     let build = world.request(1);
     assert_eq!(blockers(&mut world, source(remote())), [Blocker::Builds(name("shop"))]);
-    world.ok(edit(PipelineEdit { concurrency: Some(2), ..PipelineEdit::default() }));
+    let access = Box::new(SourceAccessEdit { submodule_repositories: Some([name("lib")].into()), ..SourceAccessEdit::default() });
+    world.ok(edit(PipelineEdit { concurrency: Some(2), supersede: Some(false), access, ..PipelineEdit::default() }));
     world.ok(BuildAction::Cancel { build, why: None });
     world.ok(source(remote()));
     let pipeline: Pipeline = world.get(key("shop"));
-    assert_eq!((pipeline.source, pipeline.concurrency), (remote(), 2));
+    assert_eq!((pipeline.source, pipeline.concurrency, pipeline.supersede), (remote(), 2, false));
+    assert_eq!(Vec::from_iter(pipeline.access.submodule_repositories.iter().map(|name| name.as_str())), ["lib"]);
 }
 
 #[test]

@@ -48,9 +48,12 @@ fn outcome(world: &World) -> (RestartState, u64) {
 }
 
 #[test]
-fn restart_of_a_pipeline_that_is_not_deployed_is_refused() {
-    let (mut world, _) = World::with_fleet(1, FILE);
+fn restart_of_a_pipeline_that_is_not_deployed_or_has_no_targets_is_refused() {
+    let (mut world, file) = World::with_fleet(1, FILE);
     assert_eq!(world.refused(restart(None)), "not_deployed");
+    world.deployed(1, &file);
+    world.leave(0);
+    assert_eq!(world.refused(restart(None)), "invalid");
 }
 
 #[test]

@@ -103,7 +103,8 @@ fn water_mark_ends_the_retention_only_of_old_artifacts_that_nothing_needs() {
     world.retain(Retention { age: Millis::from_secs(86_400), ..SHORT });
     let releases: Vec<_> = (1..=6).map(|number| world.deployed(number, &file)).collect();
     let [old, stable] = [0, 5].map(|index| digest(&world, &releases[index]));
-    world.ok(ArtifactAction::RecordLevel { level: Level::Low });
+    let events = [(); 2].map(|()| world.ok(ArtifactAction::RecordLevel { level: Level::Low }).events.len());
+    assert_eq!(events, [1, 0], "only a change is an event");
     assert!(evictable_artifacts(&world.tables, 9).unwrap().is_empty());
     assert_eq!(world.refused(delete(vec![old])), "needed", "it is too young");
     world.now = Timestamp(world.now.0 + 3_600_000);

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use crate::{
     apply::testing::{FILE, World, artifact, name, request},
-    build::{Build, BuildState, Cause, Resources, Verification},
+    build::{Build, BuildState, Cause, Resources, Runner, Verification, messages::RunnerInfo},
     command::{BuildAction, FleetAction, PipelineAction},
     event::Subject,
-    ids::BuildId,
+    ids::{BuildId, PipelineName},
     pipeline::{
         PipelineEdit,
         scheduling::{Cron, SchedulingEdit},
     },
     tables::key,
-    units::Millis,
+    units::{Millis, Timestamp},
 };
 
 fn edit(scheduling: SchedulingEdit) -> PipelineAction {
@@ -62,6 +62,34 @@ fn scheduled_time_starts_one_build_whoever_asks_and_deploys_nothing() {
 }
 
 #[test]
+fn scheduled_time_is_served_from_its_first_millisecond() {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    world.ok(cron("@daily"));
+    // Each command comes a second after the one before.
+    for (millis, is_served) in [(1001, false), (1000, true)] {
+        let due = Cause::Schedule(Some(world.now.plus(Millis(millis))));
+        assert_eq!(repeat(&mut world, due).is_some(), is_served, "{millis}");
+    }
+}
+
+#[test]
+fn scheduling_with_a_malformed_ref_or_too_many_branches_is_refused() {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    let daily = |git_ref: &str| {
+        let cron = Some(Cron { expression: "@daily".into(), git_ref: Some(git_ref.into()), ..Cron::default() });
+        edit(SchedulingEdit { cron, ..SchedulingEdit::default() })
+    };
+    let hotfix = |count: usize| {
+        let hotfix = Some((0..count).map(|number| format!("fix-{number}")).collect());
+        edit(SchedulingEdit { hotfix, ..SchedulingEdit::default() })
+    };
+    for (good, wrong) in [(daily("main"), daily("main~1")), (hotfix(16), hotfix(17))] {
+        world.ok(good);
+        assert_eq!(world.refused(wrong), "invalid");
+    }
+}
+
+#[test]
 fn verification_stands_in_for_no_build_and_is_not_superseded() {
     let (mut world, file) = World::with_fleet(1, FILE);
     let build = world.request(1);
@@ -93,4 +121,31 @@ fn runner_that_is_drained_or_lacks_a_label_is_assigned_nothing() {
     assert_eq!(world.refused(FleetAction::RemoveRunner { name: name("r1") }), "runner_in_use");
     let hotfix = Some(["a*b".to_owned()].into());
     assert_eq!(world.refused(edit(SchedulingEdit { hotfix, ..SchedulingEdit::default() })), "invalid");
+}
+
+#[test]
+fn edit_of_a_runner_replaces_its_labels_and_keeps_what_it_registered() {
+    let mut world = World::new();
+    let info = RunnerInfo { resources: Resources::default(), arch: "riscv64".into(), is_pooled: true };
+    world.ok(FleetAction::RegisterRunner { name: name("r1"), info });
+    for label in ["gpu", "ssd"] {
+        let labels = Some(BTreeMap::from([(label.to_owned(), "yes".to_owned())]));
+        world.ok(FleetAction::EditRunner { name: name("r1"), labels, is_drained: None });
+    }
+    let runner: Runner = world.get(key("r1"));
+    assert!(runner.is_pooled);
+    assert_eq!(runner.labels.into_keys().collect::<Vec<_>>(), ["arch", "os", "ssd"]);
+}
+
+#[test]
+fn runner_remembers_the_32_pipelines_that_it_built_last() {
+    for (others, oldest) in [(31_u64, 0), (32, 1)] {
+        let (mut world, _) = World::with_fleet(0, FILE);
+        let recent = (0..others).map(|number| (name::<PipelineName>(&format!("p{number}")), Timestamp(number))).collect();
+        world.put(&Runner { recent, ..world.get(key("r1")) });
+        let build = world.request(1);
+        world.ok(BuildAction::Assign { build, runner: name("r1") });
+        let recent = world.get::<Runner>(key("r1")).recent;
+        assert_eq!((recent.len(), recent.into_values().min()), (32, Some(Timestamp(oldest))), "{others}");
+    }
 }

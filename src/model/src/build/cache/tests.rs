@@ -11,7 +11,7 @@ use crate::{
     event::Subject,
     ids::BuildId,
     pipeline::{Pipeline, Source, SourceAccess},
-    pipeline_file::PipelineFile,
+    pipeline_file::{CACHES_MAX, PipelineFile},
     release::Artifact,
     tables::{ReadTables, Scan, key},
 };
@@ -201,6 +201,44 @@ fn least_recently_used_caches_go_at_the_limit_and_all_with_their_pipeline() {
 }
 
 #[test]
+fn cluster_keeps_at_most_ten_thousand_caches() {
+    let world = &mut world();
+    push(world, MAIN, 1, 1);
+    let totals = CacheTotals::load(&world.tables).unwrap();
+    world.put(&CacheTotals { count: 9_999, ..totals });
+    for number in [2, 3] {
+        push(world, MAIN, number, number);
+        let locks: Vec<_> = world.tables.records::<SavedCache>().map(|saved| saved.cache.key.files.0[0]).collect();
+        assert_eq!((locks, CacheTotals::load(&world.tables).unwrap().count), (vec![number - 1, number], 10_000));
+    }
+}
+
+#[test]
+fn lookup_of_more_caches_than_a_file_may_have_is_refused() {
+    let world = &mut world();
+    let build = request(world, MAIN, 1, Cause::Push);
+    start(world, build, 1, 1);
+    let offer = |count| {
+        let lookup = Lookup { inputs: Digest::default(), caches: vec![key_of(1); count] };
+        CacheAction::Offer { build, attempt: 1, lookup, intact: None }
+    };
+    world.ok(offer(CACHES_MAX));
+    assert_eq!(world.refused(offer(CACHES_MAX + 1)), "invalid");
+}
+
+#[test]
+fn canceled_build_of_unchanged_inputs_makes_no_release() {
+    let world = &mut world();
+    push(world, MAIN, 1, 1);
+    let build = request(world, TOPIC, 2, Cause::Push);
+    assert_eq!(start(world, build, 1, 1).unchanged_since, Some(BuildId(1)));
+    world.ok(BuildAction::Cancel { build, why: None });
+    world.ok(BuildAction::EndAttempt { build, attempt: 1, end: AttemptEnd::Succeeded, log: None });
+    let ended: Build = world.get(key(build.0));
+    assert_eq!((ended.state, ended.release), (BuildState::Canceled, None));
+}
+
+#[test]
 fn unchanged_inputs_take_the_artifact_unless_forced_deleted_or_built_with_secrets() {
     let world = &mut world();
     let take = |build| BuildAction::EndAttempt { build, attempt: 1, end: AttemptEnd::Succeeded, log: None };
@@ -211,6 +249,7 @@ fn unchanged_inputs_take_the_artifact_unless_forced_deleted_or_built_with_secret
     let ended: Build = world.get(key(build.0));
     assert_eq!((ended.state, ended.artifact), (BuildState::ReadyToDeploy, Some(artifact(1).digest)));
     assert_eq!(ended.reuse, Reuse { unchanged_since: Some(BuildId(1)), ..Reuse::default() });
+    assert_eq!(CacheTotals::load(&world.tables).unwrap().unchanged_builds, 1);
     let runs = |world: &mut World, number, cause, build_table| {
         let build = request(world, MAIN, number, cause);
         assert_eq!(start(world, build, 1, 1).unchanged_since, None);
