@@ -23,7 +23,7 @@ use crate::{
 const LIFETIME_MAX: Millis = Millis::from_secs(730 * 86_400);
 
 /// Least time for which state keeps a token after its end, so that it can be renewed and denials name its holder: 30 days.
-pub(super) const KEPT_AFTER_END: Millis = Millis::from_secs(30 * 86_400);
+const KEPT_AFTER_END: Millis = Millis::from_secs(30 * 86_400);
 
 /// The most tokens that a new one lets state forget. More than one, so that those that ended do not pile up.
 const FORGOTTEN_AT_ONCE: usize = 4;

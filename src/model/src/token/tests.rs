@@ -2,7 +2,7 @@
 
 use super::{
     admission::{admit_agent, admit_gateway},
-    apply::{KEPT_AFTER_END, LISTED_MAX},
+    apply::LISTED_MAX,
     *,
 };
 use crate::{
@@ -100,7 +100,9 @@ fn secret_with_the_same_id_proves_nothing() {
 fn token_without_expiry_or_with_a_grant_of_another_role_is_refused() {
     let mut world = World::new();
     world.ok(create(1, ada()));
-    for lifetime in [Millis(0), Millis(u64::MAX)] {
+    let two_years = Millis::from_secs(730 * 86_400);
+    world.ok(renew(1, Some(two_years)));
+    for lifetime in [Millis(0), Millis(two_years.0 + 1), Millis(u64::MAX)] {
         assert_eq!(world.refused(TokenAction::Create { hash: hash(2), grant: Box::new(ada()), lifetime, why: None }), "invalid");
         assert_eq!(world.refused(renew(1, Some(lifetime))), "invalid");
     }
@@ -144,19 +146,23 @@ fn request_under_way_creates_no_token_after_its_own_was_revoked() {
 }
 
 #[test]
-fn token_is_forgotten_long_after_its_end_but_not_by_a_jump_of_the_clock() {
+fn token_is_forgotten_30_days_after_its_end_but_not_by_a_jump_of_the_clock() {
     let mut world = World::new();
     world.ok(create(1, ada()));
-    let late = token(&world, 1).unwrap().expires_at.plus(KEPT_AFTER_END).plus(Millis(1));
-    apply_at(&mut world, late, create(2, ada()));
-    assert!(token(&world, 1).is_some());
-    let mut cluster = Cluster::load(&world.tables).unwrap();
-    cluster.clock.confirm(late);
-    world.put(&cluster);
-    apply_at(&mut world, late, create(3, ada()));
-    assert_eq!([1, 2, 3].map(|number| token(&world, number).is_some()), [false, true, true]);
-    assert_eq!(world.tables.scan::<TokenByName>(&Scan::all(), 9).unwrap().len(), 2);
-    assert_eq!(world.tables.scan::<TokenByExpiry>(&Scan::all(), 9).unwrap().len(), 2);
+    let end = token(&world, 1).unwrap().expires_at;
+    let (early, late) = (end.plus(Millis(MONTH.0 - 3_600_000)), end.plus(Millis(MONTH.0 + 1)));
+    let mut confirm_and_create = |confirmed: Timestamp, at: Timestamp, number: u8| {
+        let mut cluster = Cluster::load(&world.tables).unwrap();
+        cluster.clock.confirm(confirmed);
+        world.put(&cluster);
+        apply_at(&mut world, at, create(number, ada()));
+        token(&world, 1).is_some()
+    };
+    assert!(confirm_and_create(early, early, 2));
+    assert!(confirm_and_create(early, late, 3), "nobody has confirmed that time");
+    assert!(!confirm_and_create(late, late, 4));
+    assert_eq!(world.tables.scan::<TokenByName>(&Scan::all(), 9).unwrap().len(), 3);
+    assert_eq!(world.tables.scan::<TokenByExpiry>(&Scan::all(), 9).unwrap().len(), 3);
 }
 
 #[test]
