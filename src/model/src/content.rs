@@ -147,6 +147,7 @@ mod tests {
         assert_eq!([1, 2, 3, 5].map(|count| voters(count).quorum()), [1, 2, 2, 2]);
         let growing = Placement::new(vec![voter(0), Candidate { is_voter: false, ..voter(1) }]);
         assert_eq!((growing.quorum(), growing.voters_among(&[1].into())), (1, 0));
+        assert_eq!(growing.voters_among(&[0, 1].into()), 1);
         assert_eq!(growing.repairs(Digest::of(b"a"), &[0].into()), [1]);
     }
 
@@ -171,6 +172,21 @@ mod tests {
         assert!(repairs(Candidate { reach: Reach::Silent, ..ranked[0] }).is_empty());
         assert_eq!(repairs(Candidate { reach: Reach::Lost, ..ranked[0] }), [ranked[3].server]);
         assert_eq!(repairs(Candidate { level: Level::Low, ..ranked[0] }), [ranked[3].server]);
+    }
+
+    #[test]
+    fn copies_go_to_voters_first_and_never_to_a_full_disk() {
+        let (digest, learner) = (Digest::of(b"a"), |server| Candidate { is_voter: false, ..voter(server) });
+        assert_eq!(Placement::new(vec![learner(0), voter(1), learner(2)]).ranked(digest)[0], voter(1));
+        let full = Candidate { level: Level::High, ..voter(2) };
+        assert_eq!(Placement::new(vec![voter(0), voter(1), full]).repairs(digest, &[0].into()), [1]);
+    }
+
+    #[test]
+    fn surplus_copy_is_the_one_that_would_be_placed_last() {
+        let (digest, placement, holders) = (Digest::of(b"a"), voters(4), BTreeSet::from([0, 1, 2, 3]));
+        let surplus = placement.ranked(digest).into_iter().map(|one| placement.is_surplus(digest, &holders, one.server));
+        assert_eq!(Vec::from_iter(surplus), [false, false, false, true]);
     }
 
     #[test]

@@ -244,6 +244,12 @@ mod tests {
         assert_eq!(NumberRanges::default().max(), None);
     }
 
+    #[test]
+    fn one_range_too_many_closes_only_the_narrowest_gap() {
+        let ranges = NumberRanges::of((1..=NUMBER_RANGES_MAX as u64).map(|number| number * 100).chain([102]));
+        assert_eq!((ranges.0.len(), ranges.0[0], ranges.min()), (NUMBER_RANGES_MAX, (100, 102), Some(100)));
+    }
+
     fn segment(subjects: Option<SubjectRanges>) -> SegmentSummary {
         SegmentSummary {
             kind: ArchiveKind::Events,

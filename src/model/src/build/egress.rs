@@ -131,4 +131,15 @@ mod tests {
         assert_eq!(ledger.entries[0], EgressEntry { count: 2, received_bytes: 4, ..reached });
         assert_eq!(ledger.entries[1].host, format!("0{}", "?".repeat(HOST_BYTES_MAX - 1)));
     }
+
+    #[test]
+    fn merge_keeps_refusals_beside_what_was_reached_and_that_traffic_is_unknown() {
+        let refused = |number| EgressEntry::once(&format!("h{number:02}.test"), None, EgressOutcome::NotListed);
+        let reached = EgressEntry::once("a.test", Some(1), EgressOutcome::Reached);
+        let entries = [reached].into_iter().chain((0..REFUSALS_MAX).map(refused)).collect();
+        let (phase, mut total) = (EgressLedger { entries, omitted: 0, is_incomplete: true }, EgressLedger::default());
+        total.merge(phase.clone());
+        total.merge(EgressLedger::default());
+        assert_eq!(total, phase);
+    }
 }

@@ -182,5 +182,6 @@ mod tests {
         assert!(text.contains("€NEE.dle€") && text.ends_with('…') && text.len() < LINE_BYTES_MAX + 12);
         let many = excerpt(Some("y"), 2, &[&"y\n".repeat(5000)]);
         assert_eq!((many.lines.len(), many.match_count), (LINES_MAX + 2, 5000));
+        assert_eq!(excerpt(Some("no"), 0, &["no such", " file\n"]).lines[0].text, "no such file", "the rest of its line");
     }
 }

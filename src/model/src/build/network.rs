@@ -236,4 +236,16 @@ mod tests {
             assert!(Proxy::try_from(text.to_owned()).is_err(), "{text}");
         }
     }
+
+    #[test]
+    fn host_and_proxy_are_written_as_they_were_read_and_a_malformed_host_is_refused() {
+        for text in ["*", "*.a.test:443", "10.0.0.1:81", "::1", "[::1]:81"] {
+            assert_eq!(String::from(HostPattern::try_from(text.to_owned()).unwrap()), text);
+        }
+        let proxy = "http://u:hunter2@p.test:3128";
+        assert_eq!(String::from(Proxy::try_from(proxy.to_owned()).unwrap()), proxy);
+        for text in ["", "*a.test", "a.*", "10.0.0.0/8"] {
+            assert!(HostPattern::try_from(text.to_owned()).is_err(), "{text}");
+        }
+    }
 }

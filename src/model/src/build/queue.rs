@@ -109,7 +109,7 @@ mod tests {
     use super::*;
     use crate::{
         apply::testing::{FILE, World, name},
-        command::{BuildAction, ClusterAction},
+        command::{ArtifactAction, BuildAction, ClusterAction},
     };
 
     #[test]
@@ -178,5 +178,25 @@ mod tests {
         world.ok(failing(&Subject::Archive, Some("its disk is full")));
         let waits = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits;
         assert!(matches!(waits[&build], BuildWait::Assignment { .. }), "builds do not wait for the archiver: {waits:?}");
+    }
+
+    #[test]
+    fn build_waits_and_asks_for_no_runner_only_while_the_content_store_is_full() {
+        let (mut world, _) = World::with_fleet(0, FILE);
+        let build = world.request(1);
+        for (level, wait, demand) in [(Level::High, BuildWait::ContentFull, 0), (Level::Low, BuildWait::NoRunner, 1)] {
+            world.ok(ArtifactAction::RecordLevel { level });
+            let status = queue_status(&world.tables, &BTreeSet::new()).unwrap();
+            assert_eq!((&status.waits[&build], status.demand.len()), (&wait, demand));
+        }
+    }
+
+    #[test]
+    fn build_is_expected_to_need_the_resources_of_the_newest_release() {
+        let (mut world, mut file) = World::with_fleet(0, FILE);
+        world.release(1, &file);
+        file.build.memory.0 *= 2;
+        world.release(2, &file);
+        assert_eq!(expected_resources(&world.tables, &name("shop")).unwrap(), Resources::asked_by(&file.build));
     }
 }

@@ -110,7 +110,9 @@ mod tests {
     use super::*;
     use crate::{
         apply::testing::{FILE, artifact},
+        build::cache::CacheOutcome,
         ids::BuildId,
+        pipeline_file::CACHES_MAX,
     };
 
     #[test]
@@ -122,5 +124,16 @@ mod tests {
         let with = |file: &str| AttemptReport::Succeeded { artifact: artifact(1), file: file.into(), log: None };
         assert!(with(FILE).into_action((build, attempt)).is_ok());
         assert_eq!(with("[deploy.production]\nwaves = []").into_action((build, attempt)).unwrap_err().code(), "invalid");
+    }
+
+    #[test]
+    fn reported_caches_are_cut_to_their_bounds_and_lose_control_characters() {
+        let (build, attempt) = (BuildId(1), 1);
+        let with = |path: String, count: usize| {
+            let caches = vec![CacheOutcome { path, ..CacheOutcome::default() }; count];
+            Box::new(AttemptFacts { caches, ..AttemptFacts::default() })
+        };
+        let action = AttemptReport::Facts(with(format!("\x1b{}", "é".repeat(81)), CACHES_MAX + 1)).into_action((build, attempt));
+        assert_eq!(action, Ok(BuildAction::RecordFacts { build, attempt, facts: with("é".repeat(80), CACHES_MAX) }));
     }
 }

@@ -310,6 +310,7 @@ mod tests {
                 let bytes = rmp_serde::to_vec_named(&chunk).unwrap();
                 prop_assert_eq!(bytes.len(), BYTES + 2);
                 prop_assert_eq!(rmp_serde::from_slice::<TargetChunk>(&bytes).unwrap(), chunk);
+                prop_assert_eq!(serde_json::from_slice::<TargetChunk>(&serde_json::to_vec(&chunk).unwrap()).unwrap(), chunk);
                 prop_assert!(chunk.bitmap(number).iter().all(|target| chunk.contains(target)));
             }
         }

@@ -21,7 +21,7 @@ use crate::{
         next_machine_expiry,
         proof::{Finding, Proof, Usage},
     },
-    units::Millis,
+    units::{Millis, Timestamp},
 };
 
 fn denial(world: &World, proof: Proof, usage: Usage) -> Option<Denial> {
@@ -111,6 +111,15 @@ fn join_token_names_environments_only_for_gateways_and_labels_only_with_printabl
 }
 
 #[test]
+fn gateway_gets_only_the_environments_of_its_join_token() {
+    let mut world = World::new();
+    let terms = JoinTerms { environments: Some([name("staging")].into()), ..uses(1) };
+    world.ok(join_token(1, Role::Gateway, terms.clone()));
+    world.ok(join(1, 10, Applicant::Gateway { name: "edge".into() }));
+    assert_eq!(world.get::<Token>(key(id(10).0)).grant.environments, terms.environments);
+}
+
+#[test]
 fn runner_gets_the_labels_of_its_join_token_and_none_of_a_former_runner() {
     let mut world = World::new();
     let with_label = |label: &str, values: Vec<&str>| {
@@ -144,6 +153,12 @@ fn each_credential_proves_only_its_own_kind_of_request() {
     assert_eq!(denials(local(10)), [Some(Denial::UnknownToken); 3], "a public key is no secret");
     assert_eq!(world.refused(IdentityAction::Renew { token: id(2) }), "invalid");
     assert_eq!(TokenId::of_serial(&hex::encode_upper(id(10).serial(7))), Some(id(10)));
+}
+
+#[test]
+fn renewal_is_due_once_the_clock_has_moved_a_day_either_way() {
+    let is_due = |now| is_renewal_due(Timestamp(DAY.0), Timestamp(now));
+    assert_eq!([0, 1, 2 * DAY.0 - 1, 2 * DAY.0].map(is_due), [true, false, false, true]);
 }
 
 #[test]

@@ -165,3 +165,22 @@ pub fn find_stored<T: ReadTables>(tables: &T, name: &str) -> Result<Option<Store
 pub fn find<T: ReadTables>(tables: &T, name: &str) -> Result<Option<Image>, TablesError> {
     Ok(find_stored(tables, name)?.map(|stored| stored.image))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chain_id_covers_its_layer_and_all_below_it() {
+        let [base, middle, top] = [1, 2, 3].map(|byte| Digest([byte; 32]));
+        let layers = [base, middle, top].map(|diff_id| Layer { digest: Digest::default(), size: 1, diff_id }).to_vec();
+        let chain = |below: Digest, layer: Digest| Digest::of(format!("{below} {layer}").as_bytes());
+        let ids = Image { layers, ..Image::default() }.chain_ids();
+        assert_eq!(ids, [base, chain(base, middle), chain(chain(base, middle), top)]);
+    }
+
+    #[test]
+    fn architecture_has_the_name_that_images_use() {
+        assert_eq!(["x86_64", "aarch64", "riscv64"].map(architecture), ["amd64", "arm64", "riscv64"]);
+    }
+}

@@ -117,6 +117,12 @@ mod tests {
     }
 
     #[test]
+    fn only_push_of_a_fork_is_built_without_being_read() {
+        let decisions = ["refs/pull/7/head", "refs/heads/main", "refs/tags/v1"].map(decide_unread_push);
+        assert_eq!(decisions, [Some(PushDecision::Build(Resources::default())), None, None]);
+    }
+
+    #[test]
     fn branch_that_moved_or_is_gone_is_considered_and_others_are_not() {
         let seen = [seen("refs/heads/same", 1), seen("refs/heads/moved", 2), seen("refs/heads/gone", 3)];
         let refs =

@@ -242,3 +242,16 @@ impl From<ConsideredRef> for ConsideredRefByCommit {
         Self { pipeline, commit: before_skips.unwrap_or(commit), git_ref }
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_that_names_no_history_keeps_the_default_one() {
+        let mut written = serde_json::to_value(Retention::default()).unwrap();
+        written.as_object_mut().unwrap().remove("history").unwrap();
+        assert_eq!(serde_json::from_value::<Retention>(written).unwrap(), Retention::default());
+    }
+}

@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn time_of_a_stage_is_recorded_ever_less_often_and_not_after_its_end() {
         let (looks, records) = watched(Millis::from_secs(60));
-        assert!(records <= 13 && looks <= 2 * records + 1, "{looks} {records}");
+        assert!((1..=13).contains(&records) && looks <= 2 * records + 1, "{looks} {records}");
         let (looks, records) = watched(Millis::from_secs(24 * 3600));
         assert!(records <= 100 && looks <= 2 * records + 1, "{looks} {records}");
     }

@@ -91,5 +91,6 @@ mod tests {
         let mut expected = count(200, 100, 7, 11);
         expected.count_answer(200, 200);
         assert_eq!(sum, expected);
+        assert_eq!((sum.requests(), sum.latency_us_sum), (9, 300));
     }
 }

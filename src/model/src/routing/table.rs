@@ -275,6 +275,13 @@ mod tests {
     }
 
     #[test]
+    fn release_has_all_of_its_traffic_unless_a_share_is_set() {
+        let weights = Weights { version: 8, shares: BTreeMap::from([("shop@3".parse().unwrap(), BasisPoints(0))]) };
+        let shares = ["shop@3", "shop@4"].map(|release| weights.share(&release.parse().unwrap()));
+        assert_eq!(shares, [BasisPoints(0), BasisPoints::ALL]);
+    }
+
+    #[test]
     fn service_key_is_written_with_slashes() {
         let key: ServiceKey = "shop/production/web".parse().unwrap();
         assert_eq!((key.to_string().as_str(), key.host_prefix().as_str()), ("shop/production/web", "web.shop.production"));

@@ -324,6 +324,12 @@ mod tests {
     }
 
     #[test]
+    fn small_services_share_a_frame_and_one_that_is_too_large_has_its_own() {
+        let frames = RouteUpdate::snapshot(&table(9, &[200, 1, 1, 200])).into_frames(10_000);
+        assert_eq!(Vec::from_iter(frames.iter().map(|frame| frame.services.len())), [1, 2, 1]);
+    }
+
+    #[test]
     fn messages_are_equal_after_messagepack() {
         let routed = GatewayToServer::Routed { state_version: state_version(7) };
         assert_eq!(rmp_serde::from_slice::<GatewayToServer>(&rmp_serde::to_vec_named(&routed).unwrap()).unwrap(), routed);

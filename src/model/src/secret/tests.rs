@@ -9,6 +9,7 @@ use crate::{
     ids::ReleaseId,
     pipeline::{PipelineEdit, SkipReason, Source},
     pipeline_file::PipelineFile,
+    principal::{Principal, Role},
     rejection::RuleError,
     rollout::Purpose::{Deploy, Rollback},
     tables::{ReadTables as _, Scan, key},
@@ -58,6 +59,7 @@ fn release_keeps_its_version_until_that_is_revoked() {
     world.begin(rotation);
     world.complete(rotation);
     assert_eq!((given(&world, &first), given(&world, &second)), (None, Some(2)));
+    assert!(!usages(&world.tables, &world.get(key("db"))).unwrap()[0].is_outdated);
     assert_eq!(for_target(&world.tables, &agent_grant("stranger"), &name("production"), &second).unwrap(), None);
 
     let mut unrevoked = world.clone();
@@ -65,7 +67,10 @@ fn release_keeps_its_version_until_that_is_revoked() {
     assert_eq!(given(&unrevoked, &first), Some(1));
 
     assert_eq!([world.refused(revoke(2)), world.refused(revoke(3))], ["current_version", "no_such_version"]);
+    let replaced = |world: &World| replacements(&world.tables, &first, &name("production")).unwrap();
+    assert!(replaced(&world).is_empty());
     world.ok(revoke(1));
+    assert_eq!(replaced(&world), [Replacement { name: name("db"), revoked: 1, current: 2 }]);
     world.start(&first, Rollback).unwrap();
     assert_eq!(given(&world, &first), Some(2));
     assert!(world.applied.iter().flat_map(|applied| &applied.events).any(|event| event.kind == EventKind::RolloutSecretReplaced));
@@ -75,7 +80,8 @@ fn release_keeps_its_version_until_that_is_revoked() {
 #[test]
 fn rollout_is_refused_without_its_secret_and_takes_a_corrected_value() {
     let (mut world, file) = fleet();
-    let release = world.release(1, &file);
+    world.deployed(1, &PipelineFile::parse(FILE).unwrap());
+    let release = world.release(2, &file);
     assert_eq!(world.start(&release, Deploy).unwrap_err().to_string(), "secret `db` is not set");
     world.ok(set(None, Scope { services: false, webhooks: true, ..shop() }));
     assert!(world.start(&release, Deploy).unwrap_err().to_string().contains("not for services"));
@@ -87,6 +93,35 @@ fn rollout_is_refused_without_its_secret_and_takes_a_corrected_value() {
     world.ok(set(None, shop()));
     world.start(&release, Deploy).unwrap();
     assert_eq!(given(&world, &release), Some(3), "the environment's own value comes first");
+}
+
+#[test]
+fn administrator_gets_the_version_asked_for_unless_it_is_revoked() {
+    let (mut world, _) = fleet();
+    (0..3).for_each(|_| drop(world.ok(set(None, shop()))));
+    world.ok(revoke(1));
+    let reveal = |number| for_administrator(&world.tables, &name("db"), None, number).ok().map(|one| one.version.number);
+    assert_eq!([None, Some(1), Some(2), Some(4)].map(reveal), [Some(3), None, Some(2), None]);
+}
+
+#[test]
+fn value_is_text_only_as_utf8_without_a_zero_byte() {
+    for (bytes, text) in [(vec![b'a', b'\n'], Some("a\n")), (vec![b'a', 0], None), (vec![0xff], None)] {
+        assert_eq!(SecretValue(bytes).as_text(), text);
+    }
+}
+
+#[test]
+fn service_gets_a_value_that_is_not_text_only_as_a_file() {
+    for (secrets, is_refused) in [("B = { file = 'db' }", false), ("A = 'db'", true), ("A = 'db', B = { file = 'db' }", true)] {
+        let service = format!("[service.web]\nsecrets = {{ {secrets} }}");
+        let (mut world, file) = World::with_fleet(2, &FILE.replace("[service.web]", &service));
+        let (version, scope) = (Some(NewVersion { content: Content::Sealed(vec![0]), is_text: false }), Some(Box::new(shop())));
+        world.ok(SecretAction::Set { name: name("db"), environment: None, version, scope, why: None });
+        let release = world.release(1, &file);
+        let refused = world.start(&release, Deploy).err().map(|rejection| rejection.code());
+        assert_eq!(refused, is_refused.then_some("secret_refused"), "{secrets}");
+    }
 }
 
 #[test]
@@ -198,11 +233,49 @@ fn login_is_for_its_hosts_and_follows_its_pipeline() {
     let (source, file, retention) =
         (Source::Remote("https://git.example/mine".into()), "swell.toml".to_owned(), Default::default());
     let create = PipelineAction::Create { name: name("later"), source, file, concurrency: 1, supersede: true, retention };
-    assert_eq!(early.refused(create), "secret_refused");
+    assert_eq!(early.refused(create.clone()), "secret_refused");
+    let by_admin = Command { principal: Principal::new(Role::Admin, "grace"), ..early.command(create) };
+    early.propose(by_admin).unwrap();
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
     assert!(login(&world, "store", "git.example").is_ok() && login(&world, "shop", "git.example").is_err());
     world.ok(PipelineAction::Remove { name: name("store") });
     assert!(refusal(login(&world, "store", "git.example")).contains("--pipeline store"));
+}
+
+#[test]
+fn release_of_a_renamed_pipeline_keeps_the_secrets_of_its_branch() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, Scope { branches: ["main".into()].into(), ..shop() }));
+    world.release(1, &file);
+    world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
+    assert_eq!(world.get::<Secret>(key("db")).revision, world.index);
+    world.clean_up();
+    world.start(&name("store@1"), Deploy).unwrap();
+}
+
+#[test]
+fn renamed_environment_keeps_its_value_and_gets_none_that_a_removed_one_left() {
+    let (mut world, _) = fleet();
+    let rename = || EnvironmentAction::Rename { name: name("production"), to: name("live") };
+    world.ok(set(Some("production"), shop()));
+    world.ok(rename());
+    world.ok(EnvironmentAction::Remove { name: name("live") });
+    world.ok(EnvironmentAction::Create { name: name("production"), selector: Default::default(), policy: Default::default() });
+    world.ok(set(Some("production"), shop()));
+    world.ok(rename());
+    let secret: Secret = world.get(key("db"));
+    let current = |environment: &str| secret.entry(Some(&name(environment))).map(|entry| entry.versions[0].number);
+    assert_eq!((current("live"), current("production"), secret.revision), (Some(2), Some(1), world.index));
+}
+
+#[test]
+fn running_release_holds_only_the_scope_of_the_value_that_it_pins() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, shop()));
+    world.deployed(1, &file);
+    let narrow = Scope { branches: ["other".into()].into(), ..shop() };
+    world.ok(set(Some("production"), narrow.clone()));
+    assert_eq!(world.refused(set(None, narrow)), "in_use");
 }
 
 #[test]

@@ -73,6 +73,13 @@ fn id_of_a_removed_server_never_returns() {
 }
 
 #[test]
+fn clients_get_the_addresses_of_all_servers_that_are_not_leaving() {
+    let mut world = with_voters(3);
+    world.ok(remove(2, &[1, 3], false));
+    assert_eq!(servers(&world).api_addresses(), ["192.0.2.1:7400", "192.0.2.3:7400"]);
+}
+
+#[test]
 fn joiner_that_does_not_fit_is_refused() {
     let mut world = with_voters(2);
     for (info, code) in [
@@ -170,6 +177,18 @@ fn server_is_healthy_only_if_it_answers_follows_and_has_caught_up() {
 }
 
 #[test]
+fn server_that_diverged_or_is_out_of_space_is_not_healthy_and_cannot_take_the_lead() {
+    let mut world = with_voters(4);
+    world.ok(ServerAction::RecordDivergence { server: 2, at: EventSeq::default() });
+    world.ok(ServerAction::StepAside { server: 3, healthy: [1, 4].into(), has_stopped: true });
+    let report = ServerReport { applied: Some(1), is_in_touch: true, is_stopping: false };
+    let survey = Survey { servers: servers(&world), reports: (1..=4).map(|server| (server, Ok(report))).collect() };
+    assert_eq!((survey.problem(2), survey.problem(3)), (Some(ServerProblem::Diverged), Some(ServerProblem::OutOfSpace)));
+    let next = |wanted| successor(&survey.servers, 1, wanted, &survey.healthy());
+    assert_eq!([None, Some(4), Some(2)].map(next), [Ok(4), Ok(4), Err(ServerRejection::CannotLead(2))]);
+}
+
+#[test]
 fn server_is_behind_an_entry_until_it_says_that_it_applied_it() {
     let at = |applied| Ok(ServerReport { applied, is_in_touch: true, is_stopping: false });
     let reports = [(1, at(Some(7))), (2, at(Some(6))), (3, at(None)), (4, Err("off".to_owned()))].into();
@@ -183,6 +202,8 @@ fn minority_is_blamed_for_another_chain_also_when_it_leads() {
     assert_eq!(diverged(&heads(b"abb"), 3, 1), [1]);
     assert_eq!(diverged(&heads(b"ab"), 2, 1), [2]);
     assert!(diverged(&heads(b"ab"), 3, 1).is_empty() && diverged(&heads(b"aaa"), 3, 1).is_empty());
+    assert_eq!(diverged(&heads(b"abbb"), 5, 1), [1]);
+    assert!(diverged(&heads(b"abb"), 5, 1).is_empty(), "the two that did not answer could turn the count");
 }
 
 /// Takes the leader's next step, if one is due.

@@ -88,6 +88,25 @@ fn renewal_without_a_lifetime_repeats_that_of_the_last_renewal() {
 }
 
 #[test]
+fn sessions_end_with_the_expiry_of_a_secret_and_with_any_revocation() {
+    let mut world = World::new();
+    world.ok(create(1, ada()));
+    let secret = token(&world, 1).unwrap();
+    let (end, last) = (secret.expires_at, Timestamp(secret.expires_at.0 - 1));
+    assert_eq!([last, end, end.plus(MONTH)].map(|now| secret.sessions_end(now)), [Some(end), None, None]);
+    let of_machine = Token { credential: Credential::Key, ..secret.clone() };
+    assert_eq!(of_machine.sessions_end(end), Some(Timestamp(u64::MAX)));
+    for valid in [secret, of_machine] {
+        assert_eq!(Token { is_revoked: true, ..valid }.sessions_end(last), None);
+    }
+}
+
+#[test]
+fn token_lasts_90_days_for_people_and_a_year_for_machines_by_default() {
+    assert_eq!([Role::Admin, Role::Agent].map(default_lifetime), [90, 365].map(|days| Millis::from_secs(days * 86_400)));
+}
+
+#[test]
 fn secret_with_the_same_id_proves_nothing() {
     let mut world = World::new();
     world.ok(create(1, ada()));

@@ -82,9 +82,11 @@ pub fn concerned(tables: &impl ReadTables, reaches: Vec<Reach>, delivery: &Deliv
 mod tests {
     use super::*;
     use crate::{
-        apply::testing::{FILE, World, name},
+        apply::testing::{FILE, World, commit, name},
+        pipeline::ConsideredRef,
         trigger::{
-            TriggerAction, TriggerSettings,
+            PullRequest, TriggerAction, TriggerSettings,
+            delivery::{ForgeEvent, PushedRef},
             testing::{at_forge, forge},
         },
     };
@@ -105,5 +107,37 @@ mod tests {
         let settings = TriggerSettings { hook_secret: Some(name("own")), ..TriggerSettings::default() };
         world.ok(TriggerAction::Set { pipeline: name("shop"), settings });
         assert_eq!(secret_names(&world, Provider::Github), ["own"]);
+    }
+
+    #[test]
+    fn delivery_concerns_the_pipelines_of_its_repository_only_if_it_may_have_news() {
+        let (mut world, _) = World::with_fleet(0, FILE);
+        at_forge(&mut world);
+        let git_ref = "refs/heads/main".to_owned();
+        world.put(&ConsideredRef { pipeline: name("shop"), git_ref, commit: commit(1), skipped: None, before_skips: None });
+        let count = |sender: &str, repository: &str, event: ForgeEvent| {
+            let delivery = Delivery { repository: Some(repository.to_owned()), event };
+            concerned(&world.tables, vec![Reach::Forge(name(sender))], &delivery).unwrap().len()
+        };
+        let push = |git_ref: &str, to: Option<u8>| {
+            ForgeEvent::Push(vec![PushedRef { git_ref: git_ref.to_owned(), commit: to.map(commit), is_deleted: to.is_none() }])
+        };
+        let pull_request = |is_of_fork| ForgeEvent::PullRequest(PullRequest { number: 1, is_open: true, is_of_fork });
+        for (event, expected) in [
+            (ForgeEvent::Ping, 1),
+            (ForgeEvent::Ignored, 0),
+            (pull_request(false), 1),
+            (pull_request(true), 0),
+            (ForgeEvent::Push(Vec::new()), 1),
+            (push("refs/heads/main", Some(1)), 0),
+            (push("refs/heads/main", Some(2)), 1),
+            (push("refs/heads/main", None), 1),
+            (push("refs/heads/new", Some(1)), 1),
+            (push("refs/heads/new", None), 0),
+            (push("refs/tags/v1", Some(2)), 0),
+        ] {
+            assert_eq!(count("hub", "team/shop", event.clone()), expected, "{event:?}");
+        }
+        assert_eq!((count("other", "team/shop", ForgeEvent::Ping), count("hub", "team/blog", ForgeEvent::Ping)), (0, 0));
     }
 }

@@ -7,8 +7,9 @@ use super::{
     *,
 };
 use crate::{
-    apply::testing::{FILE, World, artifact, commit, name},
+    apply::testing::{FILE, World, artifact, commit, name, request},
     build::{BuildState, Cause, PipelineLoad},
+    change::Change,
     command::{BuildAction, Command, PipelineAction},
     pipeline::ConsideredRef,
     pipeline_file::PipelineFile,
@@ -109,6 +110,7 @@ fn repository_is_found_by_any_of_its_addresses_and_by_nothing_that_leads_elsewhe
     assert_eq!(forge(Provider::Gitlab, "https://h").repository_at("https://h/a/b/x").unwrap(), "a/b/x");
     assert_eq!(forge(Provider::BitbucketDc, "https://h").repository_at("https://h/scm/A/x.git").unwrap(), "a/x");
     assert_eq!(forge(Provider::Github, "https://github.com/").api(), "https://api.github.com");
+    assert_eq!(hub.api(), "https://hub/git/api/v3", "the token of another host never goes to github.com");
     assert_eq!(forge(Provider::BitbucketCloud, "https://bitbucket.org").api(), "https://api.bitbucket.org/2.0");
 }
 
@@ -169,6 +171,31 @@ fn pending_status_follows_its_pipeline_to_a_new_name() {
     let pending = all::<PendingStatus>(&world).remove(0);
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
     assert_eq!(all::<PendingStatus>(&world), [PendingStatus { pipeline: name("store"), ..pending }]);
+}
+
+#[test]
+fn delivery_and_new_status_are_published_as_changes_of_the_trigger() {
+    let (mut world, change) = (world(), Change::Trigger(name("shop")));
+    assert!(world.ok(TriggerAction::Deliver { pipelines: vec![name("shop")], pull_request: None }).changes.contains(&change));
+    assert!(world.ok(request(1)).changes.contains(&change));
+}
+
+#[test]
+fn status_is_given_up_after_a_day() {
+    let mut world = world();
+    world.request(1);
+    let pending = all::<PendingStatus>(&world).remove(0);
+    assert_eq!([0, 86_400_000, 86_400_001].map(|age| pending.is_expired(pending.at.plus(Millis(age)))), [false, false, true]);
+}
+
+#[test]
+fn default_branch_is_recorded_and_followed_beyond_the_most_branches() {
+    let branches = (0..=10_000).map(|number| format!("refs/heads/b{number}")).chain(["refs/heads/trunk".to_owned()]);
+    let refs = Vec::from_iter(branches.map(|git_ref| (git_ref, commit(1))));
+    let found = compare(&world().get(key("shop")), &[], Some("refs/heads/trunk"), &refs);
+    assert_eq!((found.moved[0].git_ref.as_str(), found.moved.len()), ("refs/heads/trunk", 10_001));
+    let (pipeline, default_ref) = (name("shop"), Some("refs/heads/trunk".to_owned()));
+    assert_eq!(found.record, Some(TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after: None }));
 }
 
 #[test]

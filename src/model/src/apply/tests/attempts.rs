@@ -5,7 +5,7 @@ use crate::{
         testing::*,
         tests::builds::{end, failed, push_to, take},
     },
-    build::{AttemptEnd, Build, BuildState, LossReason, Phase, PhaseRecord},
+    build::{AttemptEnd, Build, BuildState, LossReason, Phase, PhaseRecord, QueuedBuild, Resources},
     command::*,
     event::DataKey,
     pipeline::SkipReason,
@@ -52,6 +52,18 @@ fn end_of_an_attempt_says_why_and_a_lost_one_queues_the_build_anew() {
     take(&mut world, build, 2);
     let failed = world.ok(end(build, 2, failed(Phase::Build))).events;
     assert_eq!(failed.last().unwrap().why.as_deref(), Some("exit 1"));
+}
+
+#[test]
+fn build_avoids_the_runner_that_lost_it_unless_it_only_needed_more_resources() {
+    let needs_more = AttemptEnd::Lost(LossReason::NeedsMore(Resources { cpu_millis: 2000, ..Resources::default() }));
+    for (loss, avoided) in [(lost(), Some(name("r1"))), (needs_more, None)] {
+        let (mut world, _) = World::with_fleet(0, FILE);
+        let build = world.request(1);
+        take(&mut world, build, 1);
+        world.ok(end(build, 1, loss));
+        assert_eq!(QueuedBuild::of(&world.get(key(build.0))).unwrap().avoided, avoided);
+    }
 }
 
 #[test]

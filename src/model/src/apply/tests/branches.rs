@@ -1,12 +1,15 @@
 //! Branches that are not like the others: protected ones, and the default one.
 
 use crate::{
-    apply::testing::{FILE, World, commit, name},
-    build::{Build, BuildState, Cause, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, queue::scheduler_input},
+    apply::testing::{FILE, World, artifact, commit, name},
+    build::{
+        Build, BuildState, Cause, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, assignment::may_fetch, queue::scheduler_input,
+        secrets::logins_of,
+    },
     command::{BuildAction, RepositoryAction},
     event::Subject,
     ids::BuildId,
-    pipeline::{Pipeline, Source},
+    pipeline::{GitLogin, Pipeline, Source, SourceAccess},
     pipeline_file::PipelineFile,
     repository::RefUpdate,
     tables::key,
@@ -108,6 +111,33 @@ fn commit_of_a_fork_is_built_again_once_it_is_merged() {
 }
 
 #[test]
+fn runner_fetches_only_the_source_of_its_attempt_and_its_submodules_unless_it_builds_a_fork() {
+    for (git_ref, expected) in [(MAIN, [true, true, false]), (FORK, [true, false, false])] {
+        let mut world = world();
+        let access = SourceAccess { submodule_repositories: [name("lib")].into(), ..SourceAccess::default() };
+        world.put(&Pipeline { access, ..world.get(key("shop")) });
+        let build = build_for(&mut world, git_ref, 1, Cause::Push);
+        world.ok(BuildAction::Assign { build, runner: name("r1") });
+        let fetches = |runner: &str, repository: &str| may_fetch(&world.tables, &name(runner), &name(repository)).unwrap();
+        assert_eq!(["code", "lib", "other"].map(|repository| fetches("r1", repository)), expected, "{git_ref}");
+        assert!(!fetches("r2", "code"), "it has no attempt");
+    }
+}
+
+#[test]
+fn fork_is_checked_out_with_no_login_but_that_of_the_source() {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    let login = |address: &str| GitLogin { address: address.into(), secret: name("key"), user: None, host_keys: Vec::new() };
+    let logins = ["https://git.example/lib", "https://git.example/shop"].map(login);
+    let access = SourceAccess { logins: logins.to_vec(), ..SourceAccess::default() };
+    let pipeline = Pipeline { access, ..world.get(key("shop")) };
+    for (git_ref, expected) in [(MAIN, &logins[..]), (FORK, &logins[1..])] {
+        let build = build_for(&mut world, git_ref, 1, Cause::Manual);
+        assert_eq!(logins_of(&world.get(key(build.0)), &pipeline), expected, "{git_ref}");
+    }
+}
+
+#[test]
 fn queued_build_passes_to_the_default_branch_first_and_to_no_fork_or_branch_with_its_own_build() {
     let (topic, other) = ("refs/heads/topic", "refs/heads/a");
     let cases = [
@@ -136,4 +166,19 @@ fn default_release_is_forgotten_when_another_branch_becomes_the_default() {
         world.ok(RepositoryAction::SetDefaultBranch { name: name("code"), branch: branch.into() });
         assert_eq!(world.get::<Pipeline>(key("shop")).default_release, expected, "{branch}");
     }
+}
+
+#[test]
+fn default_release_of_the_head_is_replaced_by_an_import_and_not_by_a_push_that_was_taken_back() {
+    let (mut world, file) = (world(), PipelineFile::parse(FILE).unwrap());
+    world.release(1, &file);
+    let taken_back = build_for(&mut world, MAIN, 2, Cause::Push);
+    // The branch is reset, and its head is queued again by hand.
+    build_for(&mut world, MAIN, 1, Cause::Push);
+    build_for(&mut world, MAIN, 1, Cause::Manual);
+    world.built(taken_back, 2, &file);
+    assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(1));
+    let (git_ref, file) = (MAIN.into(), Box::new(file));
+    world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(3), git_ref, artifact: artifact(3), file });
+    assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(3));
 }

@@ -6,18 +6,23 @@ use roaring::RoaringBitmap;
 
 use crate::{
     apply::testing::*,
+    change::Change,
     command::*,
     event::Subject,
     fleet::{
         Environment, PolicyLimits, PortLeases, PortRange, Target, TargetInfo,
         observation::{InstanceObserved, InstanceState, Observation, Progress, Report, TargetFailure, observation_key},
+        port_leases::{refuse, without_ports},
+        servers_of,
     },
-    ids::{PipelineName, ReleaseId},
+    ids::{GatewayId, PipelineName, ReleaseId},
     pipeline::{Retention, Source},
     pipeline_file::PipelineFile,
+    rejection::{Rejection, RuleError},
+    release::{Release, release_key},
     rollout::{
         Deployment, EndReason, Purpose, RolloutState, Verdict,
-        assignment::{DesiredTarget, desired},
+        assignment::{DesiredChange, DesiredTarget, desired},
     },
     tables::{ReadTables, Scan, Tables, key},
 };
@@ -188,6 +193,20 @@ fn fixed_port_within_the_range_of_a_target_is_refused() {
 }
 
 #[test]
+fn fixed_port_counts_only_against_targets_whose_range_has_it() {
+    let (mut world, _) = World::with_fleet(1, FILE);
+    for (number, first, last) in [(1, 30_000, 30_099), (2, 40_000, 40_001)] {
+        world.ok(FleetAction::Join { info: TargetInfo { ports: PortRange { first, last }, ..info(number) } });
+    }
+    let file = PipelineFile::parse(&FILE.replace("\"auto\"", "\"auto\", admin = \"auto\", debug = 30050")).unwrap();
+    let id = world.release(1, &file);
+    let release: Release = world.get(release_key(&id));
+    assert_eq!(without_ports(&world.tables, &world.members(), &release).unwrap(), RoaringBitmap::from([1, 2]));
+    let narrow = refuse(&world.tables, &RoaringBitmap::from([2]), &release);
+    assert!(matches!(narrow, Err(RuleError::Rejected(Rejection::NoFreePorts { .. }))), "{narrow:?}");
+}
+
+#[test]
 fn ports_that_no_release_needs_are_released() {
     let with = |ports: &str| PipelineFile::parse(&FILE.replace("{ http = \"auto\" }", ports)).unwrap();
     let (one, two) = (with("{ http = \"auto\" }"), with("{ http = \"auto\", admin = \"auto\" }"));
@@ -257,6 +276,33 @@ fn hash_of_desired_state_changes_with_what_runs_and_with_nothing_else() {
         change(&mut other);
         assert_ne!(other.hash(), before.hash());
     }
+}
+
+#[test]
+fn change_of_a_desired_state_is_completed_only_from_the_state_that_it_changes() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let [old, new] = [1, 2].map(|number| {
+        world.deployed(number, &file);
+        desired(&world.tables, &world.get(key(0_u32)), world.index).unwrap()
+    });
+    let rest = DesiredTarget { deployments: BTreeMap::new(), ..new.clone() };
+    let change = DesiredChange { desired: rest, unchanged: BTreeSet::from([name("shop")]), hash: new.hash() };
+    assert_eq!(change.clone().complete(&old), None);
+    assert_eq!(change.complete(&new).as_ref(), Some(&new));
+}
+
+#[test]
+fn agent_is_found_at_each_server_that_it_is_connected_to() {
+    let (mut world, _) = World::with_fleet(3, FILE);
+    world.connect(1, &(0..2).collect());
+    world.connect(2, &(1..2).collect());
+    assert_eq!([0, 1, 2].map(|target| servers_of(&world.tables, target).unwrap()), [vec![1_u64], vec![1, 2], vec![]]);
+}
+
+#[test]
+fn gateway_that_registers_is_published_so_that_every_server_waits_for_it() {
+    let applied = World::new().ok(FleetAction::RegisterGateway { id: GatewayId("5e".into()), name: "edge".into() });
+    assert!(applied.changes.iter().any(|change| matches!(change, Change::Gateway(gateway) if gateway.name == "edge")));
 }
 
 #[test]

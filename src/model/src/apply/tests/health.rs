@@ -6,7 +6,7 @@ use crate::{
     command::FleetAction,
     event::{DataKey, EventKind},
     fleet::{
-        LostTargets, connected,
+        LostTargets, ObservedTargets, connected,
         observation::{InstanceObserved, InstanceState, Progress, Report, TargetFailure},
     },
     health::{DeploymentHealth, HealthState, ReleaseHealth, TargetHealth},
@@ -59,6 +59,25 @@ fn health_follows_reports_and_presence_after_the_rollout() {
     world.connect(1, &set(0..3));
     world.ok(world.reports(vec![(0, crashed(&release, 38, Progress::Healthy))]));
     assert_eq!(brief(&world), (HealthState::Healthy, 3, 38));
+}
+
+#[test]
+fn each_target_has_one_health_and_targets_that_start_break_nothing() {
+    let (mut world, file) = World::with_fleet(4, FILE);
+    let release = world.deployed(1, &file);
+    let state = |world: &World| (health(world).state(), health(world).state().is_broken());
+    (0..4).for_each(|target| world.report(target, Some(&release), Progress::Starting, false));
+    assert_eq!(state(&world), (HealthState::Starting, false));
+    world.report(0, Some(&release), Progress::Healthy, true);
+    world.report(2, Some(&release), Progress::Unhealthy, false);
+    world.connect(1, &set(0..3));
+    assert_eq!(state(&world), (HealthState::Degraded, true));
+    let observed = ObservedTargets::load(&world.tables, 0, &name("shop")).unwrap();
+    let all = [TargetHealth::Healthy, TargetHealth::Starting, TargetHealth::Unhealthy, TargetHealth::Unreachable];
+    for (target, expected) in (0_u32..).zip(all) {
+        assert_eq!(TargetHealth::of(&observed, target, target < 3), expected);
+        assert_eq!(health(&world).targets(expected), set([target]));
+    }
 }
 
 #[test]

@@ -7,13 +7,14 @@ use crate::{
         dry_run,
         testing::{FILE, World, artifact, commit, info, name},
     },
-    build::{Build, BuildByCommit},
+    build::{Build, BuildByCommit, Cause, Resources},
+    change::Change,
     command::*,
     event::Subject,
     fleet::{Environment, EnvironmentEdit, PolicyLimits, PortLeases, Target, TargetInfo, observation::Progress},
     ids::ReleaseId,
     lifecycle::{Blocker, Consequence, Leftovers, cleanup::CLEANED_AT_ONCE_MAX, consequences},
-    pipeline::{Pipeline, PipelineEdit, Retention, Source, SourceAccessEdit},
+    pipeline::{GitLogin, Pipeline, PipelineEdit, Retention, Source, SourceAccessEdit},
     pipeline_file::PipelineFile,
     principal::Principal,
     rejection::{Rejection, RuleError},
@@ -125,6 +126,7 @@ fn quarantine_outlasts_undeploy_and_renames() {
     assert_eq!(world.refused(deploy("shop@2", "production")), "quarantined");
     let named = Consequence::NamedInFile { environment: name("production"), pipeline: name("shop") };
     assert_eq!(change(&mut world, rename), [named]);
+    assert_eq!(world.get::<Environment>(key("live")).revision, world.index);
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
     assert_eq!(world.refused(deploy("store@2", "live")), "quarantined");
     assert_eq!(world.refused(deploy("store@1", "production")), "not_found");
@@ -146,15 +148,38 @@ fn selector_moves_deployments_and_shares_no_target() {
 
     let selector = BTreeMap::from([("tier".into(), "tin".into())]);
     world.ok(FleetAction::Join { info: TargetInfo { labels: selector.clone(), ..info(1) } });
+    let swapped = change(&mut world.clone(), select(selector.clone()));
+    assert_eq!(Vec::from_iter(swapped.iter().map(Consequence::is_destructive)), [true, false], "what stops comes first");
     world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy: PolicyLimits::default() });
     let Subject::Rollout(id) = world.ok(deploy("shop@1", "staging")).outcome.subject else { panic!("not a rollout") };
     world.begin(id);
     assert_eq!(world.refused(select(BTreeMap::new())), "shared_target");
+    world.ok(undeploy());
+    let leases = world.tables.records::<PortLeases>().next().unwrap();
+    assert_eq!([0, 1].map(|target| leases.pair(target).is_some()), [false, true], "staging keeps its ports");
 }
 
 #[test]
-fn edit_of_a_policy_leaves_the_rest() {
-    let (mut world, _) = World::with_fleet(1, FILE);
+fn cordoned_target_keeps_its_release_only_while_the_selector_has_it() {
+    let (mut world, file) = World::with_fleet(3, FILE);
+    for number in 0..2 {
+        world.ok(FleetAction::Join { info: TargetInfo { labels: gold(), ..info(number) } });
+    }
+    let first = world.deployed(1, &file);
+    for target in ["web-1", "web-2"] {
+        world.ok(FleetAction::Cordon { name: name(target), why: "disk".into() });
+    }
+    let second = world.deployed(2, &file);
+    world.ok(select(gold()));
+    world.ok(select(BTreeMap::new()));
+    assert_eq!((world.assigned(1), world.assigned(2)), (Some(first), Some(second)));
+}
+
+#[test]
+fn edit_of_a_policy_leaves_the_rest_and_waits_for_no_rollout() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let release = world.release(1, &file);
+    world.start(&release, Purpose::Deploy).unwrap();
     let mut edited = |min_bake: Option<u64>, wave: Option<&str>| {
         let (min_bake, max_first_wave) = (min_bake.map(Millis), wave.map(|wave| wave.parse().unwrap()));
         let edit = EnvironmentEdit { selector: None, min_bake, max_first_wave };
@@ -173,7 +198,12 @@ fn drained_target_runs_nothing_until_it_is_uncordoned() {
     world.deployed(1, &file);
     assert_eq!(change(&mut world, FleetAction::Drain { name: name("web-1"), why: None }), [stops(1, 1)]);
     assert_eq!(world.get::<Target>(key(1_u32)).revision, world.index);
-    assert_eq!(Leftovers::of(&world.tables, &Subject::Target(name("web-1"))).unwrap().stopping, [1].into());
+    let stopping = |world: &World| Leftovers::of(&world.tables, &Subject::Target(name("web-1"))).unwrap().stopping;
+    assert_eq!(stopping(&world), [1].into());
+    world.report(1, None, Progress::Stopping, false);
+    assert_eq!(stopping(&world), [1].into(), "its instances still drain");
+    world.report(1, None, Progress::Stopped, false);
+    assert!(stopping(&world).is_empty());
     world.ok(FleetAction::Join { info: TargetInfo { labels: gold(), ..info(1) } });
     world.ok(select(BTreeMap::new()));
     let second = world.deployed(2, &file);
@@ -209,13 +239,51 @@ fn edit_of_a_pipeline_is_checked_as_its_creation_and_waits_for_builds() {
     assert_eq!(world.refused(edit(PipelineEdit { file: Some("../x".into()), ..PipelineEdit::default() })), "invalid");
     let build = world.request(1);
     assert_eq!(blockers(&mut world, source(remote())), [Blocker::Builds(name("shop"))]);
+    let other_file = edit(PipelineEdit { file: Some("other.toml".into()), ..PipelineEdit::default() });
+    assert_eq!(blockers(&mut world, other_file), [Blocker::Builds(name("shop"))]);
     let access = Box::new(SourceAccessEdit { submodule_repositories: Some([name("lib")].into()), ..SourceAccessEdit::default() });
     world.ok(edit(PipelineEdit { concurrency: Some(2), supersede: Some(false), access, ..PipelineEdit::default() }));
+    let mut busy = world.clone();
+    for build in [build, busy.request(2)] {
+        busy.ok(BuildAction::Assign { build, runner: name("r1") });
+    }
+    let concurrency = |most| edit(PipelineEdit { concurrency: Some(most), ..PipelineEdit::default() });
+    assert_eq!(blockers(&mut busy, concurrency(1)), [Blocker::Builds(name("shop"))]);
+    busy.ok(concurrency(2));
     world.ok(BuildAction::Cancel { build, why: None });
     world.ok(source(remote()));
     let pipeline: Pipeline = world.get(key("shop"));
     assert_eq!((pipeline.source, pipeline.concurrency, pipeline.supersede), (remote(), 2, false));
     assert_eq!(Vec::from_iter(pipeline.access.submodule_repositories.iter().map(|name| name.as_str())), ["lib"]);
+}
+
+#[test]
+fn edit_that_changes_only_a_login_or_its_host_key_is_stored() {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    for host_key in ["ssh-ed25519 AAAAold", "ssh-ed25519 AAAAnew"] {
+        let login = GitLogin { address: "git@h:team".into(), secret: name("key"), user: None, host_keys: vec![host_key.into()] };
+        let access = Box::new(SourceAccessEdit { login: Some(login.clone()), ..SourceAccessEdit::default() });
+        world.ok(PipelineAction::Edit { name: name("shop"), edit: PipelineEdit { access, ..PipelineEdit::default() } });
+        assert_eq!(world.get::<Pipeline>(key("shop")).access.logins, [login]);
+    }
+}
+
+#[test]
+fn changes_of_a_pipeline_announce_new_builds_lost_history_and_data_that_stays() {
+    let (mut world, file) = World::with_fleet(0, FILE);
+    world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
+    let edit = PipelineEdit { source: Some(Source::Hosted(name("code"))), ..PipelineEdit::default() };
+    let (mut moved, host) = (world.clone(), PipelineAction::Edit { name: name("shop"), edit });
+    assert_eq!(change(&mut moved, host.clone()), [Consequence::BranchesBuilt(name("shop"))]);
+    assert_eq!(change(&mut moved, host), [], "it has that source already");
+
+    let rename = PipelineAction::Rename { name: name("shop"), to: name("store") };
+    world.release(1, &file);
+    assert_eq!(change(&mut world.clone(), rename.clone()), []);
+    world.release(2, &PipelineFile::parse(&FILE.replace("[deploy", "data = [\"state\"]\n[deploy")).unwrap());
+    assert_eq!(change(&mut world.clone(), rename), [Consequence::DataStays(name("shop"))]);
+    let announced = change(&mut world, PipelineAction::Remove { name: name("shop") });
+    assert_eq!(announced, [Consequence::HistoryDeleted(name("shop")), Consequence::DataStays(name("shop"))]);
 }
 
 #[test]
@@ -260,6 +328,8 @@ fn renamed_pipeline_takes_its_history_along_in_bounded_steps_and_no_id_is_given_
     let rename = |from: &str, to: &str| PipelineAction::Rename { name: name(from), to: name(to) };
     world.ok(rename("shop", "store"));
     assert_eq!(world.refused(rename("store", "third")), "cleaning_up");
+    assert_eq!(world.refused(PipelineAction::Remove { name: name("store") }), "cleaning_up");
+    world.ok(create("blog", remote()));
     world.ok(ClusterAction::CleanUp { subject: Subject::Pipeline(name("shop")) });
     assert_eq!(world.tables.records::<Build>().filter(|build| build.pipeline.as_str() == "shop").count(), 1);
     world.clean_up();
@@ -276,6 +346,29 @@ fn renamed_pipeline_takes_its_history_along_in_bounded_steps_and_no_id_is_given_
     world.ok(rename("store", "shop"));
     world.clean_up();
     assert_eq!((releases(&world), uses(&world)), (numbered("shop", count + 1), before));
+    let pipeline: Pipeline = world.get(key("shop"));
+    assert_eq!((pipeline.default_release, pipeline.newest_release()), (Some(2 * count as u64), releases(&world).pop()));
+}
+
+#[test]
+fn renamed_pipeline_knows_the_newest_build_of_each_commit_that_is_no_repetition() {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    let canceled = |world: &mut World, pipeline: &str, number: u8, cause: Cause| {
+        let (pipeline, git_ref, resources) = (name(pipeline), "refs/heads/main".into(), Resources::default());
+        let request = BuildAction::Request { pipeline, commit: commit(number), git_ref, cause, again: true, resources };
+        let Subject::Build(build) = world.ok(request).outcome.subject else { panic!("not a build") };
+        world.ok(BuildAction::Cancel { build, why: None });
+        build
+    };
+    canceled(&mut world, "shop", 1, Cause::Manual);
+    let again = canceled(&mut world, "shop", 1, Cause::Manual);
+    canceled(&mut world, "shop", 1, Cause::Schedule(None));
+    canceled(&mut world, "shop", 2, Cause::Manual);
+    let renamed = world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") }).outcome.index;
+    let meanwhile = canceled(&mut world, "store", 2, Cause::Manual);
+    world.clean_up();
+    assert_eq!(Vec::from_iter(world.tables.records::<BuildByCommit>().map(|newest| newest.build)), [again, meanwhile]);
+    assert!(world.tables.records::<Build>().all(|build| build.revision > renamed));
 }
 
 #[test]
@@ -284,16 +377,24 @@ fn repository_takes_refs_bundles_and_pipelines_to_its_new_name_and_goes_after_th
     let empty = world.tables.in_use();
     let host = || RepositoryAction::Create { name: name("code"), default_branch: "main".into() };
     world.ok(host());
+    assert_eq!(change(&mut world.clone(), RepositoryAction::Remove { name: name("code") }), [], "nothing was pushed");
     let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)), is_forced: false }];
-    world.ok(RepositoryAction::Push { repository: name("code"), updates, bundle: Some((artifact(1).digest, ByteSize(1))) });
+    let bundle = Some((artifact(1).digest, ByteSize(1)));
+    let published = world.ok(RepositoryAction::Push { repository: name("code"), updates, bundle }).changes;
+    assert!(published.iter().any(|one| matches!(one, Change::Ref(_))));
+    assert!(published.iter().any(|one| matches!(one, Change::Bundle(_))));
     world.ok(create("shop", Source::Hosted(name("code"))));
     let branch = |branch: &str| RepositoryAction::SetDefaultBranch { name: name("code"), branch: branch.into() };
     assert_eq!(world.refused(branch("a b")), "invalid");
     world.ok(branch("trunk"));
 
     let rename = RepositoryAction::Rename { name: name("code"), to: name("site") };
+    let mut busy = world.clone();
+    busy.request(1);
+    assert_eq!(blockers(&mut busy, rename.clone()), [Blocker::Builds(name("shop"))]);
     assert_eq!(change(&mut world, rename), [Consequence::SourceFollows(name("shop"))]);
     assert_eq!(world.get::<Repository>(key("site")).default_branch, "trunk");
+    assert_eq!([world.get::<Repository>(key("site")).revision, world.get::<Pipeline>(key("shop")).revision], [world.index; 2]);
     assert_eq!(world.get::<Ref>(key("site").then("refs/heads/main")).commit, commit(1));
     assert_eq!(world.get::<Bundle>(key("site").then(0_u64)).digest, artifact(1).digest);
     assert_eq!(world.refused(host()), "cleaning_up");

@@ -24,7 +24,7 @@ use crate::{
     pipeline_file::PipelineFile,
     rejection::Rejection,
     rollout::{
-        BlockReason, DeploymentByPipeline, EndReason, Purpose, Rollout, RolloutState, Verdict, WaitReason,
+        BlockReason, DeploymentByPipeline, EndReason, OpenRollout, Purpose, Rollout, RolloutState, Verdict, WaitReason,
         assignment::desired,
         decide::{Conditions, awaits_members},
         plan::Plan,
@@ -268,6 +268,7 @@ fn rollback_holds_up_the_rollout_at_work_until_it_takes_its_place() {
     let back = start(&mut world, &stable, Purpose::Rollback, None);
     assert_eq!(world.rollout(later).state, RolloutState::Preempted, "it waited before the rollback was asked for");
     assert!(world.rollout(forward).state.is_forward());
+    assert_eq!(OpenRollout::all(&world.tables).unwrap(), [forward, back]);
     world.begin(back);
     assert_eq!((world.rollout(forward).state, world.deployment().rollout), (RolloutState::Preempted, Some(back)));
     assert_eq!(world.deployment().quarantined.len(), 1);

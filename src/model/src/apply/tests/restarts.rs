@@ -81,6 +81,7 @@ fn restart_that_fails_stops_and_breaks_no_further_target_when_repeated() {
     answer(&mut world, [0], Progress::Healthy);
     assert_eq!(step(&mut world, 0), set([2]));
     answer(&mut world, [2], Progress::Failed);
+    assert_eq!(step(&mut world.clone(), LATE), set([]), "it has failed and is late");
     assert_eq!((step(&mut world, 0), outcome(&world)), (set([]), (RestartState::Failed, 1)));
     world.ok(restart(None));
     assert_eq!([step(&mut world, 0), step(&mut world, 1)], [set([2]), set([2])]);
@@ -99,6 +100,8 @@ fn restart_leaves_out_lost_targets_and_cordoned_ones_that_it_does_not_name() {
     assert_eq!(outcome(&world).0, RestartState::Restarting, "the last one may return");
     world.ok(FleetAction::DeclareLost { targets: set([3]) });
     assert_eq!((step(&mut world, 0), outcome(&world)), (set([]), (RestartState::Restarted, 2)));
+    world.ok(restart(Some("web-3")));
+    assert_eq!((step(&mut world, 0), outcome(&world)), (set([]), (RestartState::Failed, 0)), "it reached no target");
     world.leave(0);
     assert_eq!([world.refused(restart(Some("web-0"))), world.refused(restart(Some("web-9")))], ["invalid", "not_found"]);
     world.ok(restart(Some("web-1")));

@@ -405,6 +405,16 @@ fn history_keeps_a_good_release_whatever_failed_since() {
 }
 
 #[test]
+fn history_keeps_former_releases_however_often_the_stable_one_is_deployed_again() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let [first, second, third] = [1, 2, 3].map(|number| world.deployed(number, &file));
+    let mut deployment = world.deployment();
+    let again = deployment.history[0].clone();
+    (0..crate::rollout::HISTORY_MAX).for_each(|_| deployment.remember(again.clone()));
+    assert_eq!(deployment.rollback_candidates(), [&third, &second, &first]);
+}
+
+#[test]
 fn quarantine_forgets_releases_without_artifacts() {
     let (mut world, file) = World::with_fleet(2, FILE);
     world.deployed(1, &file);

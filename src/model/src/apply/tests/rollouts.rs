@@ -7,7 +7,7 @@ use crate::{
     command::*,
     event::DataKey,
     fleet::{
-        PolicyLimits,
+        EnvironmentEdit, PolicyLimits,
         observation::{AssignedBy, Progress, ReportOrigin, TargetReports},
     },
     pipeline_file::PipelineFile,
@@ -293,6 +293,18 @@ fn policy_limits_hold_whatever_strategy_the_file_names() {
         let planned = planned(&world.tables, &name("strict"), &release, Purpose::Deploy, 1).unwrap();
         assert_eq!(planned.plan.waves[0].targets.len(), 1, "{deploy}");
         assert!(planned.plan.waves.len() > 1 && planned.settings.bake == Millis(60_000) && planned.settings.canary, "{deploy}");
+    }
+}
+
+#[test]
+fn policy_changes_no_plan_whose_first_wave_is_within_it() {
+    for (most, deploy, first, canary) in [(5, "waves = [1, \"100%\"]", 1, true), (10, "strategy = \"rolling\"", 10, false)] {
+        let (mut world, _) = World::with_fleet(10, FILE);
+        let edit = EnvironmentEdit { max_first_wave: Some(Amount::Count(most)), ..EnvironmentEdit::default() };
+        world.ok(EnvironmentAction::Edit { name: name(PRODUCTION), edit });
+        let release = world.release(1, &with(deploy));
+        let planned = planned(&world.tables, &name(PRODUCTION), &release, Purpose::Deploy, 1).unwrap();
+        assert_eq!((planned.plan.waves[0].targets.len(), planned.settings.canary), (first, canary), "{deploy}");
     }
 }
 

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    apply::testing::{FILE, World, artifact, name, request},
-    build::{Build, BuildState, Cause, Resources, Runner, Verification, messages::RunnerInfo},
+    apply::{
+        testing::{FILE, World, artifact, name, phase_record, request},
+        tests::builds::take,
+    },
+    build::{Build, BuildState, Cause, Phase, Resources, Runner, Verification, messages::RunnerInfo},
     command::{BuildAction, FleetAction, PipelineAction},
     event::Subject,
     ids::{BuildId, PipelineName},
@@ -102,6 +105,24 @@ fn verification_stands_in_for_no_build_and_is_not_superseded() {
     world.ok(BuildAction::Cancel { build: second, why: None });
     let Subject::Build(third) = world.ok(BuildAction::Retry { build: second }).outcome.subject else { panic!("not a build") };
     assert_eq!(world.get::<Build>(key(third.0)).cause, cause);
+}
+
+#[test]
+fn verification_passes_only_with_the_same_artifact_and_makes_no_release() {
+    let (mut world, file) = World::with_fleet(0, FILE);
+    let first = world.request(1);
+    world.built(first, 1, &file);
+    let cause = Cause::Verify(Verification { build: first, artifact: artifact(1).digest, runner: None }.into());
+    for (made, state) in [(1, BuildState::Passed), (2, BuildState::BuildFailed)] {
+        let build = repeat(&mut world, cause.clone()).unwrap();
+        take(&mut world, build, 1);
+        for phase in Phase::ALL {
+            world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
+        }
+        world.ok(BuildAction::Succeed { build, attempt: 1, artifact: artifact(made), file: Box::new(file.clone()), log: None });
+        let ended: Build = world.get(key(build.0));
+        assert_eq!((ended.state, ended.release), (state, None));
+    }
 }
 
 #[test]

@@ -155,6 +155,7 @@ fn step_of_stragglers_is_timed_from_when_it_was_first_seen() {
 fn stragglers_of_two_zones_do_not_follow_at_once() {
     let (mut world, old, _) = joined_late(2..7, "strategy = \"rolling\"\nmax_unavailable = 3\nspread = \"zone\"\n");
     assert_eq!(world.deployment().stragglers, set(2..7));
+    assert_eq!(step(&world, 0), Some(catch_up([2, 4, 6], [])));
     assert_eq!(world.refused(catch_up([2, 3], [])), "too_many_unavailable");
     world.ok(catch_up([2, 4], []));
     // One of them turns out to be in the other zone. What serves nothing is repaired all the same.

@@ -118,6 +118,7 @@ fn wave_without_connected_targets_never_passes() {
     let others = set(0..6) - set([canary]);
     let away = decide(&world, id, &others, &set([]), LATE);
     assert_eq!(*waits(&away), WaitReason::Connection { targets: sample([canary]) });
+    assert!(!waits(&away).needs_person(), "it returns or is lost soon");
     let left_out = decide(&world, id, &others, &set([canary]), LATE).action.unwrap();
     assert!(
         matches!(&left_out, RolloutAction::AssignTargets { targets, left_out: unreachable, .. } if targets.is_empty() && unreachable.contains(canary))

@@ -2,9 +2,14 @@
 
 #![allow(clippy::unwrap_used)]
 
-use super::{keys::cache_key, offer::Scopes, *};
+use super::{
+    keys::{cache_key, inputs},
+    offer::Scopes,
+    *,
+};
 use crate::{
     apply::testing::{FILE, World, artifact, commit, name, phase_record},
+    archive::apply::remove_build,
     build::{AttemptEnd, Build, BuildState, Cause, Phase, Resources},
     command::{BuildAction, PipelineAction, RepositoryAction},
     digest::Digest,
@@ -87,8 +92,26 @@ fn key_follows_the_files_that_it_names_and_the_family_the_image() {
         assert!(other.family == first.family && other.files != first.files);
     }
     assert_ne!(first.family, of("debian", ["1", "1", "1"]).family);
+    let private = PipelineFile::parse("[build]\nrun = 'true'\nsecrets = ['token']\n[package]\nrun = 'true'").unwrap();
+    let with_secrets = cache_key(&private, &file.cache[0], "host", &[]).0;
+    assert!(with_secrets.has_secrets && !first.has_secrets && with_secrets.family != first.family);
     for path in [".", "a/*/deps"] {
         assert!(PipelineFile::parse(&format!("[[cache]]\nkey = ['a']\npaths = ['{path}']")).is_err(), "{path}");
+    }
+}
+
+#[test]
+fn inputs_follow_tree_image_and_file_and_a_variable_only_where_the_file_names_it() {
+    let world = &mut world();
+    let ids = [request(world, MAIN, 1, Cause::Push), request(world, TOPIC, 2, Cause::Push)];
+    let [first, second] = ids.map(|id| world.get::<Build>(key(id.0)));
+    let plain = inputs(&first, "tree", "host", "make");
+    assert_eq!(inputs(&second, "tree", "host", "make"), plain);
+    for (tree, system, text) in [("other", "host", "make"), ("tree", "debian", "make"), ("tree", "host", "make all")] {
+        assert_ne!(inputs(&first, tree, system, text), plain, "{tree} {system} {text}");
+    }
+    for text in ["$SWELL_BUILD", "$SWELL_COMMIT", "$SOURCE_DATE_EPOCH", "$SWELL_REF", "$SWELL_BRANCH"] {
+        assert_ne!(inputs(&first, "tree", "host", text), inputs(&second, "tree", "host", text), "{text}");
     }
 }
 
@@ -127,6 +150,15 @@ fn fork_tag_and_commit_that_only_claims_a_branch_save_nothing() {
     world.put(&saved);
     let fork = request(world, "refs/pull/7/head", 10, Cause::Push);
     assert_eq!(start(world, fork, 1, 1).caches, [None], "it was made with secrets");
+}
+
+#[test]
+fn build_of_a_push_may_save_although_its_branch_has_moved_on() {
+    let world = &mut world();
+    let build = request(world, MAIN, 1, Cause::Push);
+    world.ok(BuildAction::Assign { build, runner: name("r1") });
+    request(world, MAIN, 2, Cause::Push);
+    assert_eq!(Scopes::of(&world.tables, &world.get(key(build.0))).unwrap().written.as_deref(), Some(MAIN));
 }
 
 #[test]
@@ -261,4 +293,16 @@ fn unchanged_inputs_take_the_artifact_unless_forced_deleted_or_built_with_secret
     world.put(&Artifact { deleted_at: Some(newest.created_at), ..newest });
     runs(world, 4, Cause::Push, "run = 'true'\nsecrets = ['token']");
     runs(world, 5, Cause::Push, "");
+}
+
+#[test]
+fn newer_build_of_the_same_inputs_is_found_after_the_older_one_has_left_state() {
+    let world = &mut world();
+    push(world, MAIN, 1, 1);
+    let newer = request(world, MAIN, 1, Cause::Manual);
+    start(world, newer, 1, 1);
+    succeed(world, newer, "");
+    remove_build(&mut world.tables, BuildId(1)).unwrap();
+    let build = request(world, TOPIC, 2, Cause::Push);
+    assert_eq!(start(world, build, 1, 1).unchanged_since, Some(newer));
 }

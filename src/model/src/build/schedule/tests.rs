@@ -113,6 +113,11 @@ fn pool_grows_by_the_builds_that_it_could_start_and_keeps_its_oldest_runner() {
     for (concurrency, build) in [(6, ("a", "main", 1, 0)), (12, ("a", "main", 4, 0)), (12, ("gpu", "main", 1, 0))] {
         assert_eq!(advice(concurrency, build), [Stay, MayLeave]);
     }
+    for resources in [Resources { cpu_millis: 2000, ..cpus(1) }, Resources { memory: ByteSize(2), ..cpus(1) }] {
+        let mut input = input(12, &[3, 3], &[("a", "main", 1, 0); 20]);
+        input.queue.iter_mut().for_each(|queued| queued.resources = resources);
+        assert_eq!(Vec::from_iter(advise_pools(&input).into_values()), [Grow(12), Stay], "the scarcer one counts: {resources:?}");
+    }
 }
 
 #[test]
