@@ -47,9 +47,6 @@ pub const EVENTS_READ_MAX: usize = 10_000;
 /// Most events take fewer bytes of a batch, with their keys in the indexes.
 const EVENT_BYTES_USUAL: usize = 768;
 
-/// Most files that are kept open. Under load a file is added every minute, and few but the newest are read again.
-const OPEN_FILES_MAX: i32 = 32;
-
 /// How many events are forgotten in one write.
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
@@ -157,9 +154,6 @@ impl EventStore {
         files::create_dir(path)?;
         let mut options = rocks::options();
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        options.set_max_open_files(OPEN_FILES_MAX);
-        // Each shard keeps a file open, whatever the bound is.
-        options.set_table_cache_num_shard_bits(0);
         let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, [BY_SEQ, BY_SUBJECT, AUDITED, META]));
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
         let (gaps, visible) = (Mutex::default(), Mutex::default());
