@@ -20,7 +20,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use rocksdb::{ColumnFamily, DB, DBRecoveryMode, Snapshot, WriteBatch, checkpoint::Checkpoint};
+use rocksdb::{ColumnFamily, DB, DBCompactionStyle, DBRecoveryMode, Snapshot, WriteBatch, checkpoint::Checkpoint};
 
 use super::{
     StateTx, StorageError, View, checkpoint::SnapshotDir, files, open_database::OpenDatabase, recent_writes::RecentWrites, rocks,
@@ -79,6 +79,8 @@ impl StateDb {
         let flush_trigger = format!("memtable_op_scan_flush_trigger={TOMBSTONES_MAX}");
         let mut options = rocks::options().get_options_from_string(flush_trigger).map_err(failed)?;
         options.add_compact_on_deletion_collector_factory(TOMBSTONES_MAX, TOMBSTONES_MAX / 4, 0.0);
+        // Compaction by levels merges no files whose keys do not overlap, so a table that is appended to would keep a file for each flush.
+        options.set_compaction_style(DBCompactionStyle::Universal);
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
         let families = Table::ALL.iter().map(|table| table.name()).chain([META]);
         let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, families)).map_err(failed)?;

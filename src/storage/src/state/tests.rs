@@ -207,6 +207,21 @@ fn second_open_of_a_folder_is_refused_as_in_use() {
 }
 
 #[test]
+fn table_that_is_appended_to_keeps_few_files() {
+    let dir = TempDir::new().unwrap();
+    let state = StateStore::open(dir.path()).unwrap();
+    let db = state.current();
+    for index in 1..=40 {
+        put(&state, index, &format!("code-{index:02}"));
+        db.rocks().flush_cf(db.family(Table::Repositories.name()).unwrap()).unwrap();
+        db.rocks().wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+    }
+    let files = db.rocks().live_files().unwrap().len();
+    assert!(files <= 4, "{files} files");
+    assert_eq!(names(&state.view()).len(), 40);
+}
+
+#[test]
 fn damaged_table_file_is_refused_by_name() {
     let dir = TempDir::new().unwrap();
     let state = StateStore::open(dir.path()).unwrap();
