@@ -36,6 +36,23 @@ const LOG_FLUSHED: &[u8] = b"log_flushed";
 /// open builds and kept answers, would otherwise begin with a hundred thousand of them, which every scan skips.
 const TOMBSTONES_MAX: usize = 2000;
 
+/// Tables whose keys rise and whose records stay for days. Compaction by levels merges no files whose keys do not overlap, so each flush
+/// would leave a small file. These have universal compaction, which is not for all: it keeps the deleted records of a queue that empties,
+/// and a merge may need as much free space as its table takes.
+const APPENDED: [Table; 11] = [
+    Table::ArchiveEntries,
+    Table::ArtifactExpiries,
+    Table::Builds,
+    Table::BuildsByPipeline,
+    Table::Releases,
+    Table::RolloutEvidence,
+    Table::RolloutPlans,
+    Table::RolloutPlanTargets,
+    Table::Rollouts,
+    Table::RolloutsByPipeline,
+    Table::RolloutTargets,
+];
+
 /// How far state has come.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Applied {
@@ -79,11 +96,13 @@ impl StateDb {
         let flush_trigger = format!("memtable_op_scan_flush_trigger={TOMBSTONES_MAX}");
         let mut options = rocks::options().get_options_from_string(flush_trigger).map_err(failed)?;
         options.add_compact_on_deletion_collector_factory(TOMBSTONES_MAX, TOMBSTONES_MAX / 4, 0.0);
-        // Compaction by levels merges no files whose keys do not overlap, so a table that is appended to would keep a file for each flush.
-        options.set_compaction_style(DBCompactionStyle::Universal);
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        let families = Table::ALL.iter().map(|table| table.name()).chain([META]);
-        let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, families)).map_err(failed)?;
+        let others = Table::ALL.iter().filter(|table| !APPENDED.contains(table)).map(|table| table.name()).chain([META]);
+        let mut families = rocks::families(&options, others);
+        let mut merging = options.clone();
+        merging.set_compaction_style(DBCompactionStyle::Universal);
+        families.extend(rocks::families(&merging, APPENDED.map(Table::name)));
+        let db = DB::open_cf_descriptors(&options, path, families).map_err(failed)?;
         let folder = GenerationFolder { path: path.to_owned(), is_retired: AtomicBool::new(false) };
         Ok(Self { db: OpenDatabase::new(db), folder, recent_writes: Mutex::default() })
     }
@@ -211,8 +230,8 @@ pub struct StateStore {
 }
 
 impl StateStore {
-    /// Opens the database in `dir`, and makes an empty one where there is none. Missing files and files of another size are found now,
-    /// damaged bytes when they are read or by [`StateDb::verify`]: a start does not take longer because state is large.
+    /// Opens the database in `dir`, and makes an empty one where there is none. Most damage is found only when it is read, or by
+    /// [`StateDb::verify`]: a start does not take longer because state is large.
     ///
     /// # Errors
     /// When it is damaged, in use, or may not be written.

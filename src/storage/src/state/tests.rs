@@ -209,16 +209,15 @@ fn second_open_of_a_folder_is_refused_as_in_use() {
 #[test]
 fn table_that_is_appended_to_keeps_few_files() {
     let dir = TempDir::new().unwrap();
-    let state = StateStore::open(dir.path()).unwrap();
-    let db = state.current();
-    for index in 1..=40 {
-        put(&state, index, &format!("code-{index:02}"));
-        db.rocks().flush_cf(db.family(Table::Repositories.name()).unwrap()).unwrap();
+    let db = StateStore::open(dir.path()).unwrap().current();
+    let builds = db.family(Table::Builds.name()).unwrap();
+    for id in 1..=40_u64 {
+        db.rocks().put_cf(builds, id.to_be_bytes(), "a build").unwrap();
+        db.rocks().flush_cf(builds).unwrap();
         db.rocks().wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
     }
     let files = db.rocks().live_files().unwrap().len();
     assert!(files <= 4, "{files} files");
-    assert_eq!(names(&state.view()).len(), 40);
 }
 
 #[test]
