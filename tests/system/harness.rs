@@ -1,7 +1,7 @@
 //! A cluster on this machine for one test: started with `swell dev`, driven as a user drives it, gone without a trace at the end.
 
 use std::{
-    net::{SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr},
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
@@ -58,9 +58,13 @@ pub fn signal(child: &Child, signal: Signal) {
     nix::sys::signal::kill(Pid::from_raw(child.id() as i32), signal).unwrap();
 }
 
-/// A port that nothing listens on now.
+/// A port that nothing listens on now. It stays bound until this test ends, so that the kernel gives it to no other test, also while its
+/// server is down. A listener with `SO_REUSEADDR` can have it all the same.
 pub fn free_port() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    socket.local_addr().unwrap()
 }
 
 impl Dev {

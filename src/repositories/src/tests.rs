@@ -643,7 +643,10 @@ async fn unpack(git_dir: &Path) {
 async fn unreachable_repositories_get_distinct_errors() {
     let world = World::new().await;
     let mirrors = world.mirrors("mirrors").await;
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    // It stays bound, or another test's server could get its port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let closed = socket.local_addr().unwrap();
     std::fs::create_dir(world.path("nowhere")).unwrap();
     let local_roots = vec![world.path("nowhere").display().to_string()];
     let http_roots = vec![world.url(""), format!("http://{closed}")];

@@ -174,10 +174,10 @@ async fn gateway_of(addresses: &[SocketAddr]) -> Running {
 async fn routes_come_from_whichever_server_answers() {
     let upstream = Upstream::named("x").await;
     let (server, address) = FakeServer::start().await;
-    // Nobody listens at the first: a port that was just given back.
-    let (gone, gone_address) = FakeServer::start().await;
-    drop(gone);
-    let gateway = gateway_of(&[gone_address, address]).await;
+    // The first refuses connections. It stays bound, or another test's server could get its port.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let gateway = gateway_of(&[closed.local_addr().unwrap(), address]).await;
 
     let (mut session, hello) = server.session().await;
     assert_eq!((hello.version, hello.name.as_str(), hello.zone.as_str()), (PROTOCOL_VERSION, "edge-1", "a"));
