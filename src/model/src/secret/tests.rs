@@ -80,8 +80,10 @@ fn release_keeps_its_version_until_that_is_revoked() {
 #[test]
 fn rollout_is_refused_without_its_secret_and_takes_a_corrected_value() {
     let (mut world, file) = fleet();
-    world.deployed(1, &PipelineFile::parse(FILE).unwrap());
-    let release = world.release(2, &file);
+    let first = world.release(1, &file);
+    assert_eq!(world.start(&first, Deploy).unwrap_err().to_string(), "secret `db` is not set");
+    world.deployed(2, &PipelineFile::parse(FILE).unwrap());
+    let release = world.release(3, &file);
     assert_eq!(world.start(&release, Deploy).unwrap_err().to_string(), "secret `db` is not set");
     world.ok(set(None, Scope { services: false, webhooks: true, ..shop() }));
     assert!(world.start(&release, Deploy).unwrap_err().to_string().contains("not for services"));
