@@ -103,7 +103,7 @@ fn run() -> Result<()> {
         return runtime()?.block_on(history::make::make(&folder, size));
     }
     if arguments == [fleet::generator::GENERATE] {
-        // One thread serves its agents in the order in which their frames came. Several let an overflow of their queues wait for seconds.
+        // One thread serves its agents in the order in which their frames came.
         return one_thread()?.block_on(fleet::generator::generate());
     }
     let mut arguments = arguments.into_iter();
