@@ -27,8 +27,8 @@ use crate::{
 const FAILING: u32 = 20;
 const STALLED: u32 = 2;
 
-/// Rollouts whose canaries are timed.
-const CANARIES: usize = 20;
+/// Rollouts whose canaries are timed. Of fewer than 100 the 99th percentile is the slowest.
+const CANARIES: usize = 200;
 
 /// Rollouts to all targets that are aborted; the median counts.
 const ABORTS: usize = 3;
@@ -109,6 +109,8 @@ pub async fn canaries(setup: &Setup, server: &Server, counters: &Counters) -> Re
     let release = server.push(&pipeline, &canary(Duration::from_secs(3600)), "canary").await?;
     let id: ReleaseId = release.parse()?;
     let mut took = Vec::new();
+    // Gateways that have just connected get all routes first.
+    settle(setup).await;
     for _ in 0..if setup.quick { 2 } else { CANARIES } {
         counters.clear_timeline();
         let began = Instant::now();
@@ -121,6 +123,7 @@ pub async fn canaries(setup: &Setup, server: &Server, counters: &Counters) -> Re
         let clear = format!("/v1/environments/{ENVIRONMENT}/quarantine/{release}/clear");
         server.api()?.post(&clear, &json!({})).await?;
     }
+    eprintln!("canaries, median and slowest: {:.1?}", [50.0, 100.0].map(|percent| percentile(&mut took, percent)));
     percentile(&mut took, 99.0).map(ms).context("no canary was timed")
 }
 
