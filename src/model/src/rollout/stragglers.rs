@@ -29,8 +29,8 @@ pub(crate) fn is_straggler(observed: &ObservedSets, target: u32, release: Option
 pub(crate) struct Pace {
     /// Targets of earlier steps that are not healthy on the stable release yet, without lost ones.
     pub at_risk: RoaringBitmap,
-    /// Those of them that are lost.
-    lost: RoaringBitmap,
+    /// Those of them that are lost. They count again when they return, since they stop only then.
+    pub lost: RoaringBitmap,
     /// The most targets that may be at risk at once.
     pub max_unavailable: u32,
     /// Whether the targets at risk must all be in one zone.

@@ -110,6 +110,21 @@ fn straggler_that_stays_away_does_not_keep_a_broken_one_at_risk_for_the_next_rol
 }
 
 #[test]
+fn straggler_that_was_lost_in_its_step_counts_again_when_it_returns() {
+    let (mut world, _, new) = joined_late(4..7, QUARTER);
+    world.ok(catch_up([4], []));
+    world.connect(1, &(set(0..7) - set([4])));
+    world.ok(FleetAction::DeclareLost { targets: set([4]) });
+    assert_eq!(step(&world, 0), Some(catch_up([5], [])));
+    world.ok(catch_up([5], []));
+    world.report(5, Some(&new), Progress::Healthy, true);
+    world.connect(1, &set(0..7));
+    assert_eq!(step(&world, 0), None, "it stops what it serves now");
+    world.report(4, Some(&new), Progress::Healthy, true);
+    assert_eq!(step(&world, 0), Some(catch_up([6], [])));
+}
+
+#[test]
 fn late_joiner_that_serves_nothing_follows_at_once() {
     let file = in_place(QUARTER);
     let (mut world, _) = World::with_fleet(2, FILE);

@@ -63,7 +63,7 @@ pub(crate) fn catch_up<T: Tables>(
             return Err(Rejection::TooManyUnavailable { subject, bound }.into());
         }
     }
-    deployment.catching_up = at_risk;
+    deployment.catching_up = at_risk | ((pace.lost & &deployment.catching_up) - given_up);
     context.put_deployment(&mut deployment)?;
     if !targets.is_empty() {
         let event = context.event(subject.clone(), EventKind::EnvironmentTargetsCaughtUp);
