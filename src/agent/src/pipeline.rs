@@ -257,7 +257,7 @@ impl Pipeline {
 
     fn assign(&mut self, Assignment { desired, by }: Assignment) {
         // A release that is deployed once more is tried once more, also where it failed before.
-        let is_new_attempt = by.is_some() && by != self.assigned_by;
+        let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
         self.assigned_by = by;
         if self.desired == desired && !is_new_attempt {
             return;

@@ -86,7 +86,7 @@ impl Secrets {
 
     /// Whether values must be fetched before `desired` gets a new instance.
     pub fn lacks(&self, desired: &DesiredRelease, assigned_by: Option<AssignedBy>) -> bool {
-        let is_fresh = |delivery: &Delivery| assigned_by.is_none() || delivery.assigned_by == assigned_by;
+        let is_fresh = |delivery: &Delivery| !assigned_by.is_some_and(|step| step.is_new_attempt(delivery.assigned_by));
         count(desired) > 0 && !self.deliveries.iter().any(|delivery| delivery.is_of(desired) && is_fresh(delivery))
     }
 

@@ -30,7 +30,7 @@ pub const HEARTBEAT_EVERY: Millis = Millis::from_secs(10);
 pub const SILENCE_MAX: Millis = Millis::from_secs(30);
 
 /// Version of these messages. A server refuses a hello of another version.
-pub const PROTOCOL_VERSION: u16 = 8;
+pub const PROTOCOL_VERSION: u16 = 9;
 
 /// Messages of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

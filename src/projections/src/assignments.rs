@@ -21,7 +21,7 @@ use swell_model::{
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
     release::{Artifact, Release, release_key},
     rollout::{
-        Deployment, OpenRollout, Rollout, RolloutHead,
+        ChunkSets, Deployment, OpenRollout, Rollout, RolloutHead,
         assignment::{DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion, assigned_by, assigned_sets},
     },
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
@@ -256,18 +256,7 @@ impl Assignments {
                     stale.insert((rollout.environment.clone(), rollout.pipeline.clone()));
                 }
             }
-            Change::RolloutTargets(targets) => {
-                if let Some(rollout) = self.rollouts.get_mut(&targets.rollout) {
-                    let moved = targets.sets.changed.replace_in(targets.chunk, &mut rollout.sets.changed)
-                        | targets.sets.reverted.replace_in(targets.chunk, &mut rollout.sets.reverted);
-                    // What targets report moves them between the other sets, which assign nothing.
-                    if !moved.is_empty() {
-                        stale.insert((rollout.environment.clone(), rollout.pipeline.clone()));
-                        // Also where the release is the same: their reports are to answer this step.
-                        *changed |= moved;
-                    }
-                }
-            }
+            Change::RolloutTargets(targets) => self.set_steps(targets.rollout, targets.chunk, &targets.sets, changed, stale),
             Change::PortLeases(leases) => {
                 let kept = self.leases.entry(leases.chunk).or_default();
                 let moved = match find_leases(kept, lease_order(leases)) {
@@ -314,6 +303,9 @@ impl Assignments {
                     self.set_members(&name, *chunk as u32, &TargetChunk::default(), changed, stale);
                 }
             }
+            (Table::RolloutTargets, [KeyPart::Number(rollout), KeyPart::Number(chunk)]) => {
+                self.set_steps(RolloutId(*rollout), *chunk as u32, &ChunkSets::default(), changed, stale);
+            }
             (Table::Environments, [KeyPart::Text(name)]) => {
                 let gone = name.parse().ok().and_then(|name: EnvironmentName| self.environments.remove(&name));
                 *changed |= gone.map(|gone| gone.members).unwrap_or_default();
@@ -330,6 +322,26 @@ impl Assignments {
                 self.forget_release(|_, known| known.is_some_and(|known| known.artifact == digest), stale);
             }
             _ => {}
+        }
+    }
+
+    /// Replaces one chunk of the sets that say which step of a rollout a target is to answer. Its other sets assign nothing.
+    fn set_steps(
+        &mut self,
+        id: RolloutId,
+        chunk: u32,
+        sets: &ChunkSets,
+        changed: &mut RoaringBitmap,
+        stale: &mut BTreeSet<DeploymentKey>,
+    ) {
+        let Some(rollout) = self.rollouts.get_mut(&id) else { return };
+        let moved = sets.changed.replace_in(chunk, &mut rollout.sets.changed)
+            | sets.reverted.replace_in(chunk, &mut rollout.sets.reverted)
+            | sets.disturbed.replace_in(chunk, &mut rollout.sets.disturbed);
+        if !moved.is_empty() {
+            stale.insert((rollout.environment.clone(), rollout.pipeline.clone()));
+            // Also where the release is the same: their reports are to answer this step.
+            *changed |= moved;
         }
     }
 
@@ -368,6 +380,7 @@ impl Assignments {
             let mut kept = Rollout::new(rollout.head);
             kept.before = rollout.before;
             (kept.sets.changed, kept.sets.reverted) = (rollout.sets.changed, rollout.sets.reverted);
+            kept.sets.disturbed = rollout.sets.disturbed;
             self.rollouts.insert(id, kept);
         }
         Ok(())

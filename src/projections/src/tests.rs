@@ -11,7 +11,7 @@ use swell_model::{
     command::*,
     fleet::{
         Target,
-        observation::{Observation, Progress, Report},
+        observation::{AssignedBy, Observation, Progress, Report},
     },
     ids::*,
     pipeline_file::PipelineFile,
@@ -408,6 +408,29 @@ fn rollout_step_changes_the_assignments_of_its_targets_alone() {
     assert!(applied.changes.iter().any(|change| matches!(change, Change::Rollout(_))), "its progress is recorded");
     let batch = AppliedBatch { index: world.index, changes: applied.changes, events: Vec::new() };
     assert!(assignments.update(&batch, &world.tables).unwrap().is_empty(), "progress changes nobody's desired state");
+}
+
+#[test]
+fn target_at_risk_is_asked_by_a_rollback_until_it_has_recovered() {
+    let (mut world, file) = World::with_fleet(4, FILE);
+    let release = world.deployed(1, &file);
+    let again = world.start(&release, Purpose::Deploy).unwrap();
+    let target = world.wave_targets(again).min().unwrap();
+    world.change_wave(again);
+    let mut assignments = Assignments::from_tables(&world.tables, world.index).unwrap();
+    let mut followed = world.applied.len();
+    let mut step = |world: &World| {
+        for applied in &world.applied[std::mem::replace(&mut followed, world.applied.len())..] {
+            let batch = AppliedBatch { index: world.index, changes: applied.changes.clone(), events: Vec::new() };
+            assignments.update(&batch, &world.tables).unwrap();
+        }
+        assert_eq!(assignments, Assignments::from_tables(&world.tables, world.index).unwrap());
+        assignments.assigned_by(target).into_values().next()
+    };
+    let back = world.start(&release, Purpose::Rollback).unwrap();
+    assert_eq!(step(&world), Some(AssignedBy::TakeOver(back)));
+    world.report(target, Some(&release), Progress::Healthy, true);
+    assert_eq!(step(&world), None, "also where its record is deleted, as the last of its chunk");
 }
 
 #[test]

@@ -122,6 +122,15 @@ pub enum AssignedBy {
     Revert(RolloutId),
     /// No rollout: the [`Restart`](crate::rollout::Restart) of this number has reached the target, which replaces its instances once.
     Restart(u64),
+    /// The rollback found the target at risk and has not moved it yet. Its release stays: the answer shows whether it has recovered.
+    TakeOver(RolloutId),
+}
+
+impl AssignedBy {
+    /// Whether an agent that followed the step `before` tries its release once more, also where it failed.
+    pub fn is_new_attempt(self, before: Option<Self>) -> bool {
+        Some(self) != before && !matches!(self, Self::TakeOver(_))
+    }
 }
 
 /// Report of an agent on one pipeline.

@@ -15,7 +15,7 @@ use crate::{
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, ServiceName, TargetName},
     pipeline_file::{Port, Service},
     release::{Artifact, Release, release_key},
-    rollout::{Deployment, Rollout},
+    rollout::{Deployment, Purpose, Rollout},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
     units::ByteSize,
 };
@@ -232,7 +232,10 @@ pub fn assigned_by(deployment: &Deployment, rollout: Option<&Rollout>, target: u
     if rollout.sets.reverted.contains(target) {
         return Some(AssignedBy::Revert(rollout.id));
     }
-    rollout.sets.changed.contains(target).then_some(AssignedBy::Change(rollout.id))
+    if rollout.sets.changed.contains(target) {
+        return Some(AssignedBy::Change(rollout.id));
+    }
+    (rollout.purpose == Purpose::Rollback && rollout.sets.disturbed.contains(target)).then_some(AssignedBy::TakeOver(rollout.id))
 }
 
 /// Groups `members` by their [`assigned_release`]. Targets that should run nothing are left out.

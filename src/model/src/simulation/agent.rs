@@ -206,7 +206,7 @@ impl Agent {
         if ports.is_some() {
             workload.ports = ports;
         }
-        let is_new_attempt = by.is_some() && by != workload.assigned_by;
+        let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(workload.assigned_by));
         workload.is_unsaid |= by != workload.assigned_by;
         workload.assigned_by = by;
         let environment = environment.unwrap_or_else(|| workload.environment.clone());

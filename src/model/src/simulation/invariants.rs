@@ -23,7 +23,7 @@ use crate::{
     command::{Action, Command, RolloutAction},
     digest::Digest,
     event::Subject,
-    fleet::observation::{AssignedBy, Report, ReportOrigin},
+    fleet::observation::{Report, ReportOrigin},
     ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RolloutId},
     rejection::Rejection,
     release::Release,
@@ -62,8 +62,6 @@ pub struct Checks {
     disturbances: BTreeMap<Place, Disturbance>,
     /// Stragglers that were assigned the stable release while they served, and that have not been healthy since.
     caught_up: BTreeMap<Place, RoaringBitmap>,
-    /// The last step that assigned a target its release, while its rollout or one that took its place is open.
-    steps: BTreeMap<(PipelineName, u32), AssignedBy>,
     /// Targets that each rollout has reverted.
     reverted: BTreeMap<RolloutId, RoaringBitmap>,
     /// Targets that each rollout has changed.

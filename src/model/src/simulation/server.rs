@@ -63,3 +63,8 @@ impl Server {
         self.silent_since = None;
     }
 }
+
+/// The time at which a server's monotonic clock showed `time`.
+pub fn true_time(time: MonotonicTime) -> Timestamp {
+    Timestamp(time.elapsed.0 + 1000 * (time.run / 1000))
+}

@@ -239,6 +239,42 @@ fn target_that_recovers_before_the_rollback_changes_it_is_no_longer_free() {
 }
 
 #[test]
+fn rollback_asks_the_targets_at_risk_whether_they_have_recovered() {
+    let (mut world, _, back, bad) = preempted(2);
+    let asked = Some(AssignedBy::TakeOver(back));
+    assert_eq!([0, 1, 2].map(|target| world.assigned_by(target)), [asked, asked, None]);
+    assert_eq!(world.assigned(0), Some(bad.clone()));
+    world.report(0, Some(&bad), Progress::Healthy, true);
+    world.report(1, Some(&bad), Progress::Failed, false);
+    assert_eq!([0, 1].map(|target| world.assigned_by(target)), [None, asked]);
+    let Some(RolloutAction::AssignTargets { targets, .. }) = decide(&world, back, &set(0..4), &set([]), 0).action else {
+        panic!("no step")
+    };
+    assert_eq!(targets, set([1]), "the one that serves again waits for the one that is down");
+}
+
+#[test]
+fn target_that_left_before_a_rollback_does_not_return_to_the_preempted_release() {
+    let (mut world, file) = World::with_fleet(4, FILE);
+    let good = world.deployed(1, &file);
+    let bad = world.release(2, &file);
+    let forward = world.start(&bad, Purpose::Deploy).unwrap();
+    world.change_wave(forward);
+    let canary = world.wave_targets(forward).min().unwrap();
+    world.ok(FleetAction::Drain { name: info(canary).name, why: None });
+    world.start(&good, Purpose::Rollback).unwrap();
+    world.ok(FleetAction::Uncordon { name: info(canary).name });
+    assert_eq!(world.assigned(canary), Some(good));
+}
+
+#[test]
+fn release_is_tried_again_for_a_new_step_but_not_for_a_takeover() {
+    let (change, takeover) = (AssignedBy::Change(RolloutId(2)), AssignedBy::TakeOver(RolloutId(2)));
+    assert_eq!([None, Some(takeover), Some(change)].map(|before| change.is_new_attempt(before)), [true, true, false]);
+    assert!(!takeover.is_new_attempt(Some(AssignedBy::Change(RolloutId(1)))));
+}
+
+#[test]
 fn target_that_was_going_back_recovers_under_the_next_rollback() {
     let (mut world, aborted, good) = rolling_back();
     world.ok(revert(aborted, [0, 2]));

@@ -143,10 +143,13 @@ impl AtWork {
     }
 }
 
-/// Whether the report answers the last step that assigned its target a release before the rollout `id` preempted others.
+/// Whether the report takes into account the last step that assigned its target a release before the rollout `id` preempted others.
 fn is_last_step<T: ReadTables>(tables: &T, id: RolloutId, observation: &Observation) -> Result<bool, TablesError> {
     let assigned_by = observation.report.assigned_by;
-    let Some(AssignedBy::Change(mut preempted) | AssignedBy::Revert(mut preempted)) = assigned_by else { return Ok(false) };
+    let mut preempted = match assigned_by {
+        Some(AssignedBy::Change(rollout) | AssignedBy::Revert(rollout) | AssignedBy::TakeOver(rollout)) => rollout,
+        Some(AssignedBy::Restart(_)) | None => return Ok(false),
+    };
     // Each was preempted by a later one.
     while preempted < id {
         let targets: Option<RolloutTargets> = tables.get(&targets_key(preempted, chunk_of(observation.target)))?;

@@ -112,21 +112,23 @@ fn cancel<T: Tables>(context: &mut Context<'_, T>, rollout: Rollout, rejection: 
 
 /// Takes over the targets that the `open` rollout has changed. Those that it left at risk stay at risk.
 fn take_over(rollout: &mut Rollout, open: &Rollout, members: &RoaringBitmap) {
-    rollout.before = assigned_before(open);
+    rollout.before = assigned_before(open, members);
     rollout.sets.disturbed = availability::left_behind(open, rollout, members);
     let touched = rollout.touched();
     rollout.sets.not_serving = &open.sets.not_serving & &touched;
     rollout.sets.down_before = &open.sets.down_before & &touched;
 }
 
-/// The targets that are assigned another release than the stable one: those that `rollout` has changed, and those that it took over.
-fn assigned_before(rollout: &Rollout) -> PreviousAssignments {
+/// The `members` that are assigned another release than the stable one: those that `rollout` has changed, and those that it took over. One that
+/// has left gets the stable release should it return, as any that joins.
+fn assigned_before(rollout: &Rollout, members: &RoaringBitmap) -> PreviousAssignments {
     let mut assigned: BTreeMap<Option<ReleaseId>, RoaringBitmap> = BTreeMap::new();
     let moved = &rollout.sets.changed - &rollout.sets.reverted;
     for (release, targets) in &rollout.before {
         *assigned.entry(release.clone()).or_default() |= &(targets - &rollout.sets.changed) - &rollout.sets.reverted;
     }
     *assigned.entry(Some(rollout.release.clone())).or_default() |= moved;
+    assigned.values_mut().for_each(|targets| *targets &= members);
     assigned.retain(|release, targets| *release != rollout.stable && !targets.is_empty());
     assigned.into_iter().collect()
 }

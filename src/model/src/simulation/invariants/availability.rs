@@ -1,7 +1,7 @@
 //! Invariant 4, counted from the reports of targets: how many are unavailable because of rollouts, forward and back. Counted by environment
 //! and pipeline, since targets stay unavailable when another rollout takes the place of the one that made them so.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 
@@ -27,6 +27,8 @@ pub(super) type Place = (EnvironmentName, PipelineName);
 /// Targets of an environment that rollouts of a pipeline disturbed.
 #[derive(Default)]
 pub(super) struct Disturbance {
+    /// The last step that assigned a target its release.
+    steps: BTreeMap<u32, AssignedBy>,
     /// Targets that served when they were changed or reverted, or failed since, and that have not been healthy since.
     disturbed: RoaringBitmap,
     /// Targets that did not serve when they were first touched, and that have not been healthy since.
@@ -35,8 +37,20 @@ pub(super) struct Disturbance {
     beside: RoaringBitmap,
     /// Targets that have answered their last step: their later reports take it into account, whatever they answer.
     answered: RoaringBitmap,
-    /// When targets went back last.
-    reverted_at: Option<Timestamp>,
+    /// Targets that missed the deadline of the rollback at work, and that have not been healthy since. Not in `disturbed`.
+    overdue: RoaringBitmap,
+    /// The step by which targets went back last, and the end of its deadline.
+    reverting: Option<(AssignedBy, Timestamp)>,
+}
+
+impl Disturbance {
+    /// Takes the reverted targets that are not back as overdue, if their deadline has passed at `now`.
+    fn apply_deadline(&mut self, now: Timestamp) {
+        if let Some((step, _)) = self.reverting.take().filter(|(_, deadline)| now > *deadline) {
+            self.overdue.extend(self.disturbed.iter().filter(|target| self.steps.get(target) == Some(&step)));
+            self.disturbed -= &self.overdue;
+        }
+    }
 }
 
 pub(super) fn place_of(rollout: &Rollout) -> Place {
@@ -46,21 +60,23 @@ pub(super) fn place_of(rollout: &Rollout) -> Place {
 impl Checks {
     /// Counts a new report of `target` for the open rollouts.
     pub(super) fn count_disturbed(&mut self, open: &[Rollout], target: u32, report: &Report) {
-        let Some(step) = self.steps.get(&(report.pipeline.clone(), target)).copied() else { return };
         for rollout in open.iter().filter(|rollout| rollout.pipeline == report.pipeline) {
             let Some(book) = self.disturbances.get_mut(&place_of(rollout)) else { continue };
-            if report.assigned_by == Some(step) {
+            let Some(step) = book.steps.get(&target) else { continue };
+            let is_answer = answers(report, *step);
+            if is_answer {
                 book.answered.insert(target);
             }
             if !rollout.touched().contains(target) && !book.disturbed.contains(target) {
                 continue;
             }
-            if !report.serving || report.assigned_by == Some(step) && report.progress == Progress::Healthy {
+            if !report.serving || is_answer && report.progress == Progress::Healthy {
                 book.beside.remove(target);
             }
             match report.progress {
-                Progress::Healthy if report.assigned_by == Some(step) => {
+                Progress::Healthy if is_answer => {
                     book.disturbed.remove(target);
+                    book.overdue.remove(target);
                     book.free.remove(target);
                 }
                 // The step was of a rollout that was preempted since, so that no report answers it any more.
@@ -69,7 +85,7 @@ impl Checks {
                     book.beside.remove(target);
                 }
                 Progress::Healthy => {}
-                _ if book.free.contains(target) => {}
+                _ if book.free.contains(target) || book.overdue.contains(target) => {}
                 _ => drop(book.disturbed.insert(target)),
             }
         }
@@ -86,13 +102,15 @@ impl Checks {
         let goes_back = step == AssignedBy::Revert(rollout.id);
         let mut book = self.disturbances.remove(&place_of(rollout)).unwrap_or_default();
         let now = history.world.now;
-        if goes_back && book.reverted_at.is_some_and(|at| now.since(at) > rollout.settings.rollback_deadline) {
-            book.disturbed.clear();
-        }
-        book.reverted_at = goes_back.then_some(now);
+        book.apply_deadline(now);
+        book.reverting = goes_back.then_some((step, Timestamp(now.0 + rollout.settings.rollback_deadline.0)));
         let mut costs = false;
+        let stragglers = self.caught_up.get(&place_of(rollout));
         for target in targets {
-            self.steps.insert((rollout.pipeline.clone(), target), step);
+            // It was told to stop what it serves before the rollout began.
+            let is_following = book.steps.insert(target, step).is_none()
+                && stragglers.is_some_and(|stragglers| stragglers.contains(target))
+                && rollout.stable.as_ref().is_some_and(|stable| !self.said_healthy(stable, target));
             book.answered.remove(target);
             if self.said(&rollout.pipeline, target).is_some_and(|said| said.serving) {
                 book.free.remove(target);
@@ -100,7 +118,7 @@ impl Checks {
                 if is_stopping && !rollout.settings.in_place {
                     book.beside.insert(target);
                 }
-                costs |= is_stopping && !(goes_back && self.lost.contains(target));
+                costs |= is_stopping && !is_following && !(goes_back && self.lost.contains(target));
             } else if !book.disturbed.contains(target) {
                 book.free.insert(target);
             }
@@ -119,6 +137,23 @@ impl Checks {
         }
         let most = if goes_back { rollout.settings.rollback_max_unavailable } else { rollout.plan.max_unavailable };
         within(history, rollout, if goes_back { "back" } else { "forward" }, &disturbed, most)
+    }
+
+    /// Hands what a preempted rollout disturbed to `rollout`, which has begun.
+    pub(super) fn take_over(&mut self, history: &History, rollout: &Rollout) {
+        let Some(book) = self.disturbances.get_mut(&place_of(rollout)) else { return };
+        book.apply_deadline(history.world.now);
+        // They were told to stop what they serve, and may do so at any moment.
+        let overdue = std::mem::take(&mut book.overdue);
+        if rollout.settings.batched {
+            book.disturbed |= overdue;
+        }
+        // Their old instances stay until new ones serve, whenever they hear of their steps.
+        book.answered |= &book.beside;
+        // One that returns to the environment follows the stable release, as any that joins.
+        let members = history.members(&rollout.environment);
+        book.steps.retain(|target, _| members.contains(*target));
+        book.disturbed &= members;
     }
 
     /// Checks that a step of stragglers makes no more targets unavailable than allowed, without those that missed the deadline.
@@ -171,13 +206,19 @@ impl Checks {
     }
 
     /// Forgets the targets that `rollout` disturbed, once it has ended and none took its place: they do not count for the next one.
-    pub(super) fn forget_disturbed(&mut self, history: &History, rollout: &Rollout) {
+    pub(super) fn forget_disturbed(&mut self, rollout: &Rollout) {
         if rollout.state != RolloutState::Canceled {
             self.caught_up.remove(&place_of(rollout));
         }
         self.disturbances.remove(&place_of(rollout));
-        let over = history.members(&rollout.environment) | rollout.touched();
-        self.steps.retain(|(pipeline, target), _| *pipeline != rollout.pipeline || !over.contains(*target));
+    }
+}
+
+/// Whether the agent knew of `step` when it made the report.
+fn answers(report: &Report, step: AssignedBy) -> bool {
+    match (report.assigned_by, step) {
+        (Some(AssignedBy::TakeOver(later)), AssignedBy::Change(earlier) | AssignedBy::Revert(earlier)) => later > earlier,
+        (answered, _) => answered == Some(step),
     }
 }
 

@@ -36,6 +36,9 @@ impl Checks {
             self.rollout(history, command, &history.rollout(*id))?;
         }
         match &command.action {
+            Action::Rollout(RolloutAction::Start { rollout, .. }) if history.rollout(*rollout).started_at.is_some() => {
+                self.take_over(history, &history.rollout(*rollout));
+            }
             Action::Rollout(RolloutAction::AssignTargets { rollout, .. }) => {
                 let rollout = history.rollout(*rollout);
                 let before = self.changed.insert(rollout.id, rollout.sets.changed.clone()).unwrap_or_default();
@@ -90,7 +93,7 @@ impl Checks {
         moved.iter().try_for_each(|(_, to)| self.arrived(history, rollout, to))?;
         let has_worked = rollout.started_at.is_some() && rollout.state != RolloutState::Preempted;
         if has_worked && rollout.state.is_end() && !moved.is_empty() {
-            self.forget_disturbed(history, rollout);
+            self.forget_disturbed(rollout);
         }
         Ok(())
     }
@@ -135,10 +138,12 @@ impl Checks {
     /// Checks what must hold when a rollout enters the state `to`.
     fn arrived(&mut self, history: &History, rollout: &Rollout, to: &str) -> Check {
         let (id, release) = (rollout.id, &rollout.release);
-        let members = history.members(&rollout.environment);
+        // Stragglers that were at risk when it began are assigned the stable release all along, unless it moves a target.
+        let has_moved = self.changed.get(&id).is_some_and(|changed| !changed.is_empty()) || !rollout.before.is_empty();
+        let touched = if has_moved { rollout.touched() & history.members(&rollout.environment) } else { RoaringBitmap::new() };
         if matches!(to, "rolled-back" | "failed") && rollout.rollback_reason.is_some() {
             // Targets that were not reverted by then would all change at once. Lost ones follow in steps.
-            let left = (rollout.touched() & &members) - self.reverted.get(&id).cloned().unwrap_or_default() - &self.lost;
+            let left = &touched - self.reverted.get(&id).cloned().unwrap_or_default() - &self.lost;
             if !left.is_empty() {
                 return Err(format!("7: {id} is {to}, and {left:?} were not reverted before"));
             }
@@ -153,7 +158,7 @@ impl Checks {
         match to {
             // 7
             "rolled-back" => {
-                for target in rollout.touched() & members {
+                for target in touched {
                     let said = self.said(&rollout.pipeline, target);
                     let is_back = match (said, &rollout.stable) {
                         (None, stable) => stable.is_none(),

@@ -1,7 +1,7 @@
 //! Time in state: never backwards, and never much faster than it passes, however wall clocks jump.
 
 use super::{Check, Checks};
-use crate::simulation::history::History;
+use crate::simulation::{history::History, server::true_time};
 use crate::{
     apply::Applied,
     clock::{CLOCK_CONFIRM_AFTER, CLOCK_STEP_MAX},
@@ -41,7 +41,8 @@ impl Checks {
                 continue;
             }
             // Adopted time passes at most six times as fast as true time, apart from one step for each new process.
-            let (began_at, began) = *self.began.get_or_insert((event.at, history.world.now));
+            // The first command may be late, and its time is as of when it was stamped.
+            let (began_at, began) = *self.began.get_or_insert((event.at, true_time(command.monotonic).min(history.world.now)));
             let (adopted, passed) = (event.at.since(began_at), history.world.now.since(began));
             if adopted.0 > 6 * passed.0 + self.runs * CLOCK_STEP_MAX.0 {
                 return Err(format!("time: {adopted} passed in {passed} at {}", event.seq));
@@ -56,7 +57,8 @@ impl Checks {
         // As it was stamped: it may be late.
         let offset = command.at.0 as i64 - command.monotonic.elapsed.0 as i64;
         let is_same = |seen: &WallClock| seen.run == command.monotonic.run && seen.offset.abs_diff(offset) <= CLOCK_STEP_MAX.0;
-        let seen = self.wall_clock.filter(is_same).unwrap_or(WallClock { run: command.monotonic.run, offset, since: now });
+        let since = true_time(command.monotonic).min(now);
+        let seen = self.wall_clock.filter(is_same).unwrap_or(WallClock { run: command.monotonic.run, offset, since });
         self.wall_clock = Some(seen);
         now.since(seen.since)
     }
