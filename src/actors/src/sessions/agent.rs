@@ -18,6 +18,7 @@ use crate::{
     lease::Lease,
     restored_state,
     session_bounds::{bound_reports, check_text},
+    supervise::blocking,
 };
 use swell_model::{
     command::FleetAction,
@@ -25,7 +26,7 @@ use swell_model::{
     event::Subject,
     fleet::{
         ReturningAgent, TargetInfo,
-        observation::{AssignedBy, ReportOrigin, ReportsHash},
+        observation::{AssignedBy, Report, ReportOrigin, ReportsHash},
     },
     ids::{AgentId, PipelineName, TargetName},
     interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
@@ -130,7 +131,10 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Server
     let outbox = Arc::new(Outbox::new(shared.sessions.now()));
     let reports_known = shared.view.read().observations.hash(target) == reports_hash;
     let awaited = if reports_hash == ReportsHash::default() { 0 } else { reports_sequence };
-    let returning = await_reports(shared, target, &outbox, (!reports_known).then(|| ReturningAgent::new(awaited)));
+    let returning = (!reports_known).then(|| ReturningAgent::new(awaited));
+    if returning.is_some() {
+        outbox.await_reports(u64::MAX);
+    }
     let opened = shared.sessions.open(target, agent.clone(), address, Arc::clone(&outbox));
     let number = opened.map_err(|by| ServerToAgent::Refused(Refusal::NameInUse { by }))?;
     outbox.desired_changed();
@@ -158,13 +162,48 @@ async fn until_current(shared: &Shared) {
     }
 }
 
-/// Lets the target count as connected once the reports of its agent are applied that say how it is now. Returns the agent while it has not
-/// sent them.
-fn await_reports(shared: &Shared, target: u32, outbox: &Outbox, returning: Option<ReturningAgent>) -> Option<ReturningAgent> {
-    let agent = returning?;
-    let sufficient = agent.sufficient(&shared.view.read().assignments.pipelines(target));
-    outbox.await_reports(sufficient.unwrap_or(u64::MAX));
-    sufficient.is_none().then_some(agent)
+/// Lets the target count as connected once the reports of its agent up to `origin` are applied, and those that it lacks as a machine that
+/// replaced another. Returns false when the server stops.
+async fn count_as_returned(
+    shared: &Shared,
+    (target, outbox, credits): (u32, &Arc<Outbox>, &Arc<Semaphore>),
+    returning: ReturningAgent,
+    origin: ReportOrigin,
+) -> bool {
+    let (sequence, agent, view) = (origin.sequence, origin.agent.clone(), shared.node.view());
+    let has_others = {
+        let known = &shared.view.read().observations;
+        returning.reported().iter().filter(|pipeline| known.has(target, pipeline.as_str())).count() < known.count(target)
+    };
+    if has_others {
+        match blocking(move || returning.missing_reports(&view, target, &agent)).await {
+            Some(Ok(missing)) if missing.is_empty() => {}
+            // With all credits back they are applied. Until then gateways would route by the reports that they replace.
+            Some(Ok(missing)) => {
+                if !hand_over(shared, (target, outbox, credits), origin, missing).await
+                    || credits.acquire_many(CREDITS as u32).await.is_err()
+                {
+                    return false;
+                }
+            }
+            Some(Err(error)) => tracing::warn!(target, %error, "failed to read the reports of a target"),
+            None => return false,
+        }
+    }
+    outbox.await_reports(sequence);
+    true
+}
+
+/// Hands over a message once the agent has a credit for it. Returns false when the server stops.
+async fn hand_over(
+    shared: &Shared,
+    (target, outbox, credits): (u32, &Arc<Outbox>, &Arc<Semaphore>),
+    origin: ReportOrigin,
+    reports: Vec<Report>,
+) -> bool {
+    // The semaphore is never closed.
+    let Ok(credit) = Arc::clone(credits).acquire_owned().await else { return false };
+    shared.reports.send(target, origin, reports, outbox, credit).await
 }
 
 /// Records who joins, unless state knows all of it, and returns the target's number. Nothing is recorded of an agent that is refused.
@@ -220,33 +259,41 @@ async fn receive(
     incoming: &mut BoxStream<'static, AgentToServer>,
 ) -> DisconnectReason {
     let credits = Arc::new(Semaphore::new(CREDITS));
-    while let Some(mut message) = incoming.next().await {
+    let origin = |sequence| ReportOrigin { agent: agent.clone(), incarnation, sequence };
+    loop {
+        // After each heartbeat too: what it has not reported on may have been taken from its target.
+        let sufficient = returning.as_ref().and_then(|agent| agent.sufficient(&shared.view.read().assignments.pipelines(target)));
+        if let Some(sequence) = sufficient
+            && let Some(returning) = returning.take()
+        {
+            outbox.hold_back(true);
+            if !Box::pin(count_as_returned(shared, (target, outbox, &credits), returning, origin(sequence))).await {
+                return DisconnectReason::ServerStopping;
+            }
+            outbox.frame_received(shared.sessions.now());
+            outbox.hold_back(false);
+        }
+        let Some(message) = incoming.next().await else { return DisconnectReason::ConnectionClosed };
         outbox.frame_received(shared.sessions.now());
-        if let AgentToServer::Report { reports, .. } = &mut message {
-            let projections = shared.view.read();
-            bound_reports(reports, target, &projections.observations, || projections.assignments.pipelines(target));
-        }
-        if let (Some(returning), AgentToServer::Report { sequence, reports }) = (&mut returning, &message) {
-            returning.report(*sequence, reports);
-        }
-        // With each heartbeat too: what it has not reported on may have been taken from its target.
-        returning = await_reports(shared, target, outbox, returning);
-        let (sequence, reports) = match message {
+        let (sequence, mut reports) = match message {
             AgentToServer::Heartbeat => continue,
             AgentToServer::Hello(_) => return DisconnectReason::SecondHello,
             AgentToServer::Report { sequence, reports } => (sequence, reports),
         };
-        let origin = ReportOrigin { agent: agent.clone(), incarnation, sequence };
+        {
+            let projections = shared.view.read();
+            bound_reports(&mut reports, target, &projections.observations, || projections.assignments.pipelines(target));
+        }
+        if let Some(returning) = &mut returning {
+            returning.report(sequence, &reports);
+        }
         outbox.hold_back(true);
-        // The semaphores are never closed.
-        let Ok(credit) = Arc::clone(&credits).acquire_owned().await else { return DisconnectReason::ServerStopping };
-        if !shared.reports.send(target, origin, reports, outbox, credit).await {
+        if !hand_over(shared, (target, outbox, &credits), origin(sequence), reports).await {
             return DisconnectReason::ServerStopping;
         }
         outbox.frame_received(shared.sessions.now());
         outbox.hold_back(false);
     }
-    DisconnectReason::ConnectionClosed
 }
 
 impl Session<'_> {

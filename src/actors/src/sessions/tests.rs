@@ -16,7 +16,7 @@ use swell_model::{
     digest::Digest,
     fleet::{
         PortRange, Target, TargetInfo, connected,
-        observation::{Observation, Progress, Report, ReportsHash, observation_key},
+        observation::{Observation, Progress, Report, ReportOrigin, ReportsHash, TargetReports, observation_key},
     },
     ids::{AgentId, PipelineName},
     interfaces::{LinkClosed, Proposal, ProposeError, Proposer as _},
@@ -350,6 +350,21 @@ async fn returning_target_counts_as_connected_once_its_waiting_reports_are_appli
     server.recorded([0, 1]).await;
     let kept: Observation = server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
     assert_eq!(kept.report, report(Progress::Healthy));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_ran_on_a_replaced_machine_is_recorded_as_stopped_before_the_new_one_counts_as_connected() {
+    let server = Server::start().await;
+    server.apply(FleetAction::Join { info: hello("a", 1).info }).await.unwrap();
+    let origin = ReportOrigin { agent: AgentId("a".into()), incarnation: 1, sequence: 1 };
+    let targets = vec![TargetReports { target: 0, origin, reports: vec![report(Progress::Healthy)] }];
+    server.apply(FleetAction::RecordReports { targets }).await.unwrap();
+    server.sessions.agents.view.shows(server.node.view().applied()).await;
+    let mut new = server.connect(hello("b", 1));
+    assert!(!new.welcome().await);
+    server.recorded([0]).await;
+    let kept: Observation = server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
+    assert_eq!((kept.report.progress, kept.report.serving), (Progress::Stopped, false));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

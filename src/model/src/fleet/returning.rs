@@ -2,7 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::{fleet::observation::Report, ids::PipelineName};
+use crate::{
+    fleet::{
+        observation::{Observation, Progress, Report, observation_key},
+        observed::running_on,
+    },
+    ids::{AgentId, PipelineName},
+    tables::{ReadTables, TablesError},
+};
 
 /// An agent of whose last reports state does not have all. It may have been started again, or its machine may have been, so that what state
 /// has of it is no evidence of anybody's health: no gate may pass by it, and no deadline be missed.
@@ -33,13 +40,44 @@ impl ReturningAgent {
     pub fn sufficient(&self, pipelines: &BTreeSet<PipelineName>) -> Option<u64> {
         (self.last >= self.awaited && pipelines.is_subset(&self.reported)).then_some(self.last)
     }
+
+    /// The pipelines that it has reported on since it returned.
+    pub fn reported(&self) -> &BTreeSet<PipelineName> {
+        &self.reported
+    }
+
+    /// Reports that say "stopped" of what only an earlier agent of `target` has reported, for a server to record once [`Self::sufficient`] is
+    /// some. A machine that replaced another never hears of pipelines that it should not run. Gateways would go on routing to their ports,
+    /// which other services may get. Reads a record for each pipeline in the target's chunk.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn missing_reports<T: ReadTables>(&self, tables: &T, target: u32, agent: &AgentId) -> Result<Vec<Report>, TablesError> {
+        let mut reports = Vec::new();
+        for pipeline in running_on(tables, target)?.into_iter().filter(|pipeline| !self.reported.contains(pipeline)) {
+            let known: Option<Observation> = tables.get(&observation_key(&pipeline, target))?;
+            if known.is_some_and(|known| known.origin.agent != *agent) {
+                let (progress, instances) = (Progress::Stopped, Vec::new());
+                reports.push(Report {
+                    pipeline,
+                    release: None,
+                    assigned_by: None,
+                    progress,
+                    serving: false,
+                    instances,
+                    failure: None,
+                });
+            }
+        }
+        Ok(reports)
+    }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::fleet::observation::Progress;
+    use crate::apply::testing::{FILE, World};
 
     fn report(pipeline: &str) -> Report {
         let (pipeline, progress) = (pipeline.parse().unwrap(), Progress::Starting);
@@ -54,6 +92,18 @@ mod tests {
         assert_eq!(agent.sufficient(&both), None);
         agent.report(2, &[report("blog"), report("cron")]);
         assert_eq!(agent.sufficient(&both), Some(2));
+    }
+
+    #[test]
+    fn what_only_an_earlier_agent_reported_has_stopped() {
+        let (mut world, file) = World::with_fleet(1, FILE);
+        world.deployed(1, &file);
+        let missing = |agent: &ReturningAgent, id: &str| agent.missing_reports(&world.tables, 0, &AgentId(id.into())).unwrap();
+        let mut agent = ReturningAgent::new(0);
+        assert_eq!(missing(&agent, "new"), [Report { progress: Progress::Stopped, serving: false, ..report("shop") }]);
+        assert_eq!(missing(&agent, "agent-0"), [], "it will say itself what has become of its instances");
+        agent.report(1, &[report("shop")]);
+        assert_eq!(missing(&agent, "new"), []);
     }
 
     #[test]

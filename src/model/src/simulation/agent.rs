@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::simulation::random::Random;
+use crate::simulation::{random::Random, snapshot::Snapshot};
 use crate::{
     apply::testing::{info, name},
     fleet::{
@@ -294,13 +294,18 @@ impl Agent {
         self.applied = self.applied.max(sequence);
     }
 
-    /// Whether its target, which should run `pipelines`, counts as connected.
-    pub fn has_returned(&mut self, pipelines: impl FnOnce() -> BTreeSet<PipelineName>) -> bool {
-        if let Some(returning) = &self.returning {
-            let Some(awaited) = returning.sufficient(&pipelines()) else { return false };
-            (self.awaited, self.returning) = (awaited, None);
-        }
-        self.applied >= self.awaited
+    /// Returns the reports that its server adds, once the agent has said how its target is now. `view` is the server's.
+    pub fn complete_reports(&mut self, view: &Snapshot) -> Option<(ReportOrigin, Vec<Report>)> {
+        let (returning, target) = self.returning.as_ref().zip(self.target)?;
+        let sequence = returning.sufficient(&view.pipelines(target))?;
+        let missing = returning.missing_reports(&view.tables, target, &self.id).unwrap();
+        (self.awaited, self.returning) = (sequence, None);
+        (!missing.is_empty()).then(|| (ReportOrigin { agent: self.id.clone(), incarnation: self.incarnation, sequence }, missing))
+    }
+
+    /// Whether its target counts as connected.
+    pub fn has_returned(&self) -> bool {
+        self.returning.is_none() && self.applied >= self.awaited
     }
 
     /// Whether an instance is still to be stopped.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use roaring::RoaringBitmap;
 
 use crate::simulation::{
-    agent::{Agent, Session},
+    agent::Session,
     history::{History, Routing, Step},
     plant::Plant,
     server::Message,
@@ -87,9 +87,12 @@ impl History {
     fn hand_over(&mut self, agent: usize) {
         let Some(Session { server, number }) = self.agents[agent].session else { return };
         let Some(target) = self.agents[agent].target else { return };
-        let Some((origin, reports)) = self.agents[agent].message() else { return };
-        let reports = TargetReports { target, origin, reports };
-        self.servers[server].inbox.push(Message { agent, session: number, reports });
+        let own = self.agents[agent].message();
+        let added = self.agents[agent].complete_reports(&self.servers[server].view);
+        for (origin, reports) in own.into_iter().chain(added) {
+            let reports = TargetReports { target, origin, reports };
+            self.servers[server].inbox.push(Message { agent, session: number, reports });
+        }
     }
 
     /// Lets the server propose the reports of its agents.
@@ -208,14 +211,9 @@ impl History {
     }
 
     /// The targets whose agents have a session with the server, without those of which state has only what they said before.
-    fn connected_to(&mut self, server: usize) -> RoaringBitmap {
-        let view = &self.servers[server].view;
-        let of_server = self.agents.iter_mut().filter(|agent| agent.session.is_some_and(|session| session.server == server));
-        let has_returned = |agent: &mut Agent| {
-            let target = agent.target?;
-            agent.has_returned(|| view.pipelines(target)).then_some(target)
-        };
-        of_server.filter_map(has_returned).collect()
+    fn connected_to(&self, server: usize) -> RoaringBitmap {
+        let of_server = self.agents.iter().filter(|agent| agent.session.is_some_and(|session| session.server == server));
+        of_server.filter(|agent| agent.has_returned()).filter_map(|agent| agent.target).collect()
     }
 
     /// Checks that state has the newest report of each agent.
