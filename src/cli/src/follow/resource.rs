@@ -11,7 +11,7 @@ use crate::{
 use swell_model::{
     build::BuildState,
     ids::{BuildId, RolloutId},
-    rollout::{RolloutState, Verdict},
+    rollout::{Purpose, RolloutState, Verdict},
 };
 
 /// The kind of resource that an id names.
@@ -188,9 +188,14 @@ fn build_sentence(build: &Build) -> String {
 fn rollout_sentence(rollout: &Rollout) -> String {
     let (id, release, environment) = (&rollout.id, &rollout.release, &rollout.environment);
     let targets = human::count(rollout.total, "target");
+    let is_deploy = rollout.purpose.get() == Some(Purpose::Deploy);
     let end = match rollout.state.get() {
         Some(RolloutState::Deployed) => deployed_sentence(rollout),
+        Some(RolloutState::RolledBack) if rollout.counts.waiting == rollout.total && is_deploy => {
+            format!("{release} was not deployed to {environment}: no target was changed")
+        }
         Some(RolloutState::RolledBack) => match &rollout.stable {
+            Some(stable) if stable == release || !is_deploy => format!("{environment} is back on {stable}"),
             Some(stable) => format!("{environment} is back on {stable}; {release} is quarantined there"),
             None => format!("{release} is not deployed: it was the first release in {environment}, and is quarantined there"),
         },

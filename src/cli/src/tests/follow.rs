@@ -120,6 +120,19 @@ async fn failed_rollout_prints_its_evidence() {
 }
 
 #[tokio::test]
+async fn release_that_is_not_to_blame_is_not_called_quarantined() {
+    let ends = [
+        (json!({ "counts": { "waiting": 3 } }), "shop@12 was not deployed to production: no target was changed"),
+        (json!({ "stable": "shop@12" }), "production is back on shop@12"),
+        (json!({ "purpose": "rollback" }), "production is back on shop@11"),
+    ];
+    for (more, end) in ends {
+        let server = Fake::start(script(vec![rollout("deploying", json!({})), rollout("rolled-back", more)])).await;
+        assert_eq!(typed(&server.addr, DEPLOY).run().await.out, format!("r7: rolled-back: {end} (after 1m35s)\n"));
+    }
+}
+
+#[tokio::test]
 async fn end_of_resource_determines_exit_code() {
     let ends = [
         ("deployed", Exit::Done),

@@ -275,7 +275,10 @@ fn rollout_that_the_history_forgot_stays_in_state_while_a_quarantine_names_it() 
     world.deployed(1, &file);
     let bad = world.release(2, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
+    world.change_wave(id);
     world.judge(id, Verdict::Fail).unwrap();
+    world.ok(RolloutAction::RevertTargets { rollout: id, targets: [0].into() });
+    world.ok(RolloutAction::FinishRollback { rollout: id, unreachable: [0].into() });
     world.put(&Deployment { history: Vec::new(), ..world.deployment() });
     world.now = Timestamp(world.now.0 + 10_000);
     archive(&mut world);

@@ -16,7 +16,7 @@ use crate::{
     fleet::{TargetInfo, observation::Progress},
     ids::{ReleaseId, RolloutId},
     rollout::{
-        Purpose, RolloutState,
+        EndReason, Purpose, RolloutState,
         stragglers::{StepClock, next},
     },
     units::Millis,
@@ -224,6 +224,20 @@ fn straggler_that_is_down_still_counts_after_a_rollout_that_changed_nothing() {
     assert_eq!((step(&world, 0), world.refused(catch_up([2], []))), (None, "too_many_unavailable"));
     world.report(1, Some(&new), Progress::Healthy, true);
     assert_eq!(step(&world, 0), Some(catch_up([2], [])));
+}
+
+#[test]
+fn release_that_a_straggler_kept_from_every_target_is_not_quarantined() {
+    let (mut world, _, new) = cordoned_meanwhile();
+    (1..4).for_each(|number| drop(world.ok(uncordon(number))));
+    world.ok(catch_up([3], []));
+    world.report(3, Some(&new), Progress::Starting, false);
+    let third = world.release(3, &in_place("waves = [1, \"100%\"]\nmax_unavailable = 1\n"));
+    world.connect(1, &set(0..3));
+    let id = world.start(&third, Purpose::Deploy).unwrap();
+    world.ok(decide(&world, id, &set(0..3), &set([]), LATE).action.unwrap());
+    assert_eq!(world.rollout(id).end_reason, Some(EndReason::NothingChanged));
+    assert_eq!(world.deployment().quarantined, []);
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub(crate) fn begin<T: Tables>(
     save(context, rollout)
 }
 
-/// Moves a rollout to its rollback: quarantines the release in the environment, and ends a pause.
+/// Moves a rollout to its rollback: quarantines the release in the environment where it is to blame, and ends a pause.
 fn turn_back<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &mut RolloutHead,
@@ -66,7 +66,8 @@ fn turn_back<T: Tables>(
     rollout.gate = Gate::Convergence;
     move_to(context, rollout, RolloutState::RollingBack, Some(&reason))?;
     // The release of a rollback was deployed before, and so was the stable one where it is deployed once more: neither is to blame.
-    if rollout.purpose == Purpose::Deploy && rollout.stable.as_ref() != Some(&rollout.release) {
+    // Nor is one that no target got, since others were unavailable.
+    if rollout.purpose == Purpose::Deploy && rollout.stable.as_ref() != Some(&rollout.release) && rollout.counts.changed > 0 {
         let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
         quarantine(context, &mut deployment, &rollout.release, rollout.id, reason.clone())?;
         context.put_deployment(&mut deployment)?;

@@ -179,7 +179,7 @@ impl Checks {
                 return Err(format!("8: {id} deploys {release}, which was rolled back"));
             }
             // A rollout that deploys the stable release once more goes back to the same release, which is not to blame.
-            "rolling-back" if rollout.purpose == Purpose::Deploy && rollout.stable.as_ref() != Some(release) => {
+            "rolling-back" if has_moved && rollout.purpose == Purpose::Deploy && rollout.stable.as_ref() != Some(release) => {
                 self.bad.insert(place);
             }
             _ => {}
