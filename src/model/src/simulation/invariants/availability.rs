@@ -150,6 +150,11 @@ impl Checks {
         }
         // Their old instances stay until new ones serve, whenever they hear of their steps.
         book.answered |= &book.beside;
+        // They serve, and were assigned the stable release once more: should they fail, it is no other release's doing.
+        let is_unmoved = |target: &u32| matches!(book.steps.get(target), Some(AssignedBy::Change(id)) if Some(&history.rollout(*id).release) == rollout.stable.as_ref());
+        let unmoved: RoaringBitmap = book.beside.iter().filter(is_unmoved).collect();
+        book.disturbed -= &unmoved;
+        book.beside -= unmoved;
         // One that returns to the environment follows the stable release, as any that joins.
         let members = history.members(&rollout.environment);
         book.steps.retain(|target, _| members.contains(*target));
