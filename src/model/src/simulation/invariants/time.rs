@@ -4,9 +4,9 @@ use super::{Check, Checks};
 use crate::simulation::{history::History, server::true_time};
 use crate::{
     apply::Applied,
-    clock::{CLOCK_CONFIRM_AFTER, CLOCK_STEP_MAX},
+    clock::{CLOCK_CONFIRM_AFTER, CLOCK_STEP_MAX, MonotonicTime},
     command::{Action, ClusterAction, Command},
-    units::{Millis, Timestamp},
+    units::Millis,
 };
 
 /// The wall clock of a process, as its commands tell of it.
@@ -15,7 +15,9 @@ pub(super) struct WallClock {
     run: u64,
     /// How far it is ahead of the monotonic time, in milliseconds.
     offset: i64,
-    since: Timestamp,
+    /// The monotonic times of the first and the latest command that told of it.
+    first: Millis,
+    latest: Millis,
 }
 
 impl Checks {
@@ -25,7 +27,7 @@ impl Checks {
             self.runs += 1;
         }
         let confirms = matches!(command.action, Action::Cluster(ClusterAction::ConfirmTime));
-        let steady = self.steady(history.world.now, command);
+        let steady = self.steady(command);
         if confirms {
             if steady < CLOCK_CONFIRM_AFTER {
                 return Err(format!("time: a clock was confirmed that jumped {steady} ago"));
@@ -53,13 +55,14 @@ impl Checks {
 
     /// For how long the applied commands have told of one wall clock that has not jumped. State cannot know of a jump that was taken back
     /// before the next of them.
-    fn steady(&mut self, now: Timestamp, command: &Command) -> Millis {
+    fn steady(&mut self, command: &Command) -> Millis {
         // As it was stamped: it may be late.
         let offset = command.at.0 as i64 - command.monotonic.elapsed.0 as i64;
         let is_same = |seen: &WallClock| seen.run == command.monotonic.run && seen.offset.abs_diff(offset) <= CLOCK_STEP_MAX.0;
-        let since = true_time(command.monotonic).min(now);
-        let seen = self.wall_clock.filter(is_same).unwrap_or(WallClock { run: command.monotonic.run, offset, since });
+        let MonotonicTime { run, elapsed } = command.monotonic;
+        let mut seen = self.wall_clock.filter(is_same).unwrap_or(WallClock { run, offset, first: elapsed, latest: elapsed });
+        seen.latest = seen.latest.max(elapsed);
         self.wall_clock = Some(seen);
-        now.since(seen.since)
+        Millis(seen.latest.0 - seen.first.0)
     }
 }
