@@ -268,6 +268,19 @@ fn target_that_left_before_a_rollback_does_not_return_to_the_preempted_release()
 }
 
 #[test]
+fn target_that_returns_from_a_drain_during_a_rollback_does_not_wait_for_its_turn() {
+    let (mut world, aborted, good) = rolling_back();
+    world.ok(revert(aborted, [0, 2]));
+    world.ok(FleetAction::Drain { name: info(1).name, why: None });
+    world.report(1, None, Progress::Stopped, false);
+    assert_eq!(change(&world, aborted, 0), None, "the limit is reached, and in another zone");
+    world.ok(FleetAction::Uncordon { name: info(1).name });
+    assert_eq!(change(&world, aborted, 0), Some(revert(aborted, [1])));
+    world.ok(revert(aborted, [1]));
+    assert_eq!(world.assigned(1), Some(good));
+}
+
+#[test]
 fn release_is_tried_again_for_a_new_step_but_not_for_a_takeover() {
     let (change, takeover) = (AssignedBy::Change(RolloutId(2)), AssignedBy::TakeOver(RolloutId(2)));
     assert_eq!([None, Some(takeover), Some(change)].map(|before| change.is_new_attempt(before)), [true, true, false]);
