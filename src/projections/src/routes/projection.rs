@@ -134,7 +134,8 @@ impl Routes {
                 routes.set_rollout(&rollout, &mut touched);
             }
         }
-        tables.for_each(Scan::all(), |observation: Observation| routes.set_observation(&observation, &mut touched))?;
+        // Every service that is routed is touched by its deployment.
+        tables.for_each(Scan::all(), |observation: Observation| drop(routes.set_instances(&observation, &mut touched)))?;
         routes.read_releases(tables, &mut touched)?;
         routes.finish(touched);
         Ok(routes)
@@ -346,11 +347,18 @@ impl Routes {
     }
 
     fn set_observation(&mut self, observation: &Observation, touched: &mut Touched) {
-        let (pipeline, target) = (&observation.report.pipeline, observation.target);
-        let instances = self.instances.entry(pipeline.clone()).or_default();
-        let changed = instances.set(target, &observation.report.instances);
-        observation.report.instances.iter().for_each(|instance| self.note_release(&instance.release, touched));
-        self.touch_observed(pipeline, target, changed, touched);
+        let changed = self.set_instances(observation, touched);
+        self.touch_observed(&observation.report.pipeline, observation.target, changed, touched);
+    }
+
+    /// Returns the services whose instances changed.
+    fn set_instances(
+        &mut self,
+        Observation { target, report, .. }: &Observation,
+        touched: &mut Touched,
+    ) -> BTreeSet<ServiceName> {
+        report.instances.iter().for_each(|instance| self.note_release(&instance.release, touched));
+        self.instances.entry(report.pipeline.clone()).or_default().set(*target, &report.instances)
     }
 
     fn touch_observed(&self, pipeline: &PipelineName, target: u32, services: BTreeSet<ServiceName>, touched: &mut Touched) {
