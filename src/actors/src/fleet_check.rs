@@ -119,7 +119,11 @@ impl FleetCheck {
         self.time_asked = Some(Instant::now());
         match self.context.propose("leader", ClusterAction::ConfirmTime).await {
             Ok(_) => tracing::warn!("this server's clock was ahead steadily, adopting it"),
-            Err(error) => tracing::warn!(%error, "this server's clock is ahead of what is plausible; check it"),
+            Err(error) => tracing::warn!(
+                %error,
+                hint = "that is as it should be after all servers were down; otherwise check the clock",
+                "this server's clock is ahead of the cluster's time, which catches up"
+            ),
         }
         Ok(())
     }
