@@ -1,7 +1,7 @@
 //! The agents connected to this server: desired state down, reports up. Each session is a small task; what they share is kept by tasks of
 //! their own. Knows nothing of gateways but which routes they obey.
 //!
-//! - `agent`: one session
+//! - `agent`: one session; `receiver`: its half that receives
 //! - `table`: all sessions, by target number
 //! - `outbox`: what waits to be sent to one agent
 //! - `shared`: what all sessions have at hand; `view`: what they read of state
@@ -13,6 +13,7 @@
 mod agent;
 mod other_servers;
 mod outbox;
+mod receiver;
 mod recorder;
 mod reports;
 mod routed;
@@ -104,6 +105,7 @@ impl Sessions {
             view: Arc::clone(&view),
             reports,
             opening: Semaphore::new(agent::OPENING_MAX),
+            reading: Arc::new(Semaphore::new(receiver::READING_MAX)),
             server,
             lease,
             others: Arc::clone(&others),

@@ -1,10 +1,14 @@
 //! What is known of each target's reports: one number a target, by which an agent that reconnects need not repeat what state holds.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::{
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+};
 
 use swell_model::{
     change::{AppliedBatch, Change},
-    fleet::observation::{Observation, ReportsHash},
+    fleet::observation::{Observation, Progress, Report, ReportsHash},
+    ids::PipelineName,
     tables::{KeyPart, ReadTables, Scan, Table, TablesError},
 };
 
@@ -12,14 +16,19 @@ use swell_model::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Part {
     /// Hash of the pipeline's name. Two that had the same on one target would cost its agent a repeated report, no more.
-    pipeline: u64,
+    pipeline: NameHash,
+    is_stopped: bool,
     hash: [u8; 16],
 }
 
-fn name_hash(pipeline: &str) -> u64 {
+/// So many bytes that a [`Part`] has 24.
+type NameHash = [u8; 7];
+
+fn name_hash(pipeline: &str) -> NameHash {
     let mut hasher = DefaultHasher::new();
     pipeline.hash(&mut hasher);
-    hasher.finish()
+    let [_, hash @ ..] = hasher.finish().to_le_bytes();
+    hash
 }
 
 /// The parts of what state holds of each target, dense by target number, in the order of their pipelines' hashes.
@@ -69,19 +78,28 @@ impl Observations {
         parts.is_some_and(|parts| parts.binary_search_by_key(&name_hash(pipeline), |part| part.pipeline).is_ok())
     }
 
-    fn put(&mut self, observation: &Observation) {
-        let mut part = ReportsHash::default();
-        part.add(&observation.report);
-        self.replace(observation.target, observation.report.pipeline.as_str(), Some(part));
+    /// Whether `target` runs a pipeline other than `pipelines`, by the reports that state holds.
+    pub fn runs_others(&self, target: u32, pipelines: &BTreeSet<PipelineName>) -> bool {
+        let named: BTreeSet<NameHash> = pipelines.iter().map(|pipeline| name_hash(pipeline.as_str())).collect();
+        let mut parts = self.0.get(target as usize).into_iter().flatten();
+        parts.any(|part| !part.is_stopped && !named.contains(&part.pipeline))
     }
 
-    fn replace(&mut self, target: u32, pipeline: &str, part: Option<ReportsHash>) {
+    fn put(&mut self, observation: &Observation) {
+        self.replace(observation.target, observation.report.pipeline.as_str(), Some(&observation.report));
+    }
+
+    fn replace(&mut self, target: u32, pipeline: &str, report: Option<&Report>) {
         let index = target as usize;
         if self.0.len() <= index {
             self.0.resize_with(index + 1, Vec::new);
         }
         let (parts, pipeline) = (&mut self.0[index], name_hash(pipeline));
-        let part = part.map(|part| Part { pipeline, hash: part.0.to_le_bytes() });
+        let part = report.map(|report| {
+            let mut hash = ReportsHash::default();
+            hash.add(report);
+            Part { pipeline, is_stopped: report.progress == Progress::Stopped, hash: hash.0.to_le_bytes() }
+        });
         match (parts.binary_search_by_key(&pipeline, |known| known.pipeline), part) {
             (Ok(place), Some(part)) => parts[place] = part,
             (Ok(place), None) => drop(parts.remove(place)),

@@ -463,6 +463,16 @@ fn observations_hash_equals_the_sum_over_reports() {
 }
 
 #[test]
+fn target_runs_no_pipeline_that_it_has_stopped() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    world.deployed(1, &file);
+    world.report(1, None, Progress::Stopped, false);
+    let observations = Observations::from_tables(&world.tables).unwrap();
+    let runs_others = |pipeline| [0, 1, 2].map(|target| observations.runs_others(target, &[name(pipeline)].into()));
+    assert_eq!((runs_others("blog"), runs_others("shop")), ([true, false, false], [false; 3]));
+}
+
+#[test]
 fn event_tail_serves_what_it_keeps_and_says_what_it_does_not() {
     const EVENTS_MAX: usize = 20;
     let mut history = History::new(3);

@@ -1,32 +1,26 @@
-//! One agent's session: lets it in, sends what changes and receives what it reports. The two directions do not wait for each other.
+//! One agent's session: lets it in, and sends what changes. `receiver` takes what it reports; the two do not wait for each other.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{
     SinkExt as _, StreamExt as _,
     future::{Either, select},
-    stream::BoxStream,
 };
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::time::timeout;
 
 use super::{
     outbox::{End, Outbox, Pending},
+    receiver::Receiver,
     shared::Shared,
 };
-use crate::{
-    disconnect_reason::DisconnectReason,
-    lease::Lease,
-    restored_state,
-    session_bounds::{bound_reports, check_text},
-    supervise::blocking,
-};
+use crate::{disconnect_reason::DisconnectReason, lease::Lease, restored_state, session_bounds::check_text};
 use swell_model::{
     command::FleetAction,
     digest::Digest,
     event::Subject,
     fleet::{
         ReturningAgent, TargetInfo,
-        observation::{AssignedBy, Report, ReportOrigin, ReportsHash},
+        observation::{AssignedBy, ReportsHash},
     },
     ids::{AgentId, PipelineName, TargetName},
     interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
@@ -43,9 +37,6 @@ pub(super) const OPENING_MAX: usize = 256;
 /// How long an agent waits to be let in, as when a fleet comes back to a server that starts. Agents wait longer for an answer.
 const OPENED_WITHIN: Duration = Duration::from_secs(20);
 const _: () = assert!(OPENED_WITHIN.as_millis() < SILENCE_MAX.0 as u128);
-
-/// Messages of one agent that are not yet applied; it is not read while it has so many.
-const CREDITS: usize = 4;
 
 /// How long an agent stays away that this server has no room for now.
 const BUSY_FOR: Millis = Millis::from_secs(3);
@@ -97,7 +88,8 @@ pub(super) async fn serve(shared: &Shared, Link { incoming, outgoing }: &mut Lin
     tracing::info!(target = %name, "agent connected");
     let (target, outbox) = (session.target, Arc::clone(&session.outbox));
     let sending = session.send_changes(welcome, outgoing);
-    let receiving = receive(shared, target, &outbox, (agent, incarnation), returning, incoming);
+    let receiver = Receiver::new(shared, target, outbox, agent, incarnation);
+    let receiving = receiver.run(returning, incoming);
     let reason = match select(std::pin::pin!(receiving), std::pin::pin!(sending)).await {
         Either::Left((reason, _)) | Either::Right((reason, _)) => reason,
     };
@@ -162,50 +154,6 @@ async fn until_current(shared: &Shared) {
     }
 }
 
-/// Lets the target count as connected once the reports of its agent up to `origin` are applied, and those that it lacks as a machine that
-/// replaced another. Returns false when the server stops.
-async fn count_as_returned(
-    shared: &Shared,
-    (target, outbox, credits): (u32, &Arc<Outbox>, &Arc<Semaphore>),
-    returning: ReturningAgent,
-    origin: ReportOrigin,
-) -> bool {
-    let (sequence, agent, view) = (origin.sequence, origin.agent.clone(), shared.node.view());
-    let has_others = {
-        let known = &shared.view.read().observations;
-        returning.reported().iter().filter(|pipeline| known.has(target, pipeline.as_str())).count() < known.count(target)
-    };
-    if has_others {
-        match blocking(move || returning.missing_reports(&view, target, &agent)).await {
-            Some(Ok(missing)) if missing.is_empty() => {}
-            // With all credits back they are applied. Until then gateways would route by the reports that they replace.
-            Some(Ok(missing)) => {
-                if !hand_over(shared, (target, outbox, credits), origin, missing).await
-                    || credits.acquire_many(CREDITS as u32).await.is_err()
-                {
-                    return false;
-                }
-            }
-            Some(Err(error)) => tracing::warn!(target, %error, "failed to read the reports of a target"),
-            None => return false,
-        }
-    }
-    outbox.await_reports(sequence);
-    true
-}
-
-/// Hands over a message once the agent has a credit for it. Returns false when the server stops.
-async fn hand_over(
-    shared: &Shared,
-    (target, outbox, credits): (u32, &Arc<Outbox>, &Arc<Semaphore>),
-    origin: ReportOrigin,
-    reports: Vec<Report>,
-) -> bool {
-    // The semaphore is never closed.
-    let Ok(credit) = Arc::clone(credits).acquire_owned().await else { return false };
-    shared.reports.send(target, origin, reports, outbox, credit).await
-}
-
 /// Records who joins, unless state knows all of it, and returns the target's number. Nothing is recorded of an agent that is refused.
 async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32, ServerToAgent> {
     let name = info.name.clone();
@@ -247,53 +195,6 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
     }
     let index = shared.view.read().targets.named(&name).map(|target| target.index);
     index.ok_or(ServerToAgent::Busy { retry_after: BUSY_FOR })
-}
-
-/// Hands over what the agent reports, until it is gone or says what it may not. Says why it ended.
-async fn receive(
-    shared: &Shared,
-    target: u32,
-    outbox: &Arc<Outbox>,
-    (agent, incarnation): (AgentId, u64),
-    mut returning: Option<ReturningAgent>,
-    incoming: &mut BoxStream<'static, AgentToServer>,
-) -> DisconnectReason {
-    let credits = Arc::new(Semaphore::new(CREDITS));
-    let origin = |sequence| ReportOrigin { agent: agent.clone(), incarnation, sequence };
-    loop {
-        // After each heartbeat too: what it has not reported on may have been taken from its target.
-        let sufficient = returning.as_ref().and_then(|agent| agent.sufficient(&shared.view.read().assignments.pipelines(target)));
-        if let Some(sequence) = sufficient
-            && let Some(returning) = returning.take()
-        {
-            outbox.hold_back(true);
-            if !Box::pin(count_as_returned(shared, (target, outbox, &credits), returning, origin(sequence))).await {
-                return DisconnectReason::ServerStopping;
-            }
-            outbox.frame_received(shared.sessions.now());
-            outbox.hold_back(false);
-        }
-        let Some(message) = incoming.next().await else { return DisconnectReason::ConnectionClosed };
-        outbox.frame_received(shared.sessions.now());
-        let (sequence, mut reports) = match message {
-            AgentToServer::Heartbeat => continue,
-            AgentToServer::Hello(_) => return DisconnectReason::SecondHello,
-            AgentToServer::Report { sequence, reports } => (sequence, reports),
-        };
-        {
-            let projections = shared.view.read();
-            bound_reports(&mut reports, target, &projections.observations, || projections.assignments.pipelines(target));
-        }
-        if let Some(returning) = &mut returning {
-            returning.report(sequence, &reports);
-        }
-        outbox.hold_back(true);
-        if !hand_over(shared, (target, outbox, &credits), origin(sequence), reports).await {
-            return DisconnectReason::ServerStopping;
-        }
-        outbox.frame_received(shared.sessions.now());
-        outbox.hold_back(false);
-    }
 }
 
 impl Session<'_> {

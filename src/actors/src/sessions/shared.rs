@@ -16,6 +16,8 @@ pub(super) struct Shared {
     pub reports: ReportsInbox,
     /// Sessions that may be opened at once.
     pub opening: Semaphore,
+    /// Sessions that may read their target's reports from state at once.
+    pub reading: Arc<Semaphore>,
     /// The id of this server.
     pub server: u64,
     pub lease: watch::Receiver<Lease>,
