@@ -189,12 +189,37 @@ async fn ask(origin: &Origin, server: &str, desired: &DesiredRelease) -> Result<
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::{apply::testing::name, secret::SecretValue};
+    use swell_model::{
+        apply::testing::name,
+        ids::RolloutId,
+        pipeline_file::{SecretUse, Service},
+        rollout::assignment::DesiredService,
+        secret::SecretValue,
+        units::ByteSize,
+    };
 
     fn secrets() -> Secrets {
         let (values, artifact) = ([("db".to_owned(), SecretValue(b"correct-horse-battery".to_vec()))].into(), Digest::default());
         let delivery = Delivery { release: name("shop@1"), environment: name("live"), artifact, assigned_by: None, values };
         Secrets { deliveries: vec![delivery], is_unsaved: false }
+    }
+
+    #[test]
+    fn values_are_fetched_again_for_a_new_step_but_not_for_a_takeover() {
+        let secrets_used = [("DB".to_owned(), SecretUse::Value("db".to_owned()))].into();
+        let service = DesiredService { settings: Service { secrets: secrets_used, ..Service::default() }, ports: [].into() };
+        let desired = DesiredRelease {
+            release: name("shop@1"),
+            environment: name("live"),
+            artifact: Digest::default(),
+            artifact_size: ByteSize(1),
+            unpacked_size: ByteSize(1),
+            manifest: Digest::default(),
+            services: [(name("api"), service)].into(),
+        };
+        let steps = [None, Some(AssignedBy::TakeOver(RolloutId(2))), Some(AssignedBy::Change(RolloutId(2)))];
+        assert_eq!(steps.map(|step| secrets().lacks(&desired, step)), [false, false, true]);
+        assert_eq!(steps.map(|step| Secrets::default().lacks(&desired, step)), [true; 3]);
     }
 
     #[test]
