@@ -95,9 +95,18 @@ points! {
     after_the_release_was_removed "agent::removed";
 }
 
-/// The one point that is passed only when nothing is wanted any more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_the_leaving_was_recorded() {
+    dies_while_stopping("agent::leave_recorded").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_the_folder_was_removed() {
+    dies_while_stopping("agent::left").await;
+}
+
+/// The points that are passed only when nothing is wanted any more.
+async fn dies_while_stopping(point: &str) {
     if !can_run() {
         return;
     }
@@ -106,13 +115,14 @@ async fn after_the_leaving_was_recorded() {
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     server.want(&target.name, &[release("shop", 1, &pack, &[("api", web(1, "", &free_ports()))])]);
-    target.start_with(&[("SWELL_CRASH_AT", "agent::leave_recorded")]);
+    target.start_with(&[("SWELL_CRASH_AT", point)]);
     server.until_healthy("shop", 1).await;
     server.want(&target.name, &[]);
     target.wait();
     target.start();
     server.until_progress("shop", Progress::Stopped).await;
     assert_eq!(target.traces(), [] as [&str; 0]);
+    eventually("the pipeline is forgotten", || names(&target.data_dir.join("stopped")).is_empty()).await;
     target.stop();
 }
 

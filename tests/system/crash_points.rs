@@ -13,11 +13,12 @@ use crate::{
 /// Parts of the program whose points lie on the way of a push.
 const ON_THE_WAY: [&str; 8] = ["agent", "attempt", "fetch", "runtime", "shim", "storage", "store", "unpack"];
 
-/// Points that so few pushes do not reach. An agent records that an instance leaves before its successor came only when its release is not
-/// desired any more: `tests/agent` tries that. Snapshots are taken, and the log is purged, after thousands of entries, and are installed from
-/// other servers: `raft` and `storage` try those.
-const OFF_THE_WAY: [&str; 7] = [
+/// Points that so few pushes do not reach. An agent records that an instance leaves before its successor came, and removes the folder of a
+/// pipeline, only when its release is not desired any more: `tests/agent` tries that. Snapshots are taken, and the log is purged, after
+/// thousands of entries, and are installed from other servers: `raft` and `storage` try those.
+const OFF_THE_WAY: [&str; 8] = [
     "agent::leave_recorded",
+    "agent::left",
     "storage::after_install",
     "storage::after_snapshot",
     "storage::after_state_sync",

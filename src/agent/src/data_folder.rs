@@ -32,6 +32,9 @@ use swell_system::{
 /// What the agent's own files begin with.
 pub(super) const MAGIC: &Magic = b"SWELLAG1";
 
+/// The folder with an empty file for each pipeline that has left, until state has the report that says so.
+pub(super) const STOPPED: &str = "stopped";
+
 /// Who an agent is to its servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
@@ -57,7 +60,7 @@ impl DataFolder {
     pub fn open(path: &Path) -> Result<Self, AgentError> {
         fs::create_dir_all(path).map_err(failed("create", path))?;
         let path = path.canonicalize().map_err(failed("resolve", path))?;
-        for folder in ["current", "pipelines"].map(|name| path.join(name)) {
+        for folder in ["current", "pipelines", STOPPED].map(|name| path.join(name)) {
             make_open_folder(&folder).map_err(failed("create", &folder))?;
         }
         let file = path.join("lock");
@@ -119,9 +122,12 @@ impl DataFolder {
     /// # Errors
     /// When the folder cannot be read.
     pub fn pipelines(&self) -> Result<BTreeSet<PipelineName>, AgentError> {
-        let folder = self.path.join("pipelines");
-        let entries = fs::read_dir(&folder).map_err(failed("read", &folder))?;
-        Ok(entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
+        let mut pipelines = BTreeSet::new();
+        for folder in ["pipelines", STOPPED].map(|name| self.path.join(name)) {
+            let entries = fs::read_dir(&folder).map_err(failed("read", &folder))?;
+            pipelines.extend(entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()));
+        }
+        Ok(pipelines)
     }
 }
 

@@ -42,10 +42,12 @@
 //! | `pipelines/PIPELINE/logs/SERVICE-RUN` | output of the last processes that ended |
 //! | `pipelines/PIPELINE/fetch/` | archives on their way |
 //! | `pipelines/PIPELINE/instances/SERVICE-RUN` | the folders of the shims |
+//! | `stopped/PIPELINE` | an empty file for a pipeline that has left, until state has that |
 //!
 //! Crash points, each passed after what it is called: `agent::desired_saved`, `agent::fetched`, `agent::unpacked`,
 //! `agent::start_recorded`, `agent::started`, `agent::failure_recorded`, `agent::switch_recorded`, `agent::linked`,
-//! `agent::leave_recorded`, `agent::drain_recorded`, `agent::stop_asked`, `agent::cleared`, `agent::forgotten`, `agent::removed`.
+//! `agent::leave_recorded`, `agent::drain_recorded`, `agent::stop_asked`, `agent::cleared`, `agent::forgotten`, `agent::removed`,
+//! `agent::left`.
 
 mod confinement;
 mod context;

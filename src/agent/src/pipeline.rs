@@ -219,7 +219,7 @@ impl Pipeline {
             // Before the report: whoever hears that the pipeline has stopped finds nothing of it.
             let folder = self.reconcile_folder().await;
             let wake_at = self.report();
-            if let Err(error) = folder {
+            if let Err(error) = folder.and(self.remove_stop_marker().await) {
                 self.log_failed_step(&error);
                 return soon(self);
             }

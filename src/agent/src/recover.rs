@@ -3,14 +3,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use super::{
-    data_folder::{MAGIC, make_open_folder},
+    data_folder::{MAGIC, STOPPED, make_open_folder},
     decide::{Desired, Observed, Process, Step, UNHEALTHY_AFTER_FAILURES},
     deliver,
-    disk::{blocking, names_in, remove_shim},
+    disk::{blocking, ignore_missing, names_in, remove_shim},
     journal::{Instance, Journal, Role},
     launch::Launch,
     pipeline::{Pipeline, StepError},
@@ -95,16 +95,35 @@ impl Pipeline {
             for name in blocking(move || names_in(&shims)).await? {
                 remove_shim(&folder.join("instances").join(name)).await?;
             }
+            let marker = self.stop_marker();
             blocking(move || {
+                // A full disk must not keep the folder from being removed.
+                if let Err(error) = fs::write(&marker, "") {
+                    tracing::warn!(path = %marker.display(), %error, "failed to note that a pipeline has stopped");
+                }
                 context.around.confinement.release_id(&folder).map_err(failed("give up the id of", &folder))?;
                 remove_tree(&folder).map_err(failed("remove", &folder))
             })
             .await?;
+            swell_system::crash::point("agent::left");
         } else {
             blocking(move || make_folders(&folder)).await?;
         }
         self.has_left = has_left;
         Ok(())
+    }
+
+    /// Forgets a pipeline that has left, once state says that it has stopped. Until then the next agent reports on it.
+    pub(super) async fn remove_stop_marker(&self) -> Result<(), StepError> {
+        if !self.has_left || !self.context.reports.is_stopped(&self.name) {
+            return Ok(());
+        }
+        let marker = self.stop_marker();
+        blocking(move || ignore_missing(fs::remove_file(&marker)).map_err(failed("remove", &marker))).await
+    }
+
+    fn stop_marker(&self) -> PathBuf {
+        self.context.data_dir.join(STOPPED).join(self.name.as_str())
     }
 
     /// Removes archives of releases that are not desired.

@@ -103,8 +103,12 @@ impl Reports {
 
     /// Whether every pipeline is stopped, and state has the reports that say so.
     pub fn are_stopped(&self) -> bool {
-        let is_known = |entry: &Entry| entry.confirmed.borrow().acknowledged >= entry.version;
-        self.lock().pipelines.values().all(|entry| entry.report.progress == Progress::Stopped && is_known(entry))
+        self.lock().pipelines.values().all(Entry::is_stopped)
+    }
+
+    /// The same of one pipeline.
+    pub fn is_stopped(&self, pipeline: &PipelineName) -> bool {
+        self.lock().pipelines.get(pipeline).is_some_and(Entry::is_stopped)
     }
 
     /// Begins a session. Nothing is to be sent before [`Reports::welcomed`].
@@ -217,6 +221,10 @@ impl Reports {
 }
 
 impl Entry {
+    fn is_stopped(&self) -> bool {
+        self.report.progress == Progress::Stopped && self.confirmed.borrow().acknowledged >= self.version
+    }
+
     fn sent_in(&mut self, sequence: u64) -> Report {
         let sent = Some((sequence, self.version));
         self.latest = sent;
