@@ -191,11 +191,11 @@ fn rollout_sentence(rollout: &Rollout) -> String {
     let is_deploy = rollout.purpose.get() == Some(Purpose::Deploy);
     let end = match rollout.state.get() {
         Some(RolloutState::Deployed) => deployed_sentence(rollout),
-        Some(RolloutState::RolledBack) if rollout.counts.waiting == rollout.total && is_deploy => {
-            format!("{release} was not deployed to {environment}: no target was changed")
-        }
         Some(RolloutState::RolledBack) => match &rollout.stable {
             Some(stable) if stable == release || !is_deploy => format!("{environment} is back on {stable}"),
+            _ if rollout.counts.waiting == rollout.total => {
+                format!("{release} was not deployed to {environment}: no target was changed")
+            }
             Some(stable) => format!("{environment} is back on {stable}; {release} is quarantined there"),
             None => format!("{release} is not deployed: it was the first release in {environment}, and is quarantined there"),
         },

@@ -281,6 +281,21 @@ fn target_that_returns_from_a_drain_during_a_rollback_does_not_wait_for_its_turn
 }
 
 #[test]
+fn preempted_release_is_quarantined_only_if_a_target_got_it() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let good = world.deployed(1, &file);
+    let new = world.release(2, &file);
+    let forward = world.start(&new, Purpose::Deploy).unwrap();
+    let quarantined_by_rollback = |mut world: World| {
+        world.start(&good, Purpose::Rollback).unwrap();
+        world.deployment().quarantined.into_iter().map(|quarantined| quarantined.release).collect::<Vec<_>>()
+    };
+    assert_eq!(quarantined_by_rollback(world.clone()), []);
+    world.change_wave(forward);
+    assert_eq!(quarantined_by_rollback(world), [new]);
+}
+
+#[test]
 fn release_is_tried_again_for_a_new_step_but_not_for_a_takeover() {
     let (change, takeover) = (AssignedBy::Change(RolloutId(2)), AssignedBy::TakeOver(RolloutId(2)));
     assert_eq!([None, Some(takeover), Some(change)].map(|before| change.is_new_attempt(before)), [true, true, false]);
