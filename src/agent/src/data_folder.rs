@@ -4,6 +4,7 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File, OpenOptions},
+    io,
     os::unix::{
         ffi::OsStrExt,
         fs::{OpenOptionsExt, PermissionsExt},
@@ -60,7 +61,7 @@ impl DataFolder {
     pub fn open(path: &Path) -> Result<Self, AgentError> {
         fs::create_dir_all(path).map_err(failed("create", path))?;
         let path = path.canonicalize().map_err(failed("resolve", path))?;
-        for folder in ["current", "pipelines", STOPPED].map(|name| path.join(name)) {
+        for folder in ["current", "pipelines"].map(|name| path.join(name)) {
             make_open_folder(&folder).map_err(failed("create", &folder))?;
         }
         let file = path.join("lock");
@@ -124,7 +125,10 @@ impl DataFolder {
     pub fn pipelines(&self) -> Result<BTreeSet<PipelineName>, AgentError> {
         let mut pipelines = BTreeSet::new();
         for folder in ["pipelines", STOPPED].map(|name| self.path.join(name)) {
-            let entries = fs::read_dir(&folder).map_err(failed("read", &folder))?;
+            let entries = match fs::read_dir(&folder) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                entries => entries.map_err(failed("read", &folder))?,
+            };
             pipelines.extend(entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()));
         }
         Ok(pipelines)

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
+    fs, io,
     path::{Path, PathBuf},
 };
 
@@ -97,12 +97,14 @@ impl Pipeline {
             }
             let marker = self.stop_marker();
             blocking(move || {
-                // A full disk must not keep the folder from being removed.
-                if let Err(error) = fs::write(&marker, "") {
+                let marked = write_marker(&marker);
+                context.around.confinement.release_id(&folder).map_err(failed("give up the id of", &folder))?;
+                remove_tree(&folder).map_err(failed("remove", &folder))?;
+                // A disk that was full may have space now.
+                if let Err(error) = marked.or_else(|_| write_marker(&marker)) {
                     tracing::warn!(path = %marker.display(), %error, "failed to note that a pipeline has stopped");
                 }
-                context.around.confinement.release_id(&folder).map_err(failed("give up the id of", &folder))?;
-                remove_tree(&folder).map_err(failed("remove", &folder))
+                Ok::<_, StepError>(())
             })
             .await?;
             swell_system::crash::point("agent::left");
@@ -174,6 +176,11 @@ impl Pipeline {
             *restart_at = now;
         }
     }
+}
+
+fn write_marker(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::write(path, "")
 }
 
 fn make_folders(folder: &Path) -> Result<(), StepError> {
