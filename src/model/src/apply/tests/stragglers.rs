@@ -17,7 +17,7 @@ use crate::{
     ids::{ReleaseId, RolloutId},
     rollout::{
         EndReason, Purpose, RolloutState,
-        stragglers::{StepClock, next},
+        stragglers::{Pace, StepClock, next},
     },
     units::Millis,
 };
@@ -90,6 +90,17 @@ fn last_straggler_that_does_not_become_healthy_is_given_up() {
     assert_eq!(step(&world, LATE), None);
     let id = world.start(&old, Purpose::Deploy).unwrap();
     assert_eq!(world.rollout(id).sets.disturbed, set([]), "it does not count against the next rollout");
+}
+
+#[test]
+fn step_of_stragglers_has_all_of_its_deadline() {
+    for (joined, late) in [(4..5, catch_up([], [4])), (4..6, catch_up([5], [4]))] {
+        let (mut world, _, _) = joined_late(joined, QUARTER);
+        world.ok(catch_up([4], []));
+        let deadline = Pace::of(&world.tables, &world.deployment()).unwrap().unwrap().deadline;
+        let after = |waited| next(&world.tables, &world.deployment(), waited).unwrap();
+        assert_eq!((after(deadline), after(Millis(deadline.0 + 1))), (None, Some(late)));
+    }
 }
 
 #[test]
