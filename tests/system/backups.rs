@@ -160,7 +160,11 @@ fn push_to_servers_with_a_bucket_outlives_two_of_them_and_all_their_content() {
     let path = |name: &str| client.folder.path().join(name).display().to_string();
     client.ok(&["backup", "keygen", &path("key")]);
     client.ok(&["backup", "create", &path("backup"), "--to", &path("key.pub")]);
-    client.ok(&["backup", "rehearse", &path("backup"), "--key", &path("key"), "--in", &path("")]);
+    let rehearse = ["backup", "rehearse", &path("backup"), "--key", &path("key"), "--in", &path("")];
+    client.ok(&rehearse);
+    client.ok(&["cluster", "ca", "rotate"]);
+    assert!(client.fails(&rehearse, 1).contains("the CA was rotated since"));
+    assert!(text(&client.swell(&["doctor"]).stdout).contains("before the CA was rotated"));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::{
     new_file::NewFile,
     output::info,
     recovery::BackupFile,
-    views,
+    views::{self, Authority},
 };
 use swell_model::{
     backup::{BackupManifest, recipients_in},
@@ -149,7 +149,17 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
         let hint = "it is of another cluster, from before a restore, or forged; create a new one";
         return Err(Failure::new(Exit::Failed, "unknown_backup", detail).hint(hint));
     }
+    if is_rotated_since(&client, manifest.point.at.0).await? {
+        let detail = "the backup can be restored, but the CA was rotated since: machines would not trust the restored cluster";
+        return Err(Failure::new(Exit::Failed, "outdated_backup", detail).hint("run `swell backup create`"));
+    }
     show(context, &manifest, "the restored server took writes, and held what the cluster held at that time")
+}
+
+/// Whether the cluster's CA has replaced another after `at`, by the cluster's clock.
+async fn is_rotated_since(client: &Client, at: u64) -> Result<bool> {
+    let authority: Authority = views::read(&client.get_once(&["v1", "cluster", "ca"]).await?)?;
+    Ok(authority.number > 1 && authority.created_at > at)
 }
 
 fn show(context: &Context, manifest: &BackupManifest, verdict: &str) -> Result<Exit> {
@@ -196,7 +206,11 @@ pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
             Check::failed("backup", format!("the newest {}", lacks(status.missing_objects)), "the server's log names them")
         }
         Some(at) if now.saturating_sub(at) > BACKUP_AGE_MS_MAX => Check::warned("backup", newest(at), hint),
-        Some(at) => Check::passed("backup", newest(at)),
+        Some(at) => match is_rotated_since(client, at).await {
+            Ok(false) => Check::passed("backup", newest(at)),
+            Ok(true) => Check::warned("backup", format!("{}, before the CA was rotated", newest(at)), hint),
+            Err(failure) => Check::from_failure("backup", &failure),
+        },
     };
     let seal_key = match status.seal_key_exported_at {
         None => Check::warned("seal key", "only the servers have it", "create a backup, or run `swell cluster seal-key export`"),

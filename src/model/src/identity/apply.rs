@@ -93,7 +93,7 @@ fn set_authority<T: Tables>(
         }
         replaced_at.pop();
     }
-    context.tables.put(&Authority { replaced_at, ..authority.clone() })?;
+    context.tables.put(&Authority { replaced_at, created_at: context.at, ..authority.clone() })?;
     context.event(Subject::Cluster, EventKind::ClusterCaCreated).moved(authority.number - 1, authority.number).why_given(why);
     Ok(Subject::Cluster)
 }

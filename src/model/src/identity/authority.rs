@@ -24,6 +24,7 @@ pub struct Authority {
     pub chain: Vec<String>,
     /// Its private key, encrypted with the seal key.
     pub sealed_key: Vec<u8>,
+    /// By the cluster's clock once it is applied, as the times of backups are.
     pub created_at: Timestamp,
     /// Uptimes of the cluster at which the former CAs of `chain` were replaced, in its order. Set when this one is applied.
     pub replaced_at: Vec<Millis>,

@@ -188,6 +188,7 @@ fn rotation_is_refused_while_it_would_strand_a_machine_that_may_renew() {
     let mut world = World::new();
     for number in 1..=6 {
         let event = world.ok(set_authority(number)).events.remove(0);
+        assert_eq!(Authority::read(&world.tables).unwrap().unwrap().created_at, event.at);
         assert_eq!((event.from, event.to), (Some((number - 1).to_string()), Some(number.to_string())));
     }
     // Each command comes a second after `world.now`, so the first CA was replaced four seconds ago.
