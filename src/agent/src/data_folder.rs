@@ -4,7 +4,6 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File, OpenOptions},
-    io,
     os::unix::{
         ffi::OsStrExt,
         fs::{OpenOptionsExt, PermissionsExt},
@@ -18,7 +17,7 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::options::AgentError;
+use super::{disk::names_in, options::AgentError};
 use swell_model::{
     digest::Digest,
     ids::{AgentId, PipelineName},
@@ -124,12 +123,8 @@ impl DataFolder {
     /// When the folder cannot be read.
     pub fn pipelines(&self) -> Result<BTreeSet<PipelineName>, AgentError> {
         let mut pipelines = BTreeSet::new();
-        for folder in ["pipelines", STOPPED].map(|name| self.path.join(name)) {
-            let entries = match fs::read_dir(&folder) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                entries => entries.map_err(failed("read", &folder))?,
-            };
-            pipelines.extend(entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()));
+        for folder in ["pipelines", STOPPED] {
+            pipelines.extend(names_in(&self.path.join(folder))?.iter().filter_map(|name| name.parse().ok()));
         }
         Ok(pipelines)
     }

@@ -82,6 +82,8 @@ pub(super) struct Pipeline {
     pub(super) folder: PathBuf,
     /// Whether `folder` was removed because nothing is desired.
     pub(super) has_left: bool,
+    /// Whether the marker that says so is still to be removed.
+    pub(super) has_stop_marker: bool,
     pub(super) desired: Desired,
     pub(super) assigned_by: Option<AssignedBy>,
     pub(super) secrets: Secrets,
@@ -127,6 +129,7 @@ pub(super) async fn run(
         name,
         folder,
         has_left: false,
+        has_stop_marker: false,
         desired,
         assigned_by,
         secrets: Secrets::default(),

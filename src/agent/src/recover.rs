@@ -111,17 +111,19 @@ impl Pipeline {
         } else {
             blocking(move || make_folders(&folder)).await?;
         }
-        self.has_left = has_left;
+        (self.has_left, self.has_stop_marker) = (has_left, has_left);
         Ok(())
     }
 
     /// Forgets a pipeline that has left, once state says that it has stopped. Until then the next agent reports on it.
-    pub(super) async fn remove_stop_marker(&self) -> Result<(), StepError> {
-        if !self.has_left || !self.context.reports.is_stopped(&self.name) {
+    pub(super) async fn remove_stop_marker(&mut self) -> Result<(), StepError> {
+        if !self.has_stop_marker || !self.context.reports.is_stopped(&self.name) {
             return Ok(());
         }
         let marker = self.stop_marker();
-        blocking(move || ignore_missing(fs::remove_file(&marker)).map_err(failed("remove", &marker))).await
+        blocking(move || ignore_missing(fs::remove_file(&marker)).map_err(failed("remove", &marker))).await?;
+        self.has_stop_marker = false;
+        Ok(())
     }
 
     fn stop_marker(&self) -> PathBuf {
