@@ -55,6 +55,13 @@ struct AssignedDeployment {
     releases: BTreeMap<ReleaseId, Option<Arc<AssignedRelease>>>,
 }
 
+impl AssignedDeployment {
+    fn release_of(&self, target: u32) -> Option<&AssignedRelease> {
+        let release = self.sets.iter().find(|(_, targets)| targets.contains(target))?.0;
+        self.releases.get(release)?.as_deref()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Default)]
 struct AssignedEnvironment {
     members: RoaringBitmap,
@@ -172,7 +179,11 @@ impl Assignments {
 
     /// The pipelines on which the agent of `target` reports: those that it should run, and those whose rollouts wait for its answer.
     pub fn pipelines(&self, target: u32) -> BTreeSet<PipelineName> {
-        self.assigned(target).into_keys().cloned().chain(self.assigned_by(target).into_keys()).collect()
+        self.assigned(target)
+            .into_iter()
+            .map(|(pipeline, _)| pipeline.clone())
+            .chain(self.assigned_by(target).into_keys())
+            .collect()
     }
 
     /// [`DesiredTarget::assigned_by`] of what [`Assignments::desired`] returns.
@@ -192,8 +203,9 @@ impl Assignments {
     /// Identifies what [`Assignments::desired`] returns.
     pub fn identity(&self, target: u32) -> Option<DesiredIdentity> {
         self.targets.get(target as usize)?.as_ref()?;
-        let (mut hasher, mut releases) = (DesiredHasher::default(), Vec::new());
-        for (pipeline, assigned) in self.assigned(target) {
+        let all = self.assigned(target);
+        let (mut hasher, mut releases) = (DesiredHasher::default(), Vec::with_capacity(all.len()));
+        for (pipeline, assigned) in all {
             let leased = |service: &ServiceName, port: &PortName| self.pair(target, pipeline, service, port);
             let ports: Vec<_> = assigned.release.ports_with(leased).collect();
             let ports = ports.iter().map(|(service, port, numbers)| (*service, *port, numbers.as_slice()));
@@ -212,15 +224,17 @@ impl Assignments {
     }
 
     /// The releases of a target by pipeline. Of two environments with one pipeline, which the rules refuse, the first by name counts.
-    fn assigned(&self, target: u32) -> BTreeMap<&PipelineName, &AssignedRelease> {
-        let mut assigned = BTreeMap::new();
+    fn assigned(&self, target: u32) -> Vec<(&PipelineName, &AssignedRelease)> {
+        let mut assigned = Vec::new();
         for environment in self.environments.values().filter(|environment| environment.members.contains(target)) {
+            let is_first = assigned.is_empty();
+            assigned.reserve(environment.deployments.len());
             for (pipeline, deployment) in &environment.deployments {
-                let of_target = deployment.sets.iter().find(|(_, targets)| targets.contains(target));
-                let release = of_target.and_then(|(release, _)| deployment.releases.get(release)?.as_deref());
-                if let (Some(release), Entry::Vacant(entry)) = (release, assigned.entry(pipeline)) {
-                    entry.insert(release);
-                }
+                assigned.extend(deployment.release_of(target).map(|release| (pipeline, release)));
+            }
+            if !is_first {
+                assigned.sort_by_key(|(pipeline, _)| *pipeline);
+                assigned.dedup_by_key(|(pipeline, _)| *pipeline);
             }
         }
         assigned
