@@ -39,7 +39,7 @@ use swell_raft::{FeedItem, View};
 const COMPARE_EVERY: Duration = Duration::from_secs(30);
 
 /// Parts of the actors that are woken one after the other within that time, so that not all of them read state at once.
-const COMPARE_PARTS: u64 = 100;
+const COMPARE_PARTS: u64 = 30;
 
 pub(super) struct Leader;
 
@@ -370,6 +370,6 @@ mod tests {
         let mut parts = vec![0_usize; COMPARE_PARTS as usize];
         (0..5000).for_each(|number| parts[part_of(&Controller::Build(BuildId(number))) as usize] += 1);
         assert_eq!(parts.iter().sum::<usize>(), 5000);
-        assert!(parts.iter().all(|actors| (10..=100).contains(actors)), "{parts:?}");
+        assert!(parts.iter().all(|actors| (100..=250).contains(actors)), "{parts:?}");
     }
 }
