@@ -81,7 +81,7 @@ pub async fn list(State(app): State<App>, Params(query): Params<RolloutFilter>) 
     let is_wanted = wanted.clone();
     let live = app.read(move |view| {
         let (heads, more_below) = if only_open {
-            open_rollouts(view, before, limit, is_wanted)?
+            open_rollouts(view, pipeline.as_ref(), before, limit, is_wanted)?
         } else if let Some(pipeline) = pipeline {
             let prefix = key(pipeline.as_str());
             let after = before.map(|id| prefix.clone().then(id.0));
@@ -115,15 +115,17 @@ pub async fn list(State(app): State<App>, Params(query): Params<RolloutFilter>) 
     .await
 }
 
-/// A page of open rollouts, newest first. They are few and kept by pipeline, so that all of them are looked through.
+/// A page of open rollouts, newest first. They are few and kept by pipeline, so that all of them, or all of `pipeline`, are looked through.
 fn open_rollouts(
     view: &View,
+    pipeline: Option<&PipelineName>,
     before: Option<RolloutId>,
     limit: usize,
     wanted: impl Fn(&RolloutHead) -> bool,
 ) -> Result<(Vec<RolloutHead>, Option<RolloutId>), TablesError> {
     let mut ids: Vec<RolloutId> = Vec::new();
-    view.for_each(Scan::all(), |open: OpenRollout| ids.push(open.rollout))?;
+    let scan = pipeline.map_or_else(Scan::all, |pipeline| Scan::prefix(key(pipeline.as_str())));
+    view.for_each(scan, |open: OpenRollout| ids.push(open.rollout))?;
     ids.retain(|id| before.is_none_or(|before| *id < before));
     ids.sort_by(|a, b| b.cmp(a));
     let (mut heads, mut ids) = (Vec::new(), ids.into_iter().peekable());

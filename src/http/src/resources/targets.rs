@@ -21,7 +21,7 @@ use swell_model::{
     fleet::{
         self, Environment, ObservedTargets, Target, TargetByName, TargetState,
         chunk::chunk_of,
-        connected, lost,
+        connected, lost_of,
         observation::{Observation, observation_key},
         target_state,
     },
@@ -61,17 +61,23 @@ pub async fn list(State(app): State<App>, Params(query): Params<TargetFilter>) -
     let limit = page::limit(query.limit)?;
     let after: Option<TargetName> = page::cursor(&query.cursor)?;
     app.read(move |view| {
-        let (connected, lost) = (connected(view)?, lost(view)?);
+        let connected = connected(view)?;
         let members = members(view, query.environment.as_ref())?;
+        let may_be_wanted = |index: u32| {
+            members.as_ref().is_none_or(|members| members.contains(index))
+                && query.connected.is_none_or(|wanted| wanted == connected.contains(index))
+        };
         let wanted = |target: &Target| {
-            members.as_ref().is_none_or(|members| members.contains(target.index))
-                && query.region.as_ref().is_none_or(|region| target.info.region == *region)
+            query.region.as_ref().is_none_or(|region| target.info.region == *region)
                 && query.zone.as_ref().is_none_or(|zone| target.info.zone == *zone)
-                && query.connected.is_none_or(|wanted| wanted == connected.contains(target.index))
         };
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
-        let find = |named: &TargetByName| Ok(view.get::<Target>(&key(named.index))?.filter(wanted));
+        let find = |named: &TargetByName| match may_be_wanted(named.index) {
+            true => Ok(view.get::<Target>(&key(named.index))?.filter(wanted)),
+            false => Ok(None),
+        };
         let (targets, last) = page::collect_indexed(view, scan, limit, find)?;
+        let lost = lost_of(view, &targets.iter().map(|target| target.index).collect())?;
         let (mut items, mut chunks) = (Vec::new(), BTreeMap::new());
         for target in targets {
             let chunk = match chunks.entry(chunk_of(target.index)) {
