@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     fleet::{
         PortRange, Target,
-        chunk::{TargetChunk, chunk_of, chunks_of},
+        chunk::{TargetChunk, chunk_numbers, chunk_of},
         chunk_values::ChunkValues,
     },
     tables::{Key, ReadTables, Record, Table, Tables, TablesError, key},
@@ -105,7 +105,7 @@ pub fn existing_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result
 /// Groups `targets` by zone.
 pub(crate) fn by_zone<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<BTreeMap<Zone, RoaringBitmap>, TablesError> {
     let mut zones: BTreeMap<Zone, RoaringBitmap> = BTreeMap::new();
-    for chunk in chunks_of(targets).into_keys() {
+    for chunk in chunk_numbers(targets) {
         let Some(attributes) = tables.get::<TargetAttributes>(&key(chunk))? else { continue };
         for (zone, there) in attributes.zones.iter() {
             *zones.entry(zone.clone()).or_default() |= there.bitmap(chunk) & targets;
@@ -121,7 +121,7 @@ fn select<T: ReadTables>(
     of: impl Fn(&TargetAttributes) -> TargetChunk,
 ) -> Result<RoaringBitmap, TablesError> {
     let mut selected = RoaringBitmap::new();
-    for chunk in chunks_of(targets).into_keys() {
+    for chunk in chunk_numbers(targets) {
         if let Some(attributes) = tables.get(&key(chunk))? {
             selected |= of(&attributes).bitmap(chunk);
         }

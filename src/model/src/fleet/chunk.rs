@@ -189,16 +189,15 @@ impl<'de> Deserialize<'de> for TargetChunk {
     }
 }
 
+/// The numbers of the chunks that have a member of `targets`, in order. Looks at one member of each.
+pub fn chunk_numbers(targets: &RoaringBitmap) -> impl Iterator<Item = u32> {
+    let after = |number: &u32| targets.range(range(*number).end().checked_add(1)?..).next().map(chunk_of);
+    std::iter::successors(targets.min().map(chunk_of), after)
+}
+
 /// The chunks that have a member of `targets`, by number.
 pub fn chunks_of(targets: &RoaringBitmap) -> BTreeMap<u32, TargetChunk> {
-    let mut chunks: BTreeMap<u32, TargetChunk> = BTreeMap::new();
-    let mut rest = targets.iter();
-    while let Some(first) = rest.next() {
-        let number = chunk_of(first);
-        chunks.insert(number, TargetChunk::of(targets, number));
-        rest.advance_to(range(number).end().saturating_add(1));
-    }
-    chunks
+    chunk_numbers(targets).map(|number| (number, TargetChunk::of(targets, number))).collect()
 }
 
 /// A record that holds one chunk of a set. A chunk without members has no record.
@@ -255,7 +254,7 @@ pub fn change_set<R: ChunkRecord, T: Tables>(
     removed: &RoaringBitmap,
 ) -> Result<SetChange, TablesError> {
     let mut change = SetChange::default();
-    for number in chunks_of(&(added | removed)).into_keys() {
+    for number in chunk_numbers(&(added | removed)) {
         let key = R::chunk_key(owner, number);
         let record: Option<R> = tables.get(&key)?;
         let before = record.map(|record| *record.chunk().1).unwrap_or_default();
@@ -295,13 +294,14 @@ mod tests {
     /// Numbers around the bounds of chunks and containers, and anywhere.
     fn targets() -> impl Strategy<Value = RoaringBitmap> {
         let near = (0..70_u32, 0..4_u32).prop_map(|(chunk, place)| chunk * CHUNK_TARGETS + [0, 1, 700, 1023][place as usize]);
-        vec(prop_oneof![4 => near, 1 => any::<u32>()], 0..60).prop_map(RoaringBitmap::from_iter)
+        vec(prop_oneof![16 => near, 4 => any::<u32>(), 1 => Just(u32::MAX)], 0..60).prop_map(RoaringBitmap::from_iter)
     }
 
     proptest! {
         #[test]
         fn chunks_hold_exactly_the_members_of_a_set(targets in targets()) {
             let chunks = chunks_of(&targets);
+            prop_assert!(chunk_numbers(&targets).eq(chunks.keys().copied()), "each once, in order");
             prop_assert!(chunks.values().all(|chunk| !chunk.is_empty()));
             prop_assert_eq!(chunks.values().map(|chunk| u64::from(chunk.len())).sum::<u64>(), targets.len());
             let together = chunks.iter().fold(RoaringBitmap::new(), |all, (number, chunk)| all | chunk.bitmap(*number));

@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use crate::{
     fleet::{
         EnvironmentMembers, LostTargets, Presence, Target,
-        chunk::{chunk_of, chunks_of, read_set, set_contains},
+        chunk::{chunk_numbers, chunk_of, read_set, set_contains},
     },
     ids::EnvironmentName,
     tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
@@ -112,7 +112,7 @@ pub fn servers_of<T: ReadTables>(tables: &T, target: u32) -> Result<Vec<u64>, Ta
 /// When state cannot be read.
 pub fn connected_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
     let mut connected = RoaringBitmap::new();
-    for chunk in chunks_of(targets).into_keys() {
+    for chunk in chunk_numbers(targets) {
         for presence in tables.scan::<Presence>(&Scan::prefix(key(chunk)), SCAN_RECORDS_MAX)? {
             connected |= presence.connected.bitmap(chunk);
         }
@@ -126,7 +126,7 @@ pub fn connected_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Resul
 /// When state cannot be read.
 pub fn lost_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
     let mut lost = RoaringBitmap::new();
-    for chunk in chunks_of(targets).into_keys() {
+    for chunk in chunk_numbers(targets) {
         if let Some(record) = tables.get::<LostTargets>(&key(chunk))? {
             lost |= record.targets.bitmap(chunk);
         }
@@ -134,7 +134,8 @@ pub fn lost_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<Roa
     Ok(lost & targets)
 }
 
-/// The targets that the leader declared lost and that have not connected since.
+/// The targets that the leader declared lost and that have not connected since. Reads a time for each of them: whoever asks about one
+/// environment uses [`lost_of`].
 ///
 /// # Errors
 /// When state cannot be read.

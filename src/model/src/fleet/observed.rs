@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fleet::{
-        chunk::{TargetChunk, chunk_of, chunks_of},
+        chunk::{TargetChunk, chunk_numbers, chunk_of},
         chunk_values::ChunkValues,
         observation::{AssignedBy, Observation, Progress, Report},
     },
@@ -124,7 +124,7 @@ pub(crate) fn forget_pipeline<T: Tables>(
     targets: &RoaringBitmap,
     pipeline: &PipelineName,
 ) -> Result<(), TablesError> {
-    chunks_of(targets).into_keys().try_for_each(|chunk| tables.delete::<ObservedTargets>(&observed_key(chunk, pipeline)))
+    chunk_numbers(targets).try_for_each(|chunk| tables.delete::<ObservedTargets>(&observed_key(chunk, pipeline)))
 }
 
 /// The pipelines that `target` has not stopped, by its last reports.
@@ -154,7 +154,7 @@ impl ObservedSets {
     /// When state cannot be read.
     pub fn of<T: ReadTables>(tables: &T, pipeline: &PipelineName, targets: &RoaringBitmap) -> Result<Self, TablesError> {
         let (mut all, mut silent) = (Self::default(), targets.clone());
-        for chunk in chunks_of(targets).into_keys() {
+        for chunk in chunk_numbers(targets) {
             let Some(observed) = tables.get::<ObservedTargets>(&observed_key(chunk, pipeline))? else { continue };
             all.settled |= observed.settled.bitmap(chunk) & targets;
             all.serving |= observed.serving.bitmap(chunk) & targets;

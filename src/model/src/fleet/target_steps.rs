@@ -7,7 +7,7 @@ use crate::{
     event::{DataKey, EventKind, Subject},
     fleet::{
         self, Environment, EnvironmentMembers, LostTargets, ObservedTargets, Target, TargetByAddress,
-        chunk::{ChunkRecord, TargetChunk, change_set, chunk_of, chunks_of},
+        chunk::{ChunkRecord, TargetChunk, change_set, chunk_numbers, chunk_of},
         observation::{Observation, observation_key},
         observed, port_leases,
     },
@@ -24,7 +24,7 @@ pub(super) fn change_lost<T: Tables>(
     found: &RoaringBitmap,
 ) -> Result<(), RuleError> {
     let (mut newly_lost, mut returned) = (RoaringBitmap::new(), RoaringBitmap::new());
-    for chunk in chunks_of(&(lost | found)).into_keys() {
+    for chunk in chunk_numbers(&(lost | found)) {
         let known = context.tables.get(&key(chunk))?;
         let mut record = known.unwrap_or_else(|| LostTargets::new(&(), chunk, TargetChunk::default()));
         let (before, after) = (record.targets, (record.targets | TargetChunk::of(lost, chunk)) - TargetChunk::of(found, chunk));

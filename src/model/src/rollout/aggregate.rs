@@ -9,7 +9,7 @@ use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    fleet::chunk::{TargetChunk, chunks_of},
+    fleet::chunk::{TargetChunk, chunk_numbers, chunks_of},
     ids::RolloutId,
     rollout::{
         FailedTarget, PreviousAssignments, RolloutByPipeline, RolloutCounts, RolloutEvidence, RolloutHead, RolloutPlan,
@@ -204,7 +204,7 @@ impl Rollout {
         }
         let (before, stored_before) = (united(&self.before), united(&stored.before));
         let mut moved = self.sets.moved(&stored.sets);
-        moved.extend(chunks_of(&(&before ^ &stored_before)).into_keys());
+        moved.extend(chunk_numbers(&(&before ^ &stored_before)));
         for chunk in moved {
             let (sets, before) = (self.sets.chunk(chunk), TargetChunk::of(&before, chunk));
             put_targets(tables, &RolloutTargets { rollout: id, chunk, sets, before })?;

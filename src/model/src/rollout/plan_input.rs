@@ -10,7 +10,7 @@ use crate::{
     digest::Digest,
     event::Subject,
     fleet::{
-        Environment, ObservedSets, Target, TargetAttributes, by_zone, chunk::chunks_of, connected, cordoned_of, members,
+        Environment, ObservedSets, Target, TargetAttributes, by_zone, chunk::chunk_numbers, connected, cordoned_of, members,
         port_leases,
     },
     ids::{EnvironmentName, PipelineName, ReleaseId},
@@ -270,7 +270,7 @@ fn plan_targets<T: ReadTables>(
 ) -> Result<Vec<PlanTarget>, TablesError> {
     let observed = ObservedSets::of(tables, pipeline, targets)?;
     let mut planned = Vec::with_capacity(targets.len() as usize);
-    for chunk in chunks_of(targets).into_keys() {
+    for chunk in chunk_numbers(targets) {
         let Some(attributes) = tables.get::<TargetAttributes>(&key(chunk))? else { continue };
         for (zone, there) in attributes.zones.iter() {
             planned.extend((there.bitmap(chunk) & targets).into_iter().map(|index| PlanTarget {

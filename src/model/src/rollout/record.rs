@@ -10,7 +10,7 @@ use crate::{
     archive::Archivable,
     change::Change,
     digest::Digest,
-    fleet::chunk::{TargetChunk, chunks_of},
+    fleet::chunk::{TargetChunk, chunk_numbers},
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     principal::Principal,
     release::Uses,
@@ -114,6 +114,11 @@ impl RolloutHead {
     /// Number of assignments that it made, forward and back. Grows with every batch.
     pub fn targets_assigned(&self) -> u64 {
         self.counts.changed + self.counts.reverted
+    }
+
+    /// Whether it assigned its release to any target. A release that no target got is never quarantined for it: others were unavailable.
+    pub(super) fn has_tried_release(&self) -> bool {
+        self.counts.changed > 0
     }
 
     /// Whether its plan is stored, and with it what its targets were assigned before.
@@ -373,7 +378,7 @@ macro_rules! chunk_sets {
             pub(super) fn moved(&self, other: &Self) -> BTreeSet<u32> {
                 let mut moved = BTreeSet::new();
                 $(if self.$set != other.$set {
-                    moved.extend(chunks_of(&(&self.$set ^ &other.$set)).into_keys());
+                    moved.extend(chunk_numbers(&(&self.$set ^ &other.$set)));
                 })*
                 moved
             }

@@ -6,7 +6,7 @@ use crate::{
     apply::context::Context,
     check::{Check, is_enforced},
     event::{DataKey, EventKind, Subject},
-    fleet::{ObservedSets, lost, members, port_leases},
+    fleet::{ObservedSets, lost_of, members, port_leases},
     ids::RolloutId,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
@@ -66,8 +66,7 @@ fn turn_back<T: Tables>(
     rollout.gate = Gate::Convergence;
     move_to(context, rollout, RolloutState::RollingBack, Some(&reason))?;
     // The release of a rollback was deployed before, and so was the stable one where it is deployed once more: neither is to blame.
-    // Nor is one that no target got, since others were unavailable.
-    if rollout.purpose == Purpose::Deploy && rollout.stable.as_ref() != Some(&rollout.release) && rollout.counts.changed > 0 {
+    if rollout.purpose == Purpose::Deploy && rollout.stable.as_ref() != Some(&rollout.release) && rollout.has_tried_release() {
         let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
         quarantine(context, &mut deployment, &rollout.release, rollout.id, reason.clone())?;
         context.put_deployment(&mut deployment)?;
@@ -98,7 +97,7 @@ pub(crate) fn revert_targets<T: Tables>(
         port_leases::lease(context.tables, targets, &stable)?;
     }
     let members = members(context.tables, &rollout.environment)?;
-    let lost = lost(context.tables)?;
+    let lost = lost_of(context.tables, &members)?;
     let newly = targets - &rollout.sets.reverted;
     let serving = ObservedSets::of(context.tables, &rollout.pipeline, &newly)?.serving;
     let stopping = &serving - &availability::at_risk(&rollout, &members, &lost);
@@ -124,7 +123,7 @@ pub(crate) fn finish_rollback<T: Tables>(
     let mut rollout = open(context, id, RefusedStep::FinishRollback)?;
     // Targets that left the environment are not waited for.
     let touched = rollout.touched() & members(context.tables, &rollout.environment)?;
-    let reverted_or_lost = &rollout.sets.reverted | &lost(context.tables)?;
+    let reverted_or_lost = &rollout.sets.reverted | &lost_of(context.tables, &touched)?;
     let all_reverted = touched.is_subset(&reverted_or_lost) || !is_enforced(Check::EveryTargetReverted);
     if rollout.state != RolloutState::RollingBack || !all_reverted {
         return Err(illegal(&rollout, RefusedStep::FinishRollbackEarly));

@@ -6,7 +6,7 @@ use crate::{
     apply::context::Context,
     check::{Check, is_enforced},
     event::{DataKey, EventKind, Subject},
-    fleet::{ObservedSets, cordoned_of, lost, members, port_leases},
+    fleet::{ObservedSets, cordoned_of, lost_of, members, port_leases},
     ids::RolloutId,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
@@ -126,7 +126,7 @@ fn judge<T: Tables>(
     }
     if verdict != Verdict::Fail && is_enforced(Check::Verdict) {
         let members = members(context.tables, &rollout.environment)?;
-        check_passable(&rollout, &members, &lost(context.tables)?, verdict)?;
+        check_passable(&rollout, &members, &lost_of(context.tables, &members)?, verdict)?;
     }
     let event = context.event(Subject::Rollout(id), EventKind::RolloutGateJudged);
     event.data(DataKey::Wave, wave + 1).data(DataKey::Gate, gate.name()).data(DataKey::Verdict, verdict.name());
@@ -192,7 +192,7 @@ pub(crate) fn promote<T: Tables>(
     if force && why.is_some() {
         // Every later gate would fail by the same failures otherwise.
         rollout.sets.accepted |= &rollout.sets.failed;
-    } else if check_passable(&rollout, &members, &lost(context.tables)?, Verdict::Pass).is_err() {
+    } else if check_passable(&rollout, &members, &lost_of(context.tables, &members)?, Verdict::Pass).is_err() {
         // No advice to force what not even force passes.
         check_passable(&rollout, &members, &RoaringBitmap::new(), Verdict::Overridden)?;
         let tally = WaveTally::new(&rollout, &members);

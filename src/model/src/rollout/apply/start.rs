@@ -139,7 +139,7 @@ fn preempt<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment,
     let mut gone_back_from: Vec<(ReleaseId, RolloutId)> = Vec::new();
     if let Some(id) = deployment.rollout {
         let mut open = context.rollout(id)?;
-        if open.release != rollback.release && open.counts.changed > 0 {
+        if open.release != rollback.release && open.has_tried_release() {
             gone_back_from.push((open.release.clone(), id));
         }
         open.preempted_by = Some(rollback.id);

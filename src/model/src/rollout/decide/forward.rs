@@ -76,7 +76,7 @@ fn converge<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions, wav
     let left_out = (&unchanged & &seen.lost) | cordoned;
     let mut batch = batch(tables, rollout, &wave.tally.members, &changeable)?;
     // Others may have been leased the last ports since it was planned.
-    let release: Option<Release> = tables.get(&release_key(&rollout.release))?;
+    let release: Option<Release> = if batch.is_empty() { None } else { tables.get(&release_key(&rollout.release))? };
     let without_ports = release.map(|release| without_ports(tables, &batch, &release)).transpose()?.unwrap_or_default();
     batch -= &without_ports;
     changeable -= &without_ports;

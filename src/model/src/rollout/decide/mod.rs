@@ -16,7 +16,7 @@ use roaring::RoaringBitmap;
 
 use crate::{
     command::RolloutAction,
-    fleet::{Environment, ObservedSets, TARGET_GRACE, connected, lost, members},
+    fleet::{Environment, ObservedSets, TARGET_GRACE, connected, lost_of, members},
     ids::RolloutId,
     rejection::RuleError,
     rollout::{
@@ -32,7 +32,7 @@ use crate::{
 pub struct Conditions {
     /// The targets whose agents are connected to any server.
     pub connected: RoaringBitmap,
-    /// The targets that the leader declared lost.
+    /// The targets that the leader declared lost. Only members of the environment matter.
     pub lost: RoaringBitmap,
     /// Time for which the present gate has been watched.
     pub elapsed: Millis,
@@ -46,7 +46,8 @@ impl Conditions {
     /// # Errors
     /// [`TablesError`] when state cannot be read.
     pub fn from_state<T: ReadTables>(tables: &T, rollout: &Rollout, elapsed: Millis) -> Result<Self, TablesError> {
-        Self::with_presence(tables, rollout, (connected(tables)?, lost(tables)?), elapsed)
+        let lost = lost_of(tables, &members(tables, &rollout.environment)?)?;
+        Self::with_presence(tables, rollout, (connected(tables)?, lost), elapsed)
     }
 
     /// The same where the targets that are connected, and those that are lost, are known without reading state.

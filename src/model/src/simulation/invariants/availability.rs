@@ -151,7 +151,8 @@ impl Checks {
         // Their old instances stay until new ones serve, whenever they hear of their steps.
         book.answered |= &book.beside;
         // They serve, and were assigned the stable release once more: should they fail, it is no other release's doing.
-        let is_unmoved = |target: &u32| matches!(book.steps.get(target), Some(AssignedBy::Change(id)) if Some(&history.rollout(*id).release) == rollout.stable.as_ref());
+        let is_of_stable = |id| Some(&history.rollout(id).release) == rollout.stable.as_ref();
+        let is_unmoved = |target: &u32| matches!(book.steps.get(target), Some(AssignedBy::Change(id)) if is_of_stable(*id));
         let unmoved: RoaringBitmap = book.beside.iter().filter(is_unmoved).collect();
         book.disturbed -= &unmoved;
         book.beside -= unmoved;
