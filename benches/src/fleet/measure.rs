@@ -31,7 +31,11 @@ const STALLED: u32 = 2;
 const CANARIES: usize = 200;
 
 /// Rollouts to all targets that are aborted; the median counts.
-const ABORTS: usize = 3;
+const ABORTS: usize = 5;
+
+/// Restarts of the server; the slowest counts. Only the first follows much writing.
+/// The last agent to return is the one that drew the longest backoff, of up to 15 s, so one restart alone says little.
+const RESTARTS: usize = 3;
 
 /// One figure and what it should be.
 #[derive(Debug)]
@@ -79,7 +83,13 @@ async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Ve
     settle(setup).await;
     figure("memory, all of it", server.usage()?.resident / f64::from(1 << 20), "MiB", Goal::Max(1_024.0));
     figure("processor time when idle", idle_cpu(setup, server).await?, "% of a core", Goal::Max(5.0));
-    let [back, writes] = restart(setup, server, &fleet).await.context("restarting the server")?;
+    let mut restarts = Vec::new();
+    for _ in 0..setup.rounds(RESTARTS) {
+        restarts.push(restart(setup, server, &fleet, scale.agents).await.context("restarting the server")?);
+    }
+    eprintln!("restarts, until 99 % and all are back, and writes: {restarts:.0?}");
+    let back = restarts.iter().map(|[_, all, _]| *all).fold(0.0, f64::max);
+    let writes = restarts.iter().map(|[.., writes]| writes).sum();
     figure("server killed and started, to all agents back", back, "ms", Goal::Max(30_000.0));
     figure("state writes for targets that did not change", writes, "writes", Goal::Max(0.0));
 
@@ -166,20 +176,24 @@ pub async fn idle_cpu(setup: &Setup, server: &Server) -> Result<f64> {
     Ok((server.usage()?.cpu_seconds - before) / began.elapsed().as_secs_f64() * 100.0)
 }
 
-/// Kills the server under its agents and starts it again: how long until all are back, and how often they reported or joined anew.
-async fn restart(setup: &Setup, server: &mut Server, fleet: &Fleet) -> Result<[f64; 2]> {
+/// Kills the server under its agents and starts it again: how long until 99 % and until all are back, and how often they reported or
+/// joined anew.
+async fn restart(setup: &Setup, server: &mut Server, fleet: &Fleet, agents: u32) -> Result<[f64; 3]> {
     let last = server.api()?.get("/v1/cluster").await?["last_event"].as_str().context("a cluster without events")?.to_owned();
     let reports = fleet.counters().totals().report_frames;
     server.kill().await?;
     fleet.counters().wait("losing all sessions", PATIENCE, |totals, _| totals.connected == 0).await?;
     let began = Instant::now();
     server.resume().await?;
+    let most = u64::from(agents) * 99 / 100;
+    fleet.counters().wait("connecting most agents", PATIENCE, |totals, _| totals.connected >= most).await?;
+    let most_back = began.elapsed();
     fleet.connected(PATIENCE).await?;
     let back = began.elapsed();
     settle(setup).await;
     let written = events_after(server, last, "target.joined").await?;
     let sent = fleet.counters().totals().report_frames - reports;
-    Ok([ms(back), (written as u64 + sent) as f64])
+    Ok([ms(most_back), ms(back), (written as u64 + sent) as f64])
 }
 
 /// Counts the events of a kind after `cursor`.
