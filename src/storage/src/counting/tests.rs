@@ -19,8 +19,8 @@ use swell_model::{
     digest::Digest,
     event::EventSeq,
     fleet::{
-        EnvironmentEdit, TargetInfo,
-        chunk::CHUNK_TARGETS,
+        EnvironmentEdit, LostTargets, TargetInfo,
+        chunk::{CHUNK_TARGETS, TargetChunk, targets_of},
         observation::{Progress, Report, TargetFailure},
     },
     identity::{IdentityAction, testing as identities},
@@ -435,6 +435,26 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
 /// The commands that check a whole rollout (docs/adr/0010-steps-read-the-whole-rollout.md).
 const STEPS: [&str; 6] =
     ["wave start", "verdict", "return of one target", "change of every target", "end of a rollout", "return of every target"];
+
+#[test]
+fn lost_targets_of_other_chunks_cost_a_rollout_nothing() {
+    let alone = world(1);
+    let mut beside = alone.clone();
+    let lost = targets_of(1);
+    let since = lost.iter().map(|target| (target, Timestamp(1))).collect();
+    beside.0.put(&LostTargets { chunk: 1, targets: TargetChunk::of(&lost, 1), since });
+
+    for (command, prepare) in COMMANDS.iter().filter(|(command, _)| STEPS.contains(command)) {
+        assert_eq!(counts_of(*prepare, &beside), counts_of(*prepare, &alone), "{command}");
+    }
+    let [alone, beside] = [alone, beside].map(|(mut world, file)| {
+        let id = rolling(&mut world, &file);
+        let (rollout, tables) = (world.rollout(id), CountingTables::new(world.tables));
+        Conditions::from_state(&tables, &rollout, Millis(0)).unwrap();
+        tables.counts()
+    });
+    assert_eq!(beside, alone, "conditions of a decision");
+}
 
 /// The commands that take something from every target (docs/adr/0016-names-stay-keys.md).
 const REMOVALS: [&str; 5] = ["undeploy", "environment rename", "environment removal", "pipeline rename", "pipeline removal"];
