@@ -16,7 +16,7 @@ use swell_model::{
     wire::AgentId,
 };
 use swell_security::{JoinToken, MachineKey};
-use swell_session::{Credential, JoinError};
+use swell_session::{Backoff, Credential, JoinError};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
@@ -31,10 +31,6 @@ use crate::{
     session::{self, End, Shared},
     target::SimulatedTarget,
 };
-
-/// First and longest wait before a session is tried again.
-const RETRY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(15);
 
 /// Connections over which tokens are created at once, so that many share a sync of the log.
 const ENROLLING_AT_ONCE: usize = 32;
@@ -223,7 +219,7 @@ impl StoppedFleet {
     }
 }
 
-/// Keeps an agent's session until `stop`, with a longer wait after each failure in a row.
+/// Keeps an agent's session until `stop`, with the waits of a real agent.
 async fn keep(
     shared: Arc<Shared>,
     number: u32,
@@ -232,26 +228,27 @@ async fn keep(
     mut wait: Duration,
     stop: CancellationToken,
 ) -> SimulatedTarget {
-    let (mut failures, mut servers) = (0_u32, shared.servers.clone());
+    let (mut lost_at, mut servers) = (Instant::now() + wait, shared.servers.clone());
     loop {
         random.shuffle(&mut servers);
         tokio::select! {
             () = stop.cancelled() => return target,
             () = sleep(wait) => {}
         }
-        let began = Instant::now();
+        let mut welcomed = false;
         let ended = tokio::select! {
             () = stop.cancelled() => return target,
             // On the heap only while it lasts: an agent that waits is small.
-            ended = Box::pin(session::run(&shared, &servers, number, &mut target)) => ended,
+            ended = Box::pin(session::run(&shared, &servers, number, &mut target, &mut welcomed)) => ended,
         };
-        // Full jitter (Brooker, "Exponential Backoff and Jitter", 2015), so that a fleet does not come back all at once.
-        failures = if began.elapsed() > RETRY_MAX { 1 } else { failures.saturating_add(1) };
-        wait = RETRY_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(RETRY_MAX).mul_f64(random.f64());
+        if welcomed {
+            lost_at = Instant::now();
+        }
+        wait = Backoff::AGENT.after_loss(lost_at.elapsed(), random.f64());
         match ended {
             Ok(End::Busy(retry_after)) => {
                 shared.counters.count(&shared.counters.busy);
-                wait = retry_after.as_duration().mul_f64(1.0 + random.f64());
+                wait = Backoff::AGENT.after_busy(retry_after, random.f64());
             }
             Ok(End::Refused(refusal)) => {
                 shared.counters.count(&shared.counters.refused);

@@ -47,12 +47,19 @@ impl Shared {
     }
 }
 
-/// Runs the generator's `number`-th session until the server ends it. It is with the first of `servers` that opens one.
+/// Runs the generator's `number`-th session until the server ends it. It is with the first of `servers` that opens one. `welcomed`
+/// is set when the server has let the agent in.
 ///
 /// # Errors
 /// When it cannot be opened, breaks, or the server is silent for too long.
-pub async fn run(shared: &Shared, servers: &[SocketAddr], number: u32, target: &mut SimulatedTarget) -> Result<End, Error> {
-    let credential = shared.credentials.get(&target.hello().info.name).cloned().unwrap_or(Credential::Token(String::new()));
+pub async fn run(
+    shared: &Shared,
+    servers: &[SocketAddr],
+    number: u32,
+    target: &mut SimulatedTarget,
+    welcomed: &mut bool,
+) -> Result<End, Error> {
+    let credential = shared.credentials.get(target.name()).cloned().unwrap_or(Credential::Token(String::new()));
     let mut session = AgentSession::open(shared, servers, number, &credential).await?;
     session.send(&AgentToServer::Hello(target.hello())).await?;
     match session.receive().await? {
@@ -65,6 +72,7 @@ pub async fn run(shared: &Shared, servers: &[SocketAddr], number: u32, target: &
         ServerToAgent::Busy { retry_after } => return Ok(End::Busy(retry_after)),
         other => return Err(session.unexpected(&other)),
     }
+    *welcomed = true;
     shared.counters.opened();
     let _open = Open(&shared.counters);
     loop {

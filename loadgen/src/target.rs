@@ -16,7 +16,7 @@ use swell_model::{
         TargetInfo,
         observation::{AssignedBy, InstanceObserved, InstanceState, Progress, Report, ReportsHash, TargetFailure},
     },
-    ids::{EnvironmentName, PipelineName, PortName, ReleaseId, ServiceName},
+    ids::{EnvironmentName, PipelineName, PortName, ReleaseId, ServiceName, TargetName},
     rollout::assignment::{DesiredChange, DesiredRelease, DesiredTarget, StateVersion},
     wire::{AgentHello, AgentId, PROTOCOL_VERSION},
 };
@@ -115,6 +115,11 @@ impl SimulatedTarget {
             last_sequence: 0,
             notices: Vec::new(),
         }
+    }
+
+    /// The name that it joins with.
+    pub fn name(&self) -> &TargetName {
+        &self.info.name
     }
 
     /// The first message of a session.

@@ -34,7 +34,6 @@ const CANARIES: usize = 200;
 const ABORTS: usize = 5;
 
 /// Restarts of the server; the slowest counts. Only the first follows much writing.
-/// The last agent to return is the one that drew the longest backoff, of up to 15 s, so one restart alone says little.
 const RESTARTS: usize = 3;
 
 /// One figure and what it should be.

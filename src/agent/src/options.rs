@@ -9,6 +9,7 @@ use swell_model::{
     fleet::TargetInfo,
     units::{ByteSize, Millis},
 };
+use swell_session::Backoff;
 use swell_system::{checksummed_file, files::FileError};
 
 /// Options of an agent.
@@ -78,8 +79,7 @@ pub struct Timing {
     pub fetch_first: Millis,
     /// Longest wait before that.
     pub fetch_most: Millis,
-    /// First wait before another session is tried; the wait itself is random, up to this. 50,000 agents that lose their sessions at once
-    /// come back as at most 10,000 a second.
+    /// First wait before another session is tried; the wait itself is random, up to this.
     pub session_first: Millis,
     /// Longest wait before that: a target whose agent is away for longer than `TARGET_GRACE` counts as lost.
     pub session_most: Millis,
@@ -95,8 +95,8 @@ impl Default for Timing {
             retry_most: Millis::from_secs(300),
             fetch_first: Millis::from_secs(1),
             fetch_most: Millis::from_secs(60),
-            session_first: Millis::from_secs(5),
-            session_most: Millis::from_secs(45),
+            session_first: Backoff::AGENT.first,
+            session_most: Backoff::AGENT.most,
         }
     }
 }

@@ -9,26 +9,16 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    context::Context,
-    log_answers::LogAnswers,
-    options::{Timing, backoff_ms},
-    session_error::SessionEnd,
-};
+use super::{context::Context, log_answers::LogAnswers, options::Timing, session_error::SessionEnd};
 use swell_model::{
     digest::Digest,
     rollout::assignment::DesiredTarget,
-    units::Millis,
     wire::{AgentHello, AgentToServer, PROTOCOL_VERSION, ServerToAgent},
 };
-use swell_session::{Client, SessionError};
+use swell_session::{Backoff, Client, SessionError};
 
 /// Reports that follow each other sooner go together.
 const REPORT_PAUSE: Duration = Duration::from_millis(20);
-/// The longest wait that a server may ask for.
-const RETRY_AFTER_MAX: Millis = Millis::from_secs(600);
-/// The least wait before another session, as a part of the longest: a fleet's waits are spread, and no agent spins.
-const WAIT_PART_MIN: f64 = 0.05;
 
 /// The desired state that the agent follows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,14 +28,14 @@ pub(super) struct Following {
     pub hash: Digest,
 }
 
-/// Keeps a session with one of the servers until `stop`, each time after a longer wait.
+/// Keeps a session with one of the servers until `stop`.
 pub(super) async fn keep(
     context: Arc<Context>,
     following: watch::Receiver<Option<Following>>,
     offers: mpsc::Sender<DesiredTarget>,
     stop: CancellationToken,
 ) {
-    let mut failures: u32 = 0;
+    let mut lost_at = Instant::now();
     loop {
         let mut welcomed = false;
         let ended = tokio::select! {
@@ -54,8 +44,10 @@ pub(super) async fn keep(
         };
         context.server.send_replace(None);
         let Err(error) = ended;
-        failures = if welcomed { 1 } else { failures.saturating_add(1) };
-        let wait = wait_after(&error, failures, &context.timing, fastrand::f64());
+        if welcomed {
+            lost_at = Instant::now();
+        }
+        let wait = wait_after(&error, lost_at.elapsed(), &context.timing, fastrand::f64());
         let retry_in_ms = wait.as_millis() as u64;
         match error {
             error if error.needs_change() => {
@@ -70,18 +62,13 @@ pub(super) async fn keep(
     }
 }
 
-/// How long to wait after `failures` sessions in a row that ended at once, the last one like this. `random` is in 0..1.
-///
-/// Full jitter (Brooker, *Exponential Backoff and Jitter*, 2015), so that a fleet does not come back all at once.
-fn wait_after(error: &SessionEnd, failures: u32, timing: &Timing, random: f64) -> Duration {
-    let spread = |most: u64| Duration::from_millis(most).mul_f64(random.max(WAIT_PART_MIN));
+/// How long to wait after a session or a try that ended like this, without a session for `away`. `random` is in 0..1.
+fn wait_after(error: &SessionEnd, away: Duration, timing: &Timing, random: f64) -> Duration {
+    let backoff = Backoff { first: timing.session_first, most: timing.session_most };
     match error {
-        SessionEnd::Session(SessionError::Busy { retry_after, .. }) => {
-            let retry_after = (*retry_after).min(RETRY_AFTER_MAX);
-            retry_after.as_duration() + spread(retry_after.max(timing.session_first).0)
-        }
-        error if error.needs_change() => spread(timing.session_most.0) / 2 + timing.session_most.as_duration() / 2,
-        _ => spread(backoff_ms(failures, timing.session_first, timing.session_most)),
+        SessionEnd::Session(SessionError::Busy { retry_after, .. }) => backoff.after_busy(*retry_after, random),
+        error if error.needs_change() => backoff.after_refusal(random),
+        _ => backoff.after_loss(away, random),
     }
 }
 
@@ -181,58 +168,13 @@ async fn offer(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    fn closed() -> SessionEnd {
-        SessionError::Closed { server: String::new() }.into()
-    }
-
-    fn busy(retry_after: Millis) -> SessionEnd {
-        SessionError::Busy { server: String::new(), retry_after }.into()
-    }
+    use swell_model::units::Millis;
 
     #[test]
-    fn lost_session_is_retried_anywhere_within_the_backoff() {
-        let timing = Timing::default();
-        assert_eq!(wait_after(&closed(), 1, &timing, 0.5), SECOND.mul_f64(2.5));
-        assert_eq!(wait_after(&closed(), 1, &timing, 0.0), SECOND / 4, "no agent spins");
-        assert_eq!(wait_after(&closed(), 3, &timing, 0.5), SECOND * 10);
-        assert_eq!(wait_after(&closed(), 99, &timing, 1.0), SECOND * 45);
-    }
-
-    #[test]
-    fn agent_is_back_before_its_target_counts_as_lost() {
-        let longest = wait_after(&closed(), 99, &Timing::default(), 1.0);
-        assert!(longest + 2 * Client::AGENT.step_timeout < swell_model::fleet::TARGET_GRACE.as_duration());
-    }
-
-    #[test]
-    fn fleet_that_lost_its_sessions_comes_back_evenly() {
-        let timing = Timing::default();
-        let mut seconds = [0_u32; 5];
-        for agent in 0..50_000 {
-            let wait = wait_after(&closed(), 1, &timing, f64::from(agent) / 50_000.0);
-            seconds[(wait.as_secs() as usize).min(4)] += 1;
-        }
-        assert!(seconds.iter().all(|agents| (9_000..=11_000).contains(agents)), "{seconds:?}");
-    }
-
-    #[test]
-    fn busy_server_is_left_alone_as_long_as_it_asks() {
-        let timing = Timing::default();
-        for random in [0.0, 0.5, 1.0] {
-            let wait = wait_after(&busy(Millis::from_secs(20)), 1, &timing, random);
-            assert!((20 * SECOND..=40 * SECOND).contains(&wait), "{wait:?}");
-        }
-        assert!(wait_after(&busy(Millis(0)), 1, &timing, 1.0) == 5 * SECOND, "spread also when it asks for nothing");
-        assert!(wait_after(&busy(Millis(u64::MAX)), 1, &timing, 1.0) <= 2 * RETRY_AFTER_MAX.as_duration(), "bounded");
-    }
-
-    #[test]
-    fn refusal_is_retried_slowly_from_the_beginning() {
-        let timing = Timing::default();
-        let refused = SessionError::Configured { server: String::new(), reason: String::new() }.into();
-        assert!(wait_after(&refused, 1, &timing, 0.0) >= timing.session_most.as_duration() / 2);
+    fn wait_depends_on_how_the_session_ended() {
+        let seconds = |error: SessionError| wait_after(&error.into(), Duration::ZERO, &Timing::default(), 0.0).as_secs();
+        assert_eq!(seconds(SessionError::Closed { server: String::new() }), 0);
+        assert_eq!(seconds(SessionError::Busy { server: String::new(), retry_after: Millis::from_secs(20) }), 21);
+        assert_eq!(seconds(SessionError::Configured { server: String::new(), reason: String::new() }), 23);
     }
 }
