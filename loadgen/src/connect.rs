@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::{
+    resource::{Resource, getrlimit, setrlimit},
+    socket::{setsockopt, sockopt::IpBindAddressNoPort},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use swell_session::{Client, Credential, Session};
 use tokio::{
@@ -18,8 +21,9 @@ use crate::Error;
 /// Time for each step of a session. A server that admits tens of thousands at once makes some wait.
 const CONNECT_WITHIN: Duration = Duration::from_secs(30);
 
-/// Connections from one source address to one server: below the 28,232 ephemeral ports that Linux has by default.
-const CONNECTIONS_PER_ADDRESS: u32 = 20_000;
+/// Connections from one source address to one server. Linux has 28,232 ephemeral ports by default and tries the even ones first: once those
+/// are used up, each further connection takes milliseconds of searching.
+const CONNECTIONS_PER_ADDRESS: u32 = 2_000;
 
 /// Descriptors that a process needs besides its connections.
 const OTHER_FILES: u64 = 256;
@@ -54,6 +58,8 @@ fn source(number: u32, server: SocketAddr) -> Option<IpAddr> {
 async fn tcp(server: SocketAddr, number: u32) -> std::io::Result<TcpStream> {
     let socket = if server.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if let Some(source) = source(number, server) {
+        // The port is chosen with the connection, so that other source addresses can have it too.
+        setsockopt(&socket, IpBindAddressNoPort, &true)?;
         socket.bind(SocketAddr::new(source, 0))?;
     }
     let stream = socket.connect(server).await?;
@@ -93,9 +99,9 @@ mod tests {
     #[test]
     fn source_address_changes_before_its_ports_run_out() {
         let server: SocketAddr = "127.0.0.1:7400".parse().unwrap();
-        assert_eq!(source(19_999, server), None);
-        assert_eq!(source(20_000, server), Some("127.0.0.2".parse().unwrap()));
-        assert_eq!(source(50_000, server), Some("127.0.0.3".parse().unwrap()));
+        assert_eq!(source(1_999, server), None);
+        assert_eq!(source(2_000, server), Some("127.0.0.2".parse().unwrap()));
+        assert_eq!(source(50_000, server), Some("127.0.0.26".parse().unwrap()));
         assert_eq!(source(50_000, "10.0.0.1:7400".parse().unwrap()), None);
     }
 }
