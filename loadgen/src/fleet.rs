@@ -16,7 +16,7 @@ use swell_model::{
     wire::AgentId,
 };
 use swell_security::{JoinToken, MachineKey};
-use swell_session::{Backoff, Credential, JoinError};
+use swell_session::{Backoff, Credential, JoinError, SessionError};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
@@ -246,7 +246,7 @@ async fn keep(
         }
         wait = Backoff::AGENT.after_loss(lost_at.elapsed(), random.f64());
         match ended {
-            Ok(End::Busy(retry_after)) => {
+            Ok(End::Busy(retry_after)) | Err(Error::Session(SessionError::Busy { retry_after, .. })) => {
                 shared.counters.count(&shared.counters.busy);
                 wait = Backoff::AGENT.after_busy(retry_after, random.f64());
             }

@@ -21,7 +21,8 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// 50,000 agents that lose their sessions at once come back as at most 10,000 a second, and each before its target counts as lost.
+    /// 50,000 agents that lose their sessions at once come back as 10,000 a second, or about twice as many after an outage of some seconds.
+    /// Each is back before its target counts as lost.
     pub const AGENT: Self = Self { first: Millis::from_secs(5), most: Millis::from_secs(45) };
 
     /// The wait of an agent that has had no session for `away`: at most as long again. It does not grow with the number of tries, since in a
