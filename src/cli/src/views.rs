@@ -111,7 +111,7 @@ views! {
 
     /// A rollout of one release to an environment, with its waves.
     Rollout {
-        health: Option<Health>, replaced_secrets: Vec<String>,
+        health: Option<Health>, replaced_secrets: Vec<String>, quarantined: Option<bool>,
         id: String, pipeline: String, environment: String, release: String, stable: Option<String>, purpose: Named<Purpose>,
         state: Named<RolloutState>, ended: bool, waits_for: Option<String>, paused: Option<Pause>, total: u64, counts: Counts, wave: u32,
         gate: Option<Gate>, waves: Vec<Wave>, verdicts: Vec<VerdictRecord>, failures: Vec<FailedTarget>, timing: Option<Timing>,

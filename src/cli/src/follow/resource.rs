@@ -11,7 +11,7 @@ use crate::{
 use swell_model::{
     build::BuildState,
     ids::{BuildId, RolloutId},
-    rollout::{Purpose, RolloutState, Verdict},
+    rollout::{RolloutState, Verdict},
 };
 
 /// The kind of resource that an id names.
@@ -188,17 +188,9 @@ fn build_sentence(build: &Build) -> String {
 fn rollout_sentence(rollout: &Rollout) -> String {
     let (id, release, environment) = (&rollout.id, &rollout.release, &rollout.environment);
     let targets = human::count(rollout.total, "target");
-    let is_deploy = rollout.purpose.get() == Some(Purpose::Deploy);
     let end = match rollout.state.get() {
         Some(RolloutState::Deployed) => deployed_sentence(rollout),
-        Some(RolloutState::RolledBack) => match &rollout.stable {
-            Some(stable) if stable == release || !is_deploy => format!("{environment} is back on {stable}"),
-            _ if rollout.counts.waiting == rollout.total => {
-                format!("{release} was not deployed to {environment}: no target was changed")
-            }
-            Some(stable) => format!("{environment} is back on {stable}; {release} is quarantined there"),
-            None => format!("{release} is not deployed: it was the first release in {environment}, and is quarantined there"),
-        },
+        Some(RolloutState::RolledBack) => rolled_back_sentence(rollout),
         Some(RolloutState::Failed) => {
             format!("not every target of {environment} could be returned from {release}; run `swell why {id}`")
         }
@@ -211,6 +203,19 @@ fn rollout_sentence(rollout: &Rollout) -> String {
         _ => return format!("{id}: {release} to {environment}, {targets}: {}", rollout.state),
     };
     format!("{id}: {}: {end}{}", rollout.state, took(rollout.created_at, rollout.ended_at))
+}
+
+fn rolled_back_sentence(rollout: &Rollout) -> String {
+    let Rollout { release, environment, counts, .. } = rollout;
+    let is_untouched = counts.waiting == rollout.total && counts.reverting + counts.restored == 0;
+    let end = match &rollout.stable {
+        stable if is_untouched && stable.as_ref() != Some(release) => {
+            format!("{release} was not deployed to {environment}: no target was changed")
+        }
+        Some(stable) => format!("{environment} is back on {stable}"),
+        None => format!("{environment} had no release to go back to, so {release} was stopped"),
+    };
+    if rollout.quarantined == Some(true) { format!("{end}; {release} is quarantined there") } else { end }
 }
 
 /// The numbers of all targets, of those that the release has reached, and of those that are healthy on it: now, or at the rollout's

@@ -94,6 +94,7 @@ async fn deploy_tells_how_many_targets_are_healthy_where_not_all_are() {
 #[tokio::test]
 async fn failed_rollout_prints_its_evidence() {
     let failed = json!({
+        "quarantined": true,
         "verdicts": [{ "wave": 1, "gate": "convergence", "verdict": "fail", "evidence": "1 of 1 failed, at most 0 may" }],
         "failures": [{
             "target": "web-1", "service": "api", "reason": "the process ended at once", "hint": "look at its output", "exit": "exit 3",
@@ -120,11 +121,16 @@ async fn failed_rollout_prints_its_evidence() {
 }
 
 #[tokio::test]
-async fn release_that_is_not_to_blame_is_not_called_quarantined() {
+async fn release_is_called_quarantined_only_where_the_server_says_so() {
     let ends = [
         (json!({ "counts": { "waiting": 3 } }), "shop@12 was not deployed to production: no target was changed"),
-        (json!({ "stable": "shop@12" }), "production is back on shop@12"),
-        (json!({ "purpose": "rollback" }), "production is back on shop@11"),
+        (json!({ "counts": { "waiting": 3 }, "stable": "shop@12" }), "production is back on shop@12"),
+        (json!({ "counts": { "waiting": 3, "restored": 2 }, "purpose": "rollback" }), "production is back on shop@11"),
+        (json!({ "quarantined": false }), "production is back on shop@11"),
+        (
+            json!({ "stable": null, "quarantined": true }),
+            "production had no release to go back to, so shop@12 was stopped; shop@12 is quarantined there",
+        ),
     ];
     for (more, end) in ends {
         let server = Fake::start(script(vec![rollout("deploying", json!({})), rollout("rolled-back", more)])).await;

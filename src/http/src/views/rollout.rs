@@ -16,7 +16,7 @@ use crate::waits::RolloutWait;
 use swell_model::{
     release::{Release, release_key},
     rollout::{
-        FailedTarget, Rollout, RolloutCounts, RolloutState, VerdictRecord,
+        Deployment, FailedTarget, Rollout, RolloutCounts, RolloutState, VerdictRecord, deployment_key,
         plan::{Timing, least_duration, least_rollback_duration},
     },
     tables::{ReadTables, TablesError},
@@ -60,6 +60,8 @@ pub struct RolloutView {
     pub health: Option<HealthView>,
     /// A sentence for each revoked version of a secret that the current one replaces; empty in lists.
     pub replaced_secrets: Vec<String>,
+    /// Whether the release is quarantined in the environment now; null in lists.
+    pub quarantined: Option<bool>,
     /// Number of the current wave, from 1.
     pub wave: u32,
     /// Current gate; null after the last.
@@ -214,6 +216,8 @@ impl RolloutView {
         let mut view = Self::brief(rollout, wait);
         view.health = HealthView::after(tables, rollout)?;
         view.replaced_secrets = super::secret::replaced_secrets(tables, rollout)?;
+        let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+        view.quarantined = Some(deployment.is_some_and(|deployment| deployment.is_quarantined(&rollout.release)));
         for number in 0..rollout.plan.waves.len() as u32 {
             view.waves.push(wave(tables, rollout, number)?);
         }
@@ -261,6 +265,7 @@ impl RolloutView {
             counts: Counts::of_all(rollout),
             health: None,
             replaced_secrets: Vec::new(),
+            quarantined: None,
             wave: rollout.wave + 1,
             gate: at_gate.then(|| GateView {
                 gate: rollout.gate.name().to_owned(),
@@ -382,6 +387,10 @@ mod tests {
         world.report(canary.min().unwrap(), Some(&release), Progress::Healthy, true);
         let view = shown(&world);
         assert_eq!((view.counts.healthy, view.waves[0].counts.healthy), (1, 1));
+
+        assert_eq!(view.quarantined, Some(false));
+        world.ok(RolloutAction::Abort { rollout: id, why: None });
+        assert_eq!(shown(&world).quarantined, Some(true));
     }
 
     #[test]

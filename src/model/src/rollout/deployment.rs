@@ -76,11 +76,14 @@ impl Deployment {
     /// The release to go back to from `from`: the last one deployed that is neither `from` nor quarantined.
     pub fn former(&self, from: Option<&ReleaseId>) -> Option<&ReleaseId> {
         let is_good = |past: &&PastRollout| {
-            past.end == RolloutState::Deployed
-                && Some(&past.release) != from
-                && !self.quarantined.iter().any(|quarantined| quarantined.release == past.release)
+            past.end == RolloutState::Deployed && Some(&past.release) != from && !self.is_quarantined(&past.release)
         };
         self.history.iter().find(is_good).map(|past| &past.release)
+    }
+
+    /// Whether `release` may not be deployed here until a person clears it.
+    pub fn is_quarantined(&self, release: &ReleaseId) -> bool {
+        self.quarantined.iter().any(|quarantined| quarantined.release == *release)
     }
 }
 
@@ -157,7 +160,7 @@ impl Deployment {
     pub fn rollback_candidates(&self) -> Vec<&ReleaseId> {
         let mut kept: Vec<&ReleaseId> = self.stable.iter().collect();
         for past in self.history.iter().filter(|past| past.end == RolloutState::Deployed) {
-            let may_run = !self.quarantined.iter().any(|quarantined| quarantined.release == past.release);
+            let may_run = !self.is_quarantined(&past.release);
             if may_run && !kept.contains(&&past.release) && kept.len() < self.stable.iter().len() + FORMER_RELEASES_KEPT {
                 kept.push(&past.release);
             }

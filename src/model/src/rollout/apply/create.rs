@@ -137,7 +137,7 @@ pub(crate) fn quarantine<T: Tables>(
     rollout: RolloutId,
     reason: RollbackReason,
 ) -> Result<(), RuleError> {
-    if deployment.quarantined.iter().any(|kept| kept.release == *release) {
+    if deployment.is_quarantined(release) {
         return Ok(());
     }
     if deployment.quarantined.len() >= QUARANTINED_PRUNE_FROM {
