@@ -4,6 +4,7 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File, OpenOptions},
+    io,
     os::unix::{
         ffi::OsStrExt,
         fs::{OpenOptionsExt, PermissionsExt},
@@ -17,7 +18,7 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{disk::names_in, options::AgentError};
+use super::options::AgentError;
 use swell_model::{
     digest::Digest,
     ids::{AgentId, PipelineName},
@@ -26,7 +27,7 @@ use swell_model::{
 use swell_system::{
     checksummed_file::{self, Error, Magic},
     clock::unix_ms,
-    files::failed,
+    files::{FileError, failed},
 };
 
 /// What the agent's own files begin with.
@@ -136,6 +137,15 @@ impl DataFolder {
 /// When it cannot be written.
 pub(super) fn save_desired(path: &Path, desired: &DesiredTarget) -> Result<(), Error> {
     checksummed_file::save(&path.join("desired"), MAGIC, desired)
+}
+
+/// Names of what is in `folder`; none where it is missing.
+pub(super) fn names_in(folder: &Path) -> Result<Vec<String>, FileError> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(failed("read", folder))?,
+    };
+    Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
 }
 
 fn new_identity() -> Result<Identity, AgentError> {

@@ -4,7 +4,7 @@ use std::{fs, io, path::Path};
 
 use super::pipeline::StepError;
 use swell_sandbox::runtime;
-use swell_system::files::{FileError, failed};
+use swell_system::files::failed;
 
 /// Runs `work` where blocking is allowed.
 pub(super) async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, StepError>
@@ -29,13 +29,4 @@ pub(super) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     }
-}
-
-/// Names of what is in `folder`; none where it is missing.
-pub(super) fn names_in(folder: &Path) -> Result<Vec<String>, FileError> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(failed("read", folder))?,
-    };
-    Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::{context::Context, disk::names_in, options::AgentError};
+use super::{context::Context, data_folder::names_in, options::AgentError};
 
 /// Time for opening a session and for the answer of its server.
 const ASKED_WITHIN: Duration = Duration::from_secs(120);

@@ -7,10 +7,10 @@ use std::{
 };
 
 use super::{
-    data_folder::{MAGIC, STOPPED, make_open_folder},
+    data_folder::{MAGIC, STOPPED, make_open_folder, names_in},
     decide::{Desired, Observed, Process, Step, UNHEALTHY_AFTER_FAILURES},
     deliver,
-    disk::{blocking, ignore_missing, names_in, remove_shim},
+    disk::{blocking, ignore_missing, remove_shim},
     journal::{Instance, Journal, Role},
     launch::Launch,
     pipeline::{Pipeline, StepError},
