@@ -1,7 +1,5 @@
 //! Plans a rollout of a release to an environment from state, for `swell plan` and for the leader that begins the rollout.
 
-use std::collections::BTreeMap;
-
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
@@ -41,73 +39,45 @@ pub struct PlannedRollout {
     pub basis: PlanBasis,
 }
 
-/// Revisions of the records that a plan is made from. Once the deployment has changed, the plan is out of date. Once an environment has, it is
-/// unless [`still_holds`].
+/// Revisions of the records that a plan is made from. Once the deployment has changed, the plan is out of date. Once the environment has, it
+/// is unless the plan still fits its members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanBasis {
     /// Revision of the environment, which changes with its members too.
     pub environment: u64,
     /// Revision of the pipeline's deployment there; 0 before its first rollout.
     pub deployment: u64,
-    /// Revisions of the other environments that run the pipeline. None of them may share a target with this one.
-    pub elsewhere: BTreeMap<EnvironmentName, u64>,
 }
 
 impl PlanBasis {
-    /// Reads the present revisions.
-    ///
-    /// # Errors
-    /// When state cannot be read.
-    pub fn of<T: ReadTables>(
+    fn of(environment: &Environment, deployment: Option<&Deployment>) -> Self {
+        Self { environment: environment.revision, deployment: deployment.map_or(0, |deployment| deployment.revision) }
+    }
+
+    /// Whether `plan`, which was made from this, may be begun. That is not so either once another environment runs the pipeline on one of
+    /// the `members`.
+    pub(crate) fn is_current<T: ReadTables>(
+        &self,
         tables: &T,
-        environment: &Environment,
-        deployment: Option<&Deployment>,
-        pipeline: &PipelineName,
-    ) -> Result<Self, TablesError> {
-        let elsewhere = elsewhere(tables, &environment.name, pipeline)?;
-        Ok(Self {
-            environment: environment.revision,
-            deployment: deployment.map_or(0, |deployment| deployment.revision),
-            elsewhere: elsewhere.into_iter().map(|other| (other.name, other.revision)).collect(),
-        })
+        plan: &Plan,
+        (environment, members): (&Environment, &RoaringBitmap),
+        deployment: &Deployment,
+    ) -> Result<bool, TablesError> {
+        if self.deployment != deployment.revision {
+            return Ok(false);
+        }
+        match check_not_shared(tables, environment, members, &deployment.pipeline) {
+            Ok(()) => Ok(self.environment == environment.revision || still_holds(tables, plan, members)?),
+            Err(RuleError::Rejected(_)) => Ok(false),
+            Err(RuleError::Tables(error)) => Err(error),
+        }
     }
 }
 
-/// The other environments that run `pipeline`.
-fn elsewhere<T: ReadTables>(
-    tables: &T,
-    environment: &EnvironmentName,
-    pipeline: &PipelineName,
-) -> Result<Vec<Environment>, TablesError> {
-    let mut others = Vec::new();
-    for there in tables.scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)? {
-        if there.environment == *environment {
-            continue;
-        }
-        let deployment: Option<Deployment> = tables.get(&deployment_key(&there.environment, pipeline))?;
-        if deployment.is_some_and(|deployment| deployment.is_in_use()) {
-            others.extend(tables.get::<Environment>(&key(there.environment.as_str()))?);
-        }
-    }
-    Ok(others)
-}
-
-/// Whether `plan`, which was made before the environment or one of those that run the pipeline too changed, would keep the invariants: its
-/// targets are members that can be changed, in the zones and regions by which it orders them. Targets that have joined since do not matter:
-/// they follow as those do that join while the rollout is at work. In a fleet where somebody always joins no plan would be up to date
-/// otherwise, and no rollback could begin.
-pub(crate) fn still_holds<T: ReadTables>(
-    tables: &T,
-    plan: &Plan,
-    environment: &Environment,
-    members: &RoaringBitmap,
-    pipeline: &PipelineName,
-) -> Result<bool, TablesError> {
-    match check_not_shared(tables, environment, members, pipeline) {
-        Ok(()) => {}
-        Err(RuleError::Rejected(_)) => return Ok(false),
-        Err(RuleError::Tables(error)) => return Err(error),
-    }
+/// Whether `plan`, which was made before the environment changed, would keep the invariants: its targets are members that can be changed, in
+/// the zones and regions by which it orders them. Targets that have joined since do not matter: they follow as those do that join while the
+/// rollout is at work. In a fleet where somebody always joins no plan would be up to date otherwise, and no rollback could begin.
+fn still_holds<T: ReadTables>(tables: &T, plan: &Plan, members: &RoaringBitmap) -> Result<bool, TablesError> {
     let targets = plan.targets();
     if !targets.is_subset(members) || !cordoned_of(tables, &targets)?.is_empty() {
         return Ok(false);
@@ -196,7 +166,7 @@ pub fn planned<T: ReadTables>(
     let plan = plan(&input).map_err(|error| refused(&Subject::Environment(environment.name.clone()), error))?;
     let settings = planned_settings(tables, &release, &environment, deployment.as_ref(), purpose, &plan)?;
     let blocked = blocked(&environment, deployment.as_ref(), purpose);
-    let basis = PlanBasis::of(tables, &environment, deployment.as_ref(), &release.id.pipeline)?;
+    let basis = PlanBasis::of(&environment, deployment.as_ref());
     Ok(PlannedRollout { plan, settings, stable, blocked, connected, basis })
 }
 
@@ -252,10 +222,15 @@ pub(crate) fn check_not_shared<T: ReadTables>(
     if !is_enforced(Check::SharedTarget) {
         return Ok(());
     }
-    for other in elsewhere(tables, &environment.name, pipeline)? {
-        let Some(index) = (own & &members(tables, &other.name)?).min() else { continue };
+    let deployed = tables.scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?;
+    for other in deployed.into_iter().map(|there| there.environment).filter(|other| *other != environment.name) {
+        let Some(index) = (own & &members(tables, &other)?).min() else { continue };
+        let deployment: Option<Deployment> = tables.get(&deployment_key(&other, pipeline))?;
+        if !deployment.is_some_and(|deployment| deployment.is_in_use()) {
+            continue;
+        }
         let Some(target) = tables.get::<Target>(&key(index))? else { continue };
-        let (one, other, pipeline) = (environment.name.clone(), other.name, pipeline.clone());
+        let (one, pipeline) = (environment.name.clone(), pipeline.clone());
         return Err(Rejection::SharedTarget { target: target.info.name, one, other, pipeline }.into());
     }
     Ok(())

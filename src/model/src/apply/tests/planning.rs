@@ -146,6 +146,22 @@ fn rollout_begins_only_by_a_plan_that_still_fits_its_targets() {
     assert_eq!(world.rollout(id).plan.targets(), set(2..6), "the others follow");
 }
 
+#[test]
+fn of_two_environments_that_share_a_target_and_were_both_planned_only_the_first_begins() {
+    let (mut world, file) = selected(2);
+    let release = world.release(1, &file);
+    let (staging, selector) = (name("staging"), [("role".into(), "web".into())].into());
+    world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy: Default::default() });
+    let first = start(&mut world, &release, Purpose::Deploy, None);
+    let create = RolloutAction::Create { environment: staging, release, purpose: Purpose::Deploy, why: None, if_plan: None };
+    let Subject::Rollout(second) = world.ok(create).outcome.subject else { panic!("not a rollout") };
+    let [of_first, of_second] = [first, second].map(|id| world.plan(id));
+    world.ok(of_first);
+    assert_eq!(world.refused(of_second), "plan_outdated");
+    world.begin(second);
+    assert_eq!(refused_for(&world, second), "shared_target");
+}
+
 /// Lets the leader carry out a rollout whose targets are healthy at once. Checks that each step stops targets of one zone, and no more than
 /// allowed.
 fn carry_out(world: &mut World, id: RolloutId) {

@@ -20,7 +20,7 @@ use crate::{
         },
         availability,
         plan::{Plan, allowed::is_allowed},
-        plan_input::{PlanBasis, blocked, check_release, plan_digest, plan_shape, planned_settings, still_holds},
+        plan_input::{PlanBasis, blocked, check_release, plan_digest, plan_shape, planned_settings},
         stragglers::Pace,
     },
     tables::Tables,
@@ -50,10 +50,7 @@ pub(super) fn start<T: Tables>(
         Some(BlockReason::Planning) | None => {}
     }
     let members = members(context.tables, &environment.name)?;
-    let now = PlanBasis::of(context.tables, &environment, Some(&deployment), &rollout.pipeline)?;
-    let is_current = now == *basis
-        || now.deployment == basis.deployment && still_holds(context.tables, plan, &environment, &members, &rollout.pipeline)?;
-    if !is_current {
+    if !basis.is_current(context.tables, plan, (&environment, &members), &deployment)? {
         return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
     }
     // Nothing that the plan depends on has changed, so a rejection now would be repeated for ever: the rollout ends instead.
