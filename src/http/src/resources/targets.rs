@@ -19,11 +19,10 @@ use swell_model::{
     command::FleetAction,
     event::Subject,
     fleet::{
-        self, Environment, ObservedTargets, Target, TargetByName, TargetState,
+        self, Environment, ObservedTargets, Target, TargetByName,
         chunk::chunk_of,
-        connected, lost_of,
+        connected, connected_of,
         observation::{Observation, observation_key},
-        target_state,
     },
     ids::{EnvironmentName, TargetName},
     pipeline::Pipeline,
@@ -77,15 +76,13 @@ pub async fn list(State(app): State<App>, Params(query): Params<TargetFilter>) -
             false => Ok(None),
         };
         let (targets, last) = page::collect_indexed(view, scan, limit, find)?;
-        let lost = lost_of(view, &targets.iter().map(|target| target.index).collect())?;
         let (mut items, mut chunks) = (Vec::new(), BTreeMap::new());
         for target in targets {
             let chunk = match chunks.entry(chunk_of(target.index)) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(ChunkRecords::of(view, target.index)?),
             };
-            let state = TargetState::of(target.index, &connected, &lost);
-            items.push(TargetView::brief(target, state, chunk));
+            items.push(TargetView::brief(target, &connected, chunk));
         }
         Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
     })
@@ -114,7 +111,7 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
         let target: Target = existing(view, &key(by_name.index), || Subject::Target(name.clone()))?;
         let (revision, index) = (target.revision, target.index);
         let chunk = ChunkRecords::of(view, index)?;
-        let mut shown = TargetView::brief(target, target_state(view, index)?, &chunk);
+        let mut shown = TargetView::brief(target, &connected_of(view, &[index].into())?, &chunk);
         for ObservedTargets { pipeline, .. } in
             chunk.observed.into_iter().filter(|observed| observed.releases.get(index).is_some())
         {

@@ -244,11 +244,13 @@ impl ChunkRecords {
 }
 
 impl TargetView {
-    /// The target without observations.
-    pub fn brief(target: Target, state: TargetState, chunk: &ChunkRecords) -> Self {
+    /// The target without observations. `connected` has it if its agent is connected.
+    pub fn brief(target: Target, connected: &RoaringBitmap, chunk: &ChunkRecords) -> Self {
+        let lost_at = chunk.lost.as_ref().and_then(|lost| lost.since.get(&target.index));
+        let state = TargetState::of(connected.contains(target.index), lost_at.is_some());
         let running = |observed| RunningView::of(observed, target.index, state == TargetState::Connected);
         Self {
-            lost_at: chunk.lost.as_ref().and_then(|lost| lost.since.get(&target.index)).map(|at| at.0),
+            lost_at: lost_at.map(|at| at.0),
             running: chunk.observed.iter().filter_map(running).collect(),
             name: target.info.name.to_string(),
             index: target.index,

@@ -24,9 +24,9 @@ pub enum TargetState {
 }
 
 impl TargetState {
-    /// The state of `target`, given all that are [`connected`] and all that are [`lost`].
-    pub fn of(target: u32, connected: &RoaringBitmap, lost: &RoaringBitmap) -> Self {
-        match (connected.contains(target), lost.contains(target)) {
+    /// A connection counts for more than having been declared lost.
+    pub const fn of(is_connected: bool, is_lost: bool) -> Self {
+        match (is_connected, is_lost) {
             (true, _) => TargetState::Connected,
             (false, true) => TargetState::Lost,
             (false, false) => TargetState::Disconnected,
@@ -49,7 +49,7 @@ impl TargetState {
 /// When state cannot be read.
 pub fn target_state<T: ReadTables>(tables: &T, target: u32) -> Result<TargetState, TablesError> {
     let only = RoaringBitmap::from([target]);
-    Ok(TargetState::of(target, &connected_of(tables, &only)?, &lost_of(tables, &only)?))
+    Ok(TargetState::of(connected_of(tables, &only)?.contains(target), lost_of(tables, &only)?.contains(target)))
 }
 
 /// The targets of `environment`.

@@ -30,7 +30,7 @@ pub(crate) fn abort<T: Tables>(context: &mut Context<'_, T>, id: RolloutId, why:
         return save_head(context, rollout);
     }
     let by = context.principal.clone();
-    if rollout.counts.changed > 0 {
+    if rollout.has_tried_release() {
         // The head is enough: its targets are read when they are reverted.
         turn_back(context, &mut rollout, RollbackReason::Aborted { by, why })?;
         return save_head(context, rollout);
