@@ -85,7 +85,8 @@ pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Outp
                 }
             },
         };
-        let (front, ending, cut) = (Arc::clone(&front), ending.clone(), cut.clone());
+        // Each poll of a token takes its lock, so connections share none.
+        let (front, ending, cut) = (Arc::clone(&front), ending.child_token(), cut.child_token());
         let connection = Connection::accept(&front.connections);
         tasks.spawn(async move {
             if let Some(Err(error)) = cut.run_until_cancelled_owned(front.serve(stream, connection, &ending)).await {
