@@ -27,8 +27,8 @@ use crate::{
 const FAILING: u32 = 20;
 const STALLED: u32 = 2;
 
-/// Rollouts whose canaries are timed. Of fewer than 100 the 99th percentile is the slowest.
-const CANARIES: usize = 200;
+/// Rollouts whose canaries are timed. Of 200, the 99th percentile was one of the three slowest, and varied twofold between runs.
+const CANARIES: usize = 1_000;
 
 /// Rollouts to all targets that are aborted; the median counts.
 const ABORTS: usize = 5;
