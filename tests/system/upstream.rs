@@ -13,7 +13,7 @@ const SWELL_TOML: &str = r#"
 run = """
 # git keeps no times, and automake looks at them: what is generated must not seem older than what it is generated from.
 touch aclocal.m4 && sleep 1 && touch configure config.h.in && find . -name Makefile.in -exec touch {} +
-./configure -q --prefix=/usr && make -s -j2
+./configure -q --prefix=/usr CFLAGS=-O0 && make -s -j2
 """
 cpu = 2.0
 memory = "2GiB"

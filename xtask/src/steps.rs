@@ -122,6 +122,18 @@ fn show(command: &Command) -> String {
     [&[program], &words[1..]].concat().join(" ")
 }
 
+/// Runs both at once, each to its end. Fails with the errors of all that failed.
+pub fn side_by_side(first: impl FnOnce() -> Result<()>, second: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+    let results = std::thread::scope(|scope| {
+        let second = scope.spawn(second);
+        (first(), second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    match results {
+        (Err(first), Err(second)) => bail!("{first:#}; and {second:#}"),
+        (first, second) => first.and(second),
+    }
+}
+
 /// Steps in order; each is announced, timed and summed up at the end.
 #[derive(Default)]
 pub struct Steps {

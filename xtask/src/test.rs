@@ -24,17 +24,21 @@ pub fn run() -> Result<()> {
     steps.step("dependencies", deny)?;
     steps.step("clippy", || cargo(&format!("clippy {SELECTION} --all-targets -- -D warnings")))?;
     steps.step("build", || product::build().map(|_| ()))?;
-    // Compiled apart from running: ccache serves the compilers of this step, and not those that the tests start.
-    steps.step("test programs", || {
-        cargo(&format!("nextest run {SELECTION} --no-run"))?;
-        rocksdb.expect_at_most_one()
+    // The emulator uses one core, and the compilers take what it leaves.
+    steps.step("test programs, and the package in a virtual machine", || {
+        steps::side_by_side(|| build_tests(&rocksdb), || vm::run_as_test().context("the package in a virtual machine"))
     })?;
     steps.step("examples in documentation", || run_tests(&format!("test {SELECTION} --doc")))?;
-    steps.step("package in a virtual machine", vm::run_as_test)?;
     // Last, so that the runner's closing lines stand near the end of the output.
     steps.step("tests", || run_tests(&format!("nextest run {SELECTION} --no-fail-fast")))?;
     println!("\nall passed: {}", steps.summary());
     Ok(())
+}
+
+/// Apart from running them: ccache serves the compilers of this step, and not those that the tests start.
+fn build_tests(rocksdb: &RocksDbBuilds) -> Result<()> {
+    cargo(&format!("nextest run {SELECTION} --no-run"))?;
+    rocksdb.expect_at_most_one()
 }
 
 fn run_tests(line: &str) -> Result<()> {
