@@ -435,8 +435,8 @@ pub enum RolloutAction {
     Start {
         rollout: RolloutId,
         plan: Box<Plan>,
-        /// Revisions of state that the plan was made from. Rejected where the plan no longer fits what changed since; that targets joined
-        /// is no reason.
+        /// Revisions of state that the plan was made from. Rejected where the plan no longer fits what changed since, or another
+        /// environment runs the pipeline on a member by now; that targets joined is no reason.
         basis: PlanBasis,
     },
     /// Cancels a rollout for which no plan can be made, with the rejection as the reason: `rollout.canceled`.
