@@ -8,10 +8,12 @@ use crate::{
     event::DataKey,
     fleet::{
         EnvironmentEdit, PolicyLimits,
+        chunk::CHUNK_TARGETS,
         observation::{AssignedBy, Progress, ReportOrigin, TargetReports},
     },
     pipeline_file::PipelineFile,
-    rollout::{BlockReason, Gate, Purpose, RolloutState, Verdict, plan_input::planned},
+    rollout::{BlockReason, Gate, Purpose, RolloutState, RolloutTargets, Verdict, plan_input::planned},
+    tables::{ReadTables as _, Tables as _, key},
     units::{Amount, Millis},
     wire::AgentId,
 };
@@ -203,6 +205,21 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
     let back =
         RolloutAction::RecordElapsed { rollout: id, wave: 0, gate: Gate::Bake, targets_assigned: 1, elapsed: Millis(4000) };
     assert_eq!(world.refused(back), "illegal_transition");
+}
+
+#[test]
+fn chunk_in_which_only_former_assignments_change_is_written_once() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let release = world.release(1, &file);
+    let id = world.start(&release, Purpose::Deploy).unwrap();
+    let (mut rollout, chunk) = (world.rollout(id), key(id.0).then(1_u32));
+    rollout.before = vec![(Some(release), RoaringBitmap::from([CHUNK_TARGETS]))];
+    world.store(rollout.clone());
+    assert!(world.get::<RolloutTargets>(chunk.clone()).is_touched(CHUNK_TARGETS));
+
+    world.tables.delete::<RolloutTargets>(&chunk).unwrap();
+    world.store(rollout);
+    assert_eq!(world.tables.get::<RolloutTargets>(&chunk).unwrap(), None, "nothing changed, so nothing is written");
 }
 
 #[test]
