@@ -247,7 +247,7 @@ impl TargetView {
     /// The target without observations. `connected` has it if its agent is connected.
     pub fn brief(target: Target, connected: &RoaringBitmap, chunk: &ChunkRecords) -> Self {
         let lost_at = chunk.lost.as_ref().and_then(|lost| lost.since.get(&target.index));
-        let state = TargetState::of(connected.contains(target.index), lost_at.is_some());
+        let state = TargetState::of(target.index, connected, chunk.lost.as_ref());
         let running = |observed| RunningView::of(observed, target.index, state == TargetState::Connected);
         Self {
             lost_at: lost_at.map(|at| at.0),

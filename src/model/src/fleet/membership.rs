@@ -24,12 +24,14 @@ pub enum TargetState {
 }
 
 impl TargetState {
-    /// A connection counts for more than having been declared lost.
-    pub const fn of(is_connected: bool, is_lost: bool) -> Self {
-        match (is_connected, is_lost) {
-            (true, _) => TargetState::Connected,
-            (false, true) => TargetState::Lost,
-            (false, false) => TargetState::Disconnected,
+    /// The state of `target`, where `lost` is the record of its chunk. A connection counts for more than having been declared lost.
+    pub fn of(target: u32, connected: &RoaringBitmap, lost: Option<&LostTargets>) -> Self {
+        if connected.contains(target) {
+            TargetState::Connected
+        } else if lost.is_some_and(|lost| lost.targets.contains(target)) {
+            TargetState::Lost
+        } else {
+            TargetState::Disconnected
         }
     }
 
@@ -48,8 +50,8 @@ impl TargetState {
 /// # Errors
 /// When state cannot be read.
 pub fn target_state<T: ReadTables>(tables: &T, target: u32) -> Result<TargetState, TablesError> {
-    let only = RoaringBitmap::from([target]);
-    Ok(TargetState::of(connected_of(tables, &only)?.contains(target), lost_of(tables, &only)?.contains(target)))
+    let lost: Option<LostTargets> = tables.get(&key(chunk_of(target)))?;
+    Ok(TargetState::of(target, &connected_of(tables, &[target].into())?, lost.as_ref()))
 }
 
 /// The targets of `environment`.

@@ -60,7 +60,8 @@ impl PlanBasis {
         &self,
         tables: &T,
         plan: &Plan,
-        (environment, members): (&Environment, &RoaringBitmap),
+        environment: &Environment,
+        members: &RoaringBitmap,
         deployment: &Deployment,
     ) -> Result<bool, TablesError> {
         if self.deployment != deployment.revision {

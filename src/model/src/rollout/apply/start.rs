@@ -50,7 +50,7 @@ pub(super) fn start<T: Tables>(
         Some(BlockReason::Planning) | None => {}
     }
     let members = members(context.tables, &environment.name)?;
-    if !basis.is_current(context.tables, plan, (&environment, &members), &deployment)? {
+    if !basis.is_current(context.tables, plan, &environment, &members, &deployment)? {
         return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
     }
     // Nothing that the plan depends on has changed, so a rejection now would be repeated for ever: the rollout ends instead.
