@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::{
     circles_known::KNOWN,
     modules::{Modules, Target},
-    violation::{Violation, enforce, found_in, sorted},
+    violation::{Violation, found_in, sorted},
     walk::{Form, Mention, Walk},
     workspace::{Source, Workspace},
 };
@@ -16,7 +16,7 @@ use crate::{
 /// From a file to the files whose definitions it names, each with the line of the first mention.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, usize>>;
 
-fn circles(workspace: &Workspace) -> Vec<Violation> {
+pub fn circles(workspace: &Workspace) -> Vec<Violation> {
     circles_but(workspace, KNOWN)
 }
 
@@ -121,11 +121,6 @@ fn backward_arrow<'a>(graph: &Graph<'a>, circle: &[&'a str]) -> (&'a str, &'a st
     let needed_by = |file: &str| graph.values().filter(|targets| targets.contains_key(file)).count();
     let arrows = (0..circle.len()).map(|at| (circle[at], circle[(at + 1) % circle.len()]));
     arrows.max_by_key(|(from, to)| (needed_by(from), std::cmp::Reverse(needed_by(to)))).unwrap()
-}
-
-#[test]
-fn files_of_a_crate_import_one_another_in_no_circle() {
-    enforce(circles);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use syn::visit::Visit;
 
 use crate::{
-    violation::{Violation, assert_each, enforce},
+    violation::{Violation, assert_each},
     workspace::{Source, Workspace},
 };
 
@@ -69,7 +69,7 @@ fn is_riddle(text: &str) -> bool {
     })
 }
 
-fn riddles(workspace: &Workspace) -> Vec<Violation> {
+pub fn riddles(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| source.is_in_src()) {
         let help: Vec<usize> = help_texts(source).into_iter().map(|help| help.line).collect();
@@ -160,7 +160,7 @@ fn doc_line(attribute: &syn::Attribute) -> Option<(usize, String)> {
     pair.path.is_ident("doc").then(|| (attribute.pound_token.spans[0].start().line, text.value()))
 }
 
-fn help(workspace: &Workspace) -> Vec<Violation> {
+pub fn help(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| source.is_in_src()) {
         for Help { line, text, name } in help_texts(source) {
@@ -177,16 +177,6 @@ fn help(workspace: &Workspace) -> Vec<Violation> {
         }
     }
     violations
-}
-
-#[test]
-fn doc_comments_add_to_the_name() {
-    enforce(riddles);
-}
-
-#[test]
-fn help_texts_explain_each_argument() {
-    enforce(help);
 }
 
 #[test]

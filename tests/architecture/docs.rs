@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    violation::{Violation, assert_each, enforce, found_in},
+    violation::{Violation, assert_each, found_in},
     walk::{Form, Walk},
     workspace::{Source, Workspace},
 };
@@ -16,7 +16,7 @@ const SELF_EVIDENT: &[&str] = &["new"];
 /// Crates and the names that they offer: of public modules, and re-exported ones.
 type Offered = BTreeSet<(String, String)>;
 
-fn undocumented(workspace: &Workspace) -> Vec<Violation> {
+pub fn undocumented(workspace: &Workspace) -> Vec<Violation> {
     let product = || workspace.sources.iter().filter(|source| source.is_in_src() && !source.is_test);
     let mut hidden = BTreeSet::new();
     let mut offered = Offered::new();
@@ -104,11 +104,6 @@ fn for_each_public(items: &[syn::Item], visit: &mut impl FnMut(Option<&syn::Iden
             _ => {}
         }
     }
-}
-
-#[test]
-fn public_items_are_documented() {
-    enforce(undocumented);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use syn::{spanned::Spanned as _, visit::Visit};
 
 use crate::{
-    violation::{Violation, assert_each, enforce, sorted},
+    violation::{Violation, assert_each, sorted},
     workspace::Workspace,
 };
 
@@ -30,7 +30,7 @@ fn is_gerund(word: &str) -> bool {
     word.len() > 4 && word.ends_with("ing") && word.bytes().all(|byte| byte.is_ascii_lowercase()) && !NO_GERUNDS.contains(&word)
 }
 
-fn gerunds(workspace: &Workspace) -> Vec<Violation> {
+pub fn gerunds(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in &workspace.sources {
         let mut texts = Texts::default();
@@ -44,11 +44,6 @@ fn gerunds(workspace: &Workspace) -> Vec<Violation> {
         }
     }
     sorted(violations)
-}
-
-#[test]
-fn texts_of_errors_begin_with_what_failed() {
-    enforce(gerunds);
 }
 
 #[test]

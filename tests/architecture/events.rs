@@ -6,7 +6,7 @@ use proc_macro2::{TokenStream, TokenTree};
 use syn::visit::Visit;
 
 use crate::{
-    violation::{Violation, assert_each, enforce},
+    violation::{Violation, assert_each},
     workspace::{Source, Workspace},
 };
 
@@ -40,7 +40,7 @@ const FILE_ENDS: &[&str] =
 /// Modules of `model` that may write kinds as text: the table, and the pipeline file, whose keys look alike (`build.image`).
 const EXEMPT: &[&str] = &["event", "event_kind", "pipeline_file"];
 
-fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
+pub fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| source.is_in_src() && !is_exempt(source)) {
         let mut finder = Finder(Vec::new());
@@ -91,11 +91,6 @@ impl<'ast> Visit<'ast> for Finder {
     fn visit_macro(&mut self, call: &'ast syn::Macro) {
         self.tokens(call.tokens.clone());
     }
-}
-
-#[test]
-fn event_kinds_are_written_as_text_in_one_table() {
-    enforce(literal_kinds);
 }
 
 #[test]

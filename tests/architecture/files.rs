@@ -3,21 +3,21 @@
 //! It must not know what the head says; comments.rs judges the language.
 
 use crate::{
-    violation::{Violation, enforce, found_in},
+    violation::{Violation, found_in},
     workspace::Workspace,
 };
 
 const LINES_WARN: usize = 500;
 const LINES_MAX: usize = 600;
 
-fn heads(workspace: &Workspace) -> Vec<Violation> {
+pub fn heads(workspace: &Workspace) -> Vec<Violation> {
     let headless = workspace.sources.iter().filter(|source| !source.text.starts_with("//!"));
     headless
         .map(|source| Violation::new(&source.file, 1, "head", "begin with `//!`: what the file is for and what it must not know"))
         .collect()
 }
 
-fn lengths(workspace: &Workspace) -> Vec<Violation> {
+pub fn lengths(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| !source.is_test) {
         let lines = source.text.lines().count();
@@ -31,30 +31,15 @@ fn lengths(workspace: &Workspace) -> Vec<Violation> {
     violations
 }
 
-fn strays(workspace: &Workspace) -> Vec<Violation> {
+pub fn strays(workspace: &Workspace) -> Vec<Violation> {
     let strays = workspace.strays.iter().filter(|file| file.starts_with("src/"));
     strays.map(|file| Violation::new(file, 1, "stray", "is neither source nor data of a test: delete it")).collect()
-}
-
-#[test]
-fn sources_have_no_leftovers_beside_them() {
-    enforce(strays);
 }
 
 #[test]
 fn planted_leftover_of_an_editor_is_caught() {
     let files = [("src/raft/src/log.rs.orig", ""), ("src/raft/src/golden.txt", ""), ("benches/peers/run.sh", "")];
     assert_eq!(found_in(strays, &files), ["stray@1"]);
-}
-
-#[test]
-fn files_begin_with_a_head() {
-    enforce(heads);
-}
-
-#[test]
-fn files_are_of_readable_length() {
-    enforce(lengths);
 }
 
 #[test]

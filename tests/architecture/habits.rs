@@ -3,16 +3,16 @@
 //! It must not know what the code does.
 
 use crate::{
-    violation::{Violation, assert_each, enforce, sorted},
+    violation::{Violation, assert_each, sorted},
     walk::{BareCall, Mention, Walk},
     workspace::Workspace,
 };
 
-fn syntax(workspace: &Workspace) -> Vec<Violation> {
+pub fn syntax(workspace: &Workspace) -> Vec<Violation> {
     workspace.broken.clone()
 }
 
-fn unwraps(workspace: &Workspace) -> Vec<Violation> {
+pub fn unwraps(workspace: &Workspace) -> Vec<Violation> {
     over_product_code(workspace, "unwrap", |walk| {
         let called = walk.bare_calls.iter().filter(|call| call.names == ["unwrap"]).map(|call| call.line);
         let named = walk.mentions.iter().filter(|mention| {
@@ -24,14 +24,14 @@ fn unwraps(workspace: &Workspace) -> Vec<Violation> {
     })
 }
 
-fn unfinished(workspace: &Workspace) -> Vec<Violation> {
+pub fn unfinished(workspace: &Workspace) -> Vec<Violation> {
     over_product_code(workspace, "todo", |walk| {
         let macros = walk.macros.iter().filter(|(name, _)| ["todo", "unimplemented"].contains(&name.as_str()));
         macros.map(|(name, line)| (*line, format!("`{name}!` outside tests: write it, or leave the feature out"))).collect()
     })
 }
 
-fn unbounded_channels(workspace: &Workspace) -> Vec<Violation> {
+pub fn unbounded_channels(workspace: &Workspace) -> Vec<Violation> {
     over_product_code(workspace, "bounded", |walk| {
         let named = walk.mentions.iter().filter(|mention| is_unbounded_path(mention)).map(|mention| mention.line);
         let called = walk.bare_calls.iter().filter(|call| is_std_channel(call)).map(|call| call.line);
@@ -63,26 +63,6 @@ fn over_product_code(workspace: &Workspace, rule: &'static str, find: impl Fn(&W
         violations.extend(found.into_iter().map(|(line, what)| Violation::new(&source.file, line, rule, what)));
     }
     sorted(violations)
-}
-
-#[test]
-fn files_can_be_parsed() {
-    enforce(syntax);
-}
-
-#[test]
-fn product_code_does_not_unwrap() {
-    enforce(unwraps);
-}
-
-#[test]
-fn product_code_leaves_nothing_to_do() {
-    enforce(unfinished);
-}
-
-#[test]
-fn channels_are_bounded() {
-    enforce(unbounded_channels);
 }
 
 /// All rules of this file.

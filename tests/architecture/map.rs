@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     modules::Modules,
-    violation::{Violation, enforce, sorted},
+    violation::{Violation, sorted},
     walk::Walk,
     workspace::{ROOT, Source, Workspace},
 };
@@ -42,7 +42,7 @@ impl Map {
             map.paths.insert(within(&root, &folder));
             for entry in fs::read_dir(&folder).unwrap() {
                 let path = entry.unwrap().path();
-                let is_output = path.ends_with("node_modules") || path.ends_with("target");
+                let is_output = path.ends_with("node_modules") || path.join("CACHEDIR.TAG").exists();
                 if path.is_dir() {
                     folders.extend((!is_output).then_some(path));
                 } else {
@@ -197,11 +197,11 @@ fn crate_that_the_map_does_not_name_is_caught() {
     assert_eq!(missing(manifest, "| `src/raft/` | how state is agreed |"), ["benches"]);
 }
 
-#[test]
-fn documents_and_heads_name_paths_and_modules_that_exist() {
+/// What the documents of this repository and the heads of `workspace` name, and is not there.
+pub fn stale_names(workspace: &Workspace) -> Vec<Violation> {
     let map = Map::of_this_repository();
     assert!(map.documents.len() > 3 && map.paths.len() > 100, "no document was found");
-    enforce(|workspace| stale(workspace, &map));
+    stale(workspace, &map)
 }
 
 /// What the rule says of a document, and of the heads of planted sources, as `line`.

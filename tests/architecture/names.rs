@@ -6,7 +6,7 @@ use proc_macro2::Ident;
 use syn::visit::Visit;
 
 use crate::{
-    violation::{Violation, assert_each, enforce},
+    violation::{Violation, assert_each},
     workspace::Workspace,
 };
 
@@ -177,7 +177,7 @@ pub fn words_of(name: &str) -> Vec<String> {
     words
 }
 
-fn replaced_names(workspace: &Workspace) -> Vec<Violation> {
+pub fn replaced_names(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| source.is_in_src()) {
         for definition in definitions_of(&source.ast) {
@@ -203,11 +203,6 @@ fn is_replaced(definition: &Definition, word: &str, scope: Scope, crate_name: &s
         Scope::TypeOf(name) => is_word && definition.kind == Kind::Type && name == crate_name,
         Scope::Variant => definition.of.as_ref().is_some_and(|of| format!("{of}::{}", definition.name) == word),
     }
-}
-
-#[test]
-fn names_are_no_replaced_words() {
-    enforce(replaced_names);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use crate::{
     manifests::product_dependencies,
-    violation::{Violation, assert_each, enforce, enforce_manifests, found_in},
+    violation::{Violation, assert_each, enforce_manifests, found_in},
     walk::{Form, Walk},
     workspace::Workspace,
 };
@@ -40,7 +40,7 @@ const NET_DATA: &[&str] = &["IpAddr", "Ipv4Addr", "Ipv6Addr", "SocketAddr", "Soc
 const IMPURE_PACKAGES: &[&str] =
     &["tokio", "rand", "getrandom", "fastrand", "nix", "libc", "socket2", "hyper", "reqwest", "tempfile", "walkdir", "tracing"];
 
-fn impure_code(workspace: &Workspace) -> Vec<Violation> {
+pub fn impure_code(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| PURE.contains(&source.crate_name.as_str())) {
         for mention in Walk::of(&source.product).mentions {
@@ -92,11 +92,6 @@ fn impure_packages(workspace: &Workspace) -> Vec<Violation> {
         }
     }
     violations
-}
-
-#[test]
-fn pure_crates_name_no_clock_randomness_or_io() {
-    enforce(impure_code);
 }
 
 #[test]

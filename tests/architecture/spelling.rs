@@ -4,7 +4,7 @@
 
 use crate::{
     names::{definitions_of, words_of},
-    violation::{Violation, assert_each, enforce},
+    violation::{Violation, assert_each},
     workspace::Workspace,
 };
 
@@ -92,7 +92,7 @@ fn american(word: &str) -> Option<String> {
     stem.map(|(british, american)| word.replacen(british, american, 1))
 }
 
-fn british(workspace: &Workspace) -> Vec<Violation> {
+pub fn british(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| source.is_in_src()) {
         let mut report = |line, word: &str| {
@@ -200,11 +200,6 @@ fn character_end(text: &str) -> Option<usize> {
     }
     let first = after.chars().next()?.len_utf8();
     after[first..].starts_with('\'').then_some(first + 2)
-}
-
-#[test]
-fn spelling_is_american() {
-    enforce(british);
 }
 
 #[test]

@@ -9,14 +9,14 @@ use proc_macro2::{TokenStream, TokenTree};
 use syn::visit::Visit;
 
 use crate::{
-    violation::{Violation, enforce, found_in},
+    violation::{Violation, found_in},
     workspace::Workspace,
 };
 
 /// Methods that custom asks for beside another one: `len` and `is_empty`.
 const CUSTOMARY: &[&str] = &["is_empty"];
 
-fn only_for_tests(workspace: &Workspace) -> Vec<Violation> {
+pub fn only_for_tests(workspace: &Workspace) -> Vec<Violation> {
     let mut product = Mentions::default();
     let mut tests = Mentions::default();
     for source in &workspace.sources {
@@ -206,11 +206,6 @@ impl<'ast> Visit<'ast> for Mentions {
         module.attrs.iter().for_each(|attribute| self.visit_attribute(attribute));
         module.content.iter().flat_map(|(_, items)| items).for_each(|item| self.visit_item(item));
     }
-}
-
-#[test]
-fn public_items_are_used_by_product_code() {
-    enforce(only_for_tests);
 }
 
 #[test]

@@ -4,10 +4,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{
-    known::KNOWN,
-    workspace::{Workspace, crate_of},
-};
+use crate::workspace::{Workspace, crate_of};
 
 /// One broken rule, shown in the form that editors jump to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,41 +29,15 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The violations that are not known, and a violation for each number that is higher than what is found.
-fn unknown(violations: Vec<Violation>) -> Vec<Violation> {
-    let mut found: BTreeMap<(&'static str, String), Vec<Violation>> = BTreeMap::new();
-    for violation in violations {
-        found.entry((violation.rule, crate_of(&violation.file).to_owned())).or_default().push(violation);
-    }
-    let mut unknown = Vec::new();
-    for ((rule, place), group) in found {
-        let allowed = KNOWN.iter().find(|known| (known.0, known.1) == (rule, place.as_str())).map_or(0, |known| known.2);
-        if group.len() > allowed {
-            unknown.extend(group);
-        } else if group.len() < allowed {
-            let what = format!("`{place}` breaks `{rule}` {} times now: lower its number, so that it stays so", group.len());
-            unknown.push(Violation::new("tests/architecture/known.rs", 1, rule, what));
-        }
-    }
-    unknown
-}
-
-/// Fails with every violation of the repository that is not known, sorted by file, and with their number in each crate. Fails too when no
-/// source was found.
-pub fn enforce(rule: impl Fn(&Workspace) -> Vec<Violation>) {
-    let workspace = Workspace::of_this_repository(true);
-    assert!(workspace.sources.len() > 3, "no source was found");
-    fail_with(&sorted(unknown(rule(&workspace))));
-}
-
-/// As [`enforce`], for a rule that reads manifests alone: no source is parsed.
+/// Fails with every violation of the repository's manifests. No source is parsed.
 pub fn enforce_manifests(rule: impl Fn(&Workspace) -> Vec<Violation>) {
     let workspace = Workspace::of_this_repository(false);
     assert!(workspace.manifests.len() > 3, "no manifest was found");
-    fail_with(&sorted(unknown(rule(&workspace))));
+    fail_with(&sorted(rule(&workspace)));
 }
 
-fn fail_with(violations: &[Violation]) {
+/// Fails unless there are none, with their number in each crate.
+pub fn fail_with(violations: &[Violation]) {
     let mut per_crate: BTreeMap<&str, usize> = BTreeMap::new();
     for violation in violations {
         *per_crate.entry(crate_of(&violation.file)).or_default() += 1;

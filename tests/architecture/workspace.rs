@@ -76,7 +76,7 @@ impl Workspace {
             for entry in fs::read_dir(&folder).into_iter().flatten() {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
-                    let is_output = path.ends_with("node_modules") || path.ends_with("target");
+                    let is_output = path.ends_with("node_modules") || path.join("CACHEDIR.TAG").exists();
                     folders.extend((!is_output).then_some(path));
                 } else if is_read(&path) {
                     files.push(read(&root, &path));
