@@ -67,7 +67,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
 /// Adds `bytes` of records to the state of a server that does not run, and returns their number.
 fn fill(data: &Path, bytes: usize) -> Result<u64> {
     let state = StateStore::open(&data.join("state"))?.current();
-    let applied = state.applied()?.context("the server has no state")?;
+    let applied = state.applied().context("the server has no state")?;
     let (mut records, mut written) = (0, 0);
     while written < bytes {
         let mut tx = state.transaction();

@@ -62,7 +62,7 @@ pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
     reconcile(bounds, &state, &snapshots, log.path())?;
     recover_events(bounds, &state, &snapshots, &events)?;
     // openraft purges a log that ends before state. A server that is behind could then get neither the entries nor a snapshot with them.
-    let applied = state.current().applied()?.map(|applied| applied.index);
+    let applied = state.current().applied().map(|applied| applied.index);
     if applied > bounds.end && snapshots.newest()?.is_some_and(|newest| Some(newest.manifest().applied) < applied) {
         events.sync()?;
         snapshots.finish(&snapshots.begin(&state.current())?)?;

@@ -44,7 +44,7 @@ const BATCH_ENTRIES_MAX: usize = 64;
 
 /// How far `db` has come.
 pub(super) fn position(db: &StateDb) -> io::Result<Position> {
-    position_of(&db.applied()?.unwrap_or_default())
+    position_of(&db.applied().unwrap_or_default())
 }
 
 /// Where nothing was applied yet, there are no details.
@@ -339,7 +339,7 @@ pub fn reconcile(
     log_path: &std::path::Path,
 ) -> Result<(), StorageError> {
     let db = state.current();
-    let recorded = db.applied()?;
+    let recorded = db.applied();
     let applied = recorded.as_ref().map(|applied| applied.index);
     let log_flushed = recorded.and_then(|applied| applied.log_flushed);
     let newest = snapshots.newest()?;
@@ -394,7 +394,7 @@ pub fn recover_events(
     if last_event(state).map_err(failed)? <= written {
         return Ok(());
     }
-    let applied = state.current().applied()?.map(|applied| applied.index);
+    let applied = state.current().applied().map(|applied| applied.index);
     let newest = snapshots.newest()?.filter(|snapshot| {
         let covers = Some(snapshot.manifest().applied);
         covers >= log.purged && covers < applied

@@ -46,7 +46,7 @@ pub fn import(db: &StateDb, table: Table, mut run: &[u8]) -> Result<(), StorageE
     let mut options = WriteOptions::default();
     options.disable_wal(true);
     db.recent_writes().clear();
-    db.rocks().write_opt(batch, &options).map_err(|error| StorageError::rocks("write", db.path(), error))
+    db.write(batch, &options, db.applied())
 }
 
 /// Writes all that was imported to disk.

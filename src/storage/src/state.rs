@@ -20,7 +20,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use rocksdb::{ColumnFamily, DB, DBCompactionStyle, DBRecoveryMode, Snapshot, WriteBatch, checkpoint::Checkpoint};
+use rocksdb::{ColumnFamily, DB, DBCompactionStyle, DBRecoveryMode, Snapshot, WriteBatch, WriteOptions, checkpoint::Checkpoint};
 
 use super::{
     StateTx, StorageError, View, checkpoint::SnapshotDir, files, open_database::OpenDatabase, recent_writes::RecentWrites, rocks,
@@ -66,10 +66,31 @@ pub struct Applied {
     pub details: Vec<u8>,
 }
 
+/// State as one write left it. All views until the next write share it, since taking a snapshot takes a lock of the whole database.
+pub(super) struct Committed {
+    pub applied: Option<Applied>,
+    snapshot: Snapshot<'static>,
+    /// After `snapshot`, which borrows it.
+    _db: Arc<OpenDatabase<DB>>,
+}
+
+impl Committed {
+    fn new(db: &Arc<OpenDatabase<DB>>, applied: Option<Applied>) -> Arc<Self> {
+        // SAFETY: the database neither moves nor is closed while the snapshot exists: a clone of its `Arc` is dropped after the snapshot.
+        let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(db.snapshot()) };
+        Arc::new(Self { applied, snapshot, _db: Arc::clone(db) })
+    }
+
+    pub fn snapshot(&self) -> &Snapshot<'_> {
+        &self.snapshot
+    }
+}
+
 /// One generation of the database.
 pub struct StateDb {
-    db: OpenDatabase<DB>,
-    /// After `db`, which is closed before its folder is removed.
+    committed: ArcSwap<Committed>,
+    db: Arc<OpenDatabase<DB>>,
+    /// After `committed` and `db`: the database is closed before its folder is removed.
     folder: GenerationFolder,
     recent_writes: Mutex<RecentWrites>,
 }
@@ -102,9 +123,10 @@ impl StateDb {
         let mut merging = options.clone();
         merging.set_compaction_style(DBCompactionStyle::Universal);
         families.extend(rocks::families(&merging, APPENDED.map(Table::name)));
-        let db = DB::open_cf_descriptors(&options, path, families).map_err(failed)?;
+        let db = Arc::new(OpenDatabase::new(DB::open_cf_descriptors(&options, path, families).map_err(failed)?));
+        let committed = ArcSwap::new(Committed::new(&db, read_applied(&db, path)?));
         let folder = GenerationFolder { path: path.to_owned(), is_retired: AtomicBool::new(false) };
-        Ok(Self { db: OpenDatabase::new(db), folder, recent_writes: Mutex::default() })
+        Ok(Self { committed, db, folder, recent_writes: Mutex::default() })
     }
 
     /// Reads every record while `go_on` says so, so that a damaged block is found before somebody needs it. Takes as long as reading all
@@ -120,6 +142,7 @@ impl StateDb {
         Ok(())
     }
 
+    /// For reading: views would not show what is written past [`StateDb::write`].
     pub(super) fn rocks(&self) -> &DB {
         &self.db
     }
@@ -143,18 +166,19 @@ impl StateDb {
     }
 
     /// How far state has come; `None` where nothing was applied yet.
-    ///
-    /// # Errors
-    /// When that cannot be read.
-    pub fn applied(&self) -> Result<Option<Applied>, StorageError> {
-        read_applied(&self.folder.path, |key| {
-            self.db.get_cf(self.family(META)?, key).map_err(|e| StorageError::rocks("read", &self.folder.path, e))
-        })
+    pub fn applied(&self) -> Option<Applied> {
+        self.committed.load().applied.clone()
     }
 
-    pub(super) fn applied_in(&self, snapshot: &Snapshot<'_>) -> u64 {
-        let value = self.db.cf_handle(META).and_then(|meta| snapshot.get_cf(meta, APPLIED_INDEX).ok().flatten());
-        value.and_then(|bytes| Some(u64::from_be_bytes(bytes.try_into().ok()?))).unwrap_or(0)
+    pub(super) fn committed(&self) -> Arc<Committed> {
+        self.committed.load_full()
+    }
+
+    /// Writes `batch`, after which state has come as far as `applied`, and shows it to later views. For the one writer.
+    pub(super) fn write(&self, batch: WriteBatch, options: &WriteOptions, applied: Option<Applied>) -> Result<(), StorageError> {
+        self.db.write_opt(batch, options).map_err(|error| StorageError::rocks("write", &self.folder.path, error))?;
+        self.committed.store(Committed::new(&self.db, applied));
+        Ok(())
     }
 
     pub(super) fn put_applied(&self, batch: &mut WriteBatch, applied: &Applied) -> Result<(), StorageError> {
@@ -170,8 +194,9 @@ impl StateDb {
 
     /// A snapshot says how far the log of the server that took it was on disk, which means nothing for this one.
     fn forget_flushed_log(&self) -> Result<(), StorageError> {
-        let deleted = self.db.delete_cf(self.family(META)?, LOG_FLUSHED);
-        deleted.map_err(|error| StorageError::rocks("write", &self.folder.path, error))?;
+        let mut batch = WriteBatch::default();
+        batch.delete_cf(self.family(META)?, LOG_FLUSHED);
+        self.write(batch, &WriteOptions::default(), self.applied().map(|applied| Applied { log_flushed: None, ..applied }))?;
         self.sync()
     }
 
@@ -197,10 +222,9 @@ impl StateDb {
     }
 }
 
-fn read_applied(
-    path: &Path,
-    get: impl Fn(&[u8]) -> Result<Option<Vec<u8>>, StorageError>,
-) -> Result<Option<Applied>, StorageError> {
+fn read_applied(db: &DB, path: &Path) -> Result<Option<Applied>, StorageError> {
+    let meta = db.cf_handle(META).ok_or_else(|| StorageError::damaged(path, "it has no column family meta"))?;
+    let get = |key: &[u8]| db.get_cf(meta, key).map_err(|error| StorageError::rocks("read", path, error));
     let number = |bytes: Vec<u8>| match bytes.try_into() {
         Ok(bytes) => Ok(u64::from_be_bytes(bytes)),
         Err(_) => Err(StorageError::damaged(path, "the applied index has not eight bytes")),
@@ -215,11 +239,8 @@ fn read_applied(
 /// # Errors
 /// When it cannot be opened.
 pub fn applied_of_checkpoint(path: &Path) -> Result<Option<Applied>, StorageError> {
-    let failed = |error| StorageError::rocks("open", path, error);
     let db = DB::open_cf_for_read_only(&rocksdb::Options::default(), path, [META], false);
-    let db = OpenDatabase::new(db.map_err(failed)?);
-    let meta = db.cf_handle(META).ok_or_else(|| StorageError::damaged(path, "it has no column family meta"))?;
-    read_applied(path, |key| db.get_cf(meta, key).map_err(failed))
+    read_applied(&OpenDatabase::new(db.map_err(|error| StorageError::rocks("open", path, error))?), path)
 }
 
 /// The present generation of the database, wherever it is used.

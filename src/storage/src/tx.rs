@@ -3,7 +3,7 @@
 
 use std::{any::Any, collections::BTreeMap};
 
-use rocksdb::{ReadOptions, WriteBatch};
+use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
 use super::{
     StorageError,
@@ -77,7 +77,7 @@ impl<'a> StateTx<'a> {
         }
         self.db.put_applied(&mut batch, applied)?;
         swell_system::crash::point("storage::before_state_commit");
-        self.db.rocks().write(batch).map_err(|error| StorageError::rocks("write", self.db.path(), error))?;
+        self.db.write(batch, &WriteOptions::default(), Some(applied.clone()))?;
         swell_system::crash::point("storage::after_state_commit");
         self.db.recent_writes().extend(self.writes);
         Ok(())

@@ -1,13 +1,13 @@
 //! Consistent reads of state. Knows nothing of who writes.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use rocksdb::{ReadOptions, Snapshot};
 
 use super::{
     codec::encode_key,
     records::{self, KeyRange},
-    state::StateDb,
+    state::{Committed, StateDb},
 };
 use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
 
@@ -15,25 +15,16 @@ use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
 /// on disk.
 #[derive(Clone)]
 pub struct View {
-    inner: Arc<Inner>,
+    /// Before `db`, which may remove its folder when it is dropped.
+    committed: Arc<Committed>,
+    db: Arc<StateDb>,
     /// Reads fail once this is gone.
     reader: Option<Weak<()>>,
 }
 
-struct Inner {
-    applied: OnceLock<u64>,
-    // Dropped before the database that it belongs to, since fields are dropped in this order.
-    snapshot: Snapshot<'static>,
-    db: Arc<StateDb>,
-}
-
 impl View {
     pub(super) fn new(db: Arc<StateDb>) -> Self {
-        let snapshot = db.rocks().snapshot();
-        // SAFETY: the snapshot borrows the database inside `db`, whose place in memory does not change: it is behind an `Arc`
-        // that is kept beside the snapshot and dropped after it, and the database is only closed when the last `Arc` is dropped.
-        let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
-        Self { inner: Arc::new(Inner { applied: OnceLock::new(), snapshot, db }), reader: None }
+        Self { committed: db.committed(), db, reader: None }
     }
 
     /// The same state, whose reads fail with [`TablesError::Abandoned`] once `reader` is dropped.
@@ -44,11 +35,11 @@ impl View {
 
     /// Index of the last log entry that this shows; 0 where nothing was applied yet.
     pub fn applied(&self) -> u64 {
-        *self.inner.applied.get_or_init(|| self.inner.db.applied_in(&self.inner.snapshot))
+        self.committed.applied.as_ref().map_or(0, |applied| applied.index)
     }
 
     pub(super) fn snapshot(&self) -> (&StateDb, &Snapshot<'_>) {
-        (&self.inner.db, &self.inner.snapshot)
+        (&self.db, self.committed.snapshot())
     }
 
     fn read_options(&self) -> Result<ReadOptions, TablesError> {
@@ -56,20 +47,20 @@ impl View {
             return Err(TablesError::Abandoned);
         }
         let mut options = ReadOptions::default();
-        options.set_snapshot(&self.inner.snapshot);
+        options.set_snapshot(self.committed.snapshot());
         Ok(options)
     }
 }
 
 impl ReadTables for View {
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError> {
-        records::get(self.inner.db.rocks(), &self.read_options()?, &encode_key(key))
+        records::get(self.db.rocks(), &self.read_options()?, &encode_key(key))
     }
 
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
         let mut found = Vec::new();
         if let Some(range) = KeyRange::of(scan) {
-            range.cursor(self.inner.db.rocks(), self.read_options()?)?.read_until(None, limit, &mut found)?;
+            range.cursor(self.db.rocks(), self.read_options()?)?.read_until(None, limit, &mut found)?;
         }
         Ok(found)
     }

@@ -51,7 +51,7 @@ fn state_behind_a_purged_log_needs_a_snapshot() {
     other.current().transaction().commit(&Applied { index: 12, log_flushed: Some(12), details: Vec::new() }).unwrap();
     folder.snapshots.finish(&folder.snapshots.begin(&other.current()).unwrap()).unwrap();
     reconciled(&folder, Some(20), Some(11)).unwrap();
-    assert_eq!(folder.state.current().applied().unwrap(), Some(Applied { index: 12, ..Applied::default() }));
+    assert_eq!(folder.state.current().applied(), Some(Applied { index: 12, ..Applied::default() }));
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn installed_checkpoint_equals_the_original_and_two_snapshots_are_kept() {
     assert!(other.view().get::<Repository>(&key("r4")).unwrap().is_some());
     assert!(other.view().get::<Repository>(&key("r104")).unwrap().is_none());
     assert_eq!(other.view().applied(), 4);
-    let applied = other.current().applied().unwrap().unwrap();
+    let applied = other.current().applied().unwrap();
     assert_eq!(applied.log_flushed, None, "what another server's log had on disk says nothing about ours");
 }
 

@@ -50,7 +50,7 @@ fn names(tables: &impl ReadTables) -> Vec<String> {
 fn view_stays_as_it_was_and_reopened_store_has_everything() {
     let dir = TempDir::new().unwrap();
     let state = StateStore::open(dir.path()).unwrap();
-    assert_eq!((state.view().applied(), state.current().applied().unwrap()), (0, None));
+    assert_eq!((state.view().applied(), state.current().applied()), (0, None));
     put(&state, 3, "one");
     let before = state.view();
     put(&state, 5, "two");
@@ -60,7 +60,7 @@ fn view_stays_as_it_was_and_reopened_store_has_everything() {
 
     let state = StateStore::open(dir.path()).unwrap();
     assert_eq!(names(&state.view()), ["one", "two"]);
-    assert_eq!(state.current().applied().unwrap(), Some(Applied { index: 5, log_flushed: None, details: vec![5] }));
+    assert_eq!(state.current().applied(), Some(Applied { index: 5, log_flushed: None, details: vec![5] }));
 }
 
 #[test]
@@ -193,9 +193,9 @@ fn state_that_starts_over_is_empty_and_stays_so_after_a_restart() {
     let state = StateStore::open(dir.path()).unwrap();
     put(&state, 3, "one");
     state.start_over().unwrap();
-    assert_eq!((names(&state.view()), state.current().applied().unwrap()), (vec![], None));
+    assert_eq!((names(&state.view()), state.current().applied()), (vec![], None));
     drop(state);
-    assert_eq!(StateStore::open(dir.path()).unwrap().current().applied().unwrap(), None);
+    assert_eq!(StateStore::open(dir.path()).unwrap().current().applied(), None);
 }
 
 #[test]
