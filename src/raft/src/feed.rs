@@ -13,7 +13,7 @@ use std::{
 use futures::FutureExt as _;
 use tokio::{
     sync::{Notify, watch},
-    time::{Instant, timeout_at},
+    time::{Instant, sleep_until, timeout_at},
 };
 
 use super::{Node, View};
@@ -22,6 +22,13 @@ use swell_model::change::AppliedBatch;
 /// How long batches are kept for a subscriber that starts, beyond the bound. Several times what it takes to read a fleet of 50,000 targets
 /// with 20 pipelines each.
 const START_MAX: Duration = Duration::from_secs(120);
+
+/// A subscriber is woken no more often than this on average, and takes all batches of that time together. Waking it for each would cost a
+/// busy server more than the subscriber's work does.
+const WAKE_EVERY: Duration = Duration::from_millis(5);
+
+/// So much of a quiet time is saved up: the twenty batches after it wake a subscriber at once, so the steps of a deploy wait for nothing.
+const WAKE_BURST: Duration = Duration::from_millis(100);
 
 /// Bytes for which an event counts: most have fewer.
 const EVENT_BYTES: usize = 512;
@@ -190,6 +197,8 @@ pub struct ChangeFeed {
     published: watch::Receiver<u64>,
     /// Log index up to which the subscriber knows state; `None` before the first item.
     seen: Option<u64>,
+    /// When its wake-ups so far would have ended at one in [`WAKE_EVERY`].
+    woken_until: Instant,
 }
 
 impl ChangeFeed {
@@ -198,7 +207,8 @@ impl ChangeFeed {
         queue.subscribers_so_far += 1;
         let subscriber = queue.subscribers_so_far;
         drop(queue);
-        Self { node, publisher: publisher.clone(), subscriber, published: publisher.0.end.subscribe(), seen: None }
+        let published = publisher.0.end.subscribe();
+        Self { node, publisher: publisher.clone(), subscriber, published, seen: None, woken_until: Instant::now() }
     }
 
     /// Waits for the next item; `None` once the node has stopped. Cancel safe.
@@ -217,7 +227,7 @@ impl ChangeFeed {
                     return Some(FeedItem::Applied(batch));
                 }
                 Ok(Some(Published::Installed)) => return Some(self.start_over()),
-                Ok(None) => self.published.changed().await.ok()?,
+                Ok(None) => self.woken().await?,
                 Err(Missed(missed)) => {
                     tracing::warn!(missed, "subscriber of the change feed fell behind, starting over");
                     return Some(self.start_over());
@@ -238,6 +248,16 @@ impl ChangeFeed {
             items.push(item);
         }
         Some(items)
+    }
+
+    /// Waits until an item is published, and it is this subscriber's turn.
+    async fn woken(&mut self) -> Option<()> {
+        if self.woken_until > Instant::now() + WAKE_BURST {
+            sleep_until(self.woken_until - WAKE_BURST).await;
+        }
+        self.published.changed().await.ok()?;
+        self.woken_until = self.woken_until.max(Instant::now()) + WAKE_EVERY;
+        Some(())
     }
 
     fn start_over(&mut self) -> FeedItem {
