@@ -295,20 +295,16 @@ impl<T> Answer<T> {
 impl<T: Serialize> IntoResponse for Answer<T> {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(self.body)).into_response();
-        let mut put = |name: HeaderName, value: String| {
-            if let Ok(value) = HeaderValue::from_str(&value) {
-                response.headers_mut().insert(name, value);
+        let headers = response.headers_mut();
+        headers.insert(APPLIED_HEADER, self.applied.into());
+        let tag = self.revision.map(|revision| format!("\"{revision}\""));
+        for (name, value) in [(ETAG, tag), (LOCATION, self.location)] {
+            if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
+                headers.insert(name, value);
             }
-        };
-        put(APPLIED_HEADER, self.applied.to_string());
-        if let Some(revision) = self.revision {
-            put(ETAG, format!("\"{revision}\""));
-        }
-        if let Some(location) = self.location {
-            put(LOCATION, location);
         }
         if self.replayed {
-            put(REPLAYED_HEADER, "true".to_owned());
+            headers.insert(REPLAYED_HEADER, HeaderValue::from_static("true"));
         }
         response
     }
