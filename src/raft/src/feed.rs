@@ -16,19 +16,12 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
-use super::{Node, View};
+use super::{Node, View, wake_limit::WakeLimit};
 use swell_model::change::AppliedBatch;
 
 /// How long batches are kept for a subscriber that starts, beyond the bound. Several times what it takes to read a fleet of 50,000 targets
 /// with 20 pipelines each.
 const START_MAX: Duration = Duration::from_secs(120);
-
-/// A subscriber is woken no more often than this on average, and takes all batches of that time together. Waking it for each would cost a
-/// busy server more than the subscriber's work does.
-const WAKE_EVERY: Duration = Duration::from_millis(5);
-
-/// So much of a quiet time is saved up: the twenty batches after it wake a subscriber at once, so the steps of a deploy wait for nothing.
-const WAKE_BURST: Duration = Duration::from_millis(100);
 
 /// Bytes for which an event counts: most have fewer.
 const EVENT_BYTES: usize = 512;
@@ -197,8 +190,7 @@ pub struct ChangeFeed {
     published: watch::Receiver<u64>,
     /// Log index up to which the subscriber knows state; `None` before the first item.
     seen: Option<u64>,
-    /// When its wake-ups so far would have ended at one in [`WAKE_EVERY`].
-    woken_until: Instant,
+    wake_limit: WakeLimit,
 }
 
 impl ChangeFeed {
@@ -208,10 +200,10 @@ impl ChangeFeed {
         let subscriber = queue.subscribers_so_far;
         drop(queue);
         let published = publisher.0.end.subscribe();
-        Self { node, publisher: publisher.clone(), subscriber, published, seen: None, woken_until: Instant::now() }
+        Self { node, publisher: publisher.clone(), subscriber, published, seen: None, wake_limit: WakeLimit::new(Instant::now()) }
     }
 
-    /// Waits for the next item; `None` once the node has stopped. Cancel safe.
+    /// Waits for the next item, which under load may be some milliseconds old by then; `None` once the node has stopped. Cancel safe.
     pub async fn next(&mut self) -> Option<FeedItem> {
         // A subscriber with a backlog never waits below, and would keep its thread from all other tasks.
         tokio::task::consume_budget().await;
@@ -252,11 +244,11 @@ impl ChangeFeed {
 
     /// Waits until an item is published, and it is this subscriber's turn.
     async fn woken(&mut self) -> Option<()> {
-        if self.woken_until > Instant::now() + WAKE_BURST {
-            sleep_until(self.woken_until - WAKE_BURST).await;
+        if let Some(at) = self.wake_limit.next_at(Instant::now()) {
+            sleep_until(at).await;
         }
         self.published.changed().await.ok()?;
-        self.woken_until = self.woken_until.max(Instant::now()) + WAKE_EVERY;
+        self.wake_limit.count(Instant::now());
         Some(())
     }
 

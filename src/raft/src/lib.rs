@@ -9,7 +9,7 @@
 //! - `consensus`: the running instance of openraft, which those share
 //! - `folder`: opens the databases
 //! - `machine`: applies entries, takes and installs snapshots
-//! - `feed`: applied changes, for projections and actors
+//! - `feed`, `wake_limit`: applied changes, for projections and actors, and how often those are woken
 //! - `log_store`, `recent`, `log_size`: openraft's log storage, its newest entries in memory, and its bound in bytes
 //! - `messages`, `network`, `replica`, `elections`: Raft between servers, its sender, and who answers
 //! - `appends`: when a follower hears of commits, and which answers count
@@ -51,6 +51,7 @@ mod stop_signal;
 mod survey;
 mod threads;
 mod types;
+mod wake_limit;
 mod writes;
 
 #[cfg(test)]
