@@ -8,7 +8,8 @@ use tokio::time::Instant;
 /// The least time between two wake-ups, on average.
 const EVERY: Duration = Duration::from_millis(5);
 
-/// So much of a quiet time is saved up: the twenty batches after it wake a subscriber at once, so the steps of a deploy wait for nothing.
+/// So much of a quiet time is saved up: the twenty batches after it wake a subscriber at once, so the steps of a deploy on a quiet server
+/// wait for nothing. On a busy one each waits up to [`EVERY`].
 const BURST: Duration = Duration::from_millis(100);
 
 /// The wake-ups of one subscriber (the generic cell rate algorithm).

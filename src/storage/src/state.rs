@@ -142,7 +142,7 @@ impl StateDb {
         Ok(())
     }
 
-    /// For reading: views would not show what is written past [`StateDb::write`].
+    /// Views show what is written to it only after the next [`StateDb::write`].
     pub(super) fn rocks(&self) -> &DB {
         &self.db
     }

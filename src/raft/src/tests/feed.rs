@@ -1,5 +1,6 @@
 //! The feed of applied changes, to subscribers that are slower than the changes.
 
+use futures::FutureExt as _;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -93,5 +94,23 @@ async fn subscriber_that_falls_behind_holds_nobody_up_and_starts_over() {
     assert_eq!(created(&mut feed).await, None);
     node.propose(create("last")).await.unwrap();
     assert_eq!(created(&mut feed).await, Some(vec!["last".to_owned()]));
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subscriber_that_waits_for_each_batch_is_woken_at_its_rate_and_misses_none() {
+    let dir = TempDir::new().unwrap();
+    let node = started(dir.path()).await;
+    let mut feed = node.changes();
+    assert_eq!(created(&mut feed).await, None);
+    let began = Instant::now();
+    for name in (0..100).map(|number| format!("r{number}")) {
+        assert!(feed.next().now_or_never().is_none(), "a wait that is given up loses nothing");
+        let (seen, proposed) = tokio::join!(created(&mut feed), node.propose(create(&name)));
+        proposed.unwrap();
+        assert_eq!(seen, Some(vec![name]));
+    }
+    // 79 wake-ups beyond the burst. A slow machine only makes them longer.
+    assert!(began.elapsed() >= Duration::from_millis(350), "{:?}", began.elapsed());
     node.shutdown().await.unwrap();
 }

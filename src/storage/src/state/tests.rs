@@ -53,6 +53,7 @@ fn view_stays_as_it_was_and_reopened_store_has_everything() {
     assert_eq!((state.view().applied(), state.current().applied()), (0, None));
     put(&state, 3, "one");
     let before = state.view();
+    assert!(std::ptr::eq(before.snapshot().1, state.view().snapshot().1), "views between two writes share their snapshot");
     put(&state, 5, "two");
     assert_eq!((before.applied(), names(&before)), (3, vec!["one".to_owned()]));
     assert_eq!((state.view().applied(), names(&state.view())), (5, vec!["one".to_owned(), "two".to_owned()]));
