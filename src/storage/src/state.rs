@@ -239,7 +239,10 @@ fn read_applied(db: &DB, path: &Path) -> Result<Option<Applied>, StorageError> {
 /// # Errors
 /// When it cannot be opened.
 pub fn applied_of_checkpoint(path: &Path) -> Result<Option<Applied>, StorageError> {
-    let db = DB::open_cf_for_read_only(&rocksdb::Options::default(), path, [META], false);
+    let mut options = rocksdb::Options::default();
+    // As the writer did. Otherwise RocksDB 11.8 tries to remove the logs that the manifest lists, which crashes a read-only open.
+    options.set_track_and_verify_wals_in_manifest(true);
+    let db = DB::open_cf_for_read_only(&options, path, [META], false);
     read_applied(&OpenDatabase::new(db.map_err(|error| StorageError::rocks("open", path, error))?), path)
 }
 

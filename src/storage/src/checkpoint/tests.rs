@@ -4,13 +4,14 @@
 
 use std::collections::BTreeSet;
 
+use rocksdb::FlushOptions;
 use tempfile::TempDir;
 
 use super::*;
 use crate::StateStore;
 use swell_model::{
     repository::Repository,
-    tables::{ReadTables, Tables, key},
+    tables::{ReadTables, Table, Tables, key},
     units::Timestamp,
 };
 
@@ -64,6 +65,33 @@ fn installed_checkpoint_equals_the_original_and_two_snapshots_are_kept() {
     assert_eq!(other.view().applied(), 4);
     let applied = other.current().applied().unwrap();
     assert_eq!(applied.log_flushed, None, "what another server's log had on disk says nothing about ours");
+}
+
+#[test]
+fn snapshot_taken_while_a_table_is_flushed_can_be_installed() {
+    let dir = TempDir::new().unwrap();
+    let state = StateStore::open(&dir.path().join("state")).unwrap();
+    let snapshots = SnapshotStore::open(&dir.path().join("snapshots")).unwrap();
+    let db = state.current();
+    // A checkpoint flushes one table after another, and comes to this one after that of repositories.
+    let flushed = db.family(Table::ArchiveEntries.name()).unwrap();
+    let mut in_background = FlushOptions::default();
+    in_background.set_wait(false);
+    for index in 1..=3 {
+        for number in 0..8_000_u32 {
+            db.rocks().put_cf(flushed, number.to_be_bytes(), [1; 1000]).unwrap();
+        }
+        // A table that is still being flushed keeps the next write-ahead log alive, so the checkpoint's manifest lists it.
+        db.rocks().flush_cf_opt(flushed, &in_background).unwrap();
+        put(&state, index);
+        let snapshot = snapshots.finish(&snapshots.begin(&db).unwrap()).unwrap();
+        assert_eq!(snapshot.applied().unwrap().index, index);
+        snapshot.verify().unwrap();
+
+        let other = StateStore::open(&dir.path().join(format!("other-{index}"))).unwrap();
+        other.install(&snapshot).unwrap();
+        assert!(other.view().get::<Repository>(&key(format!("r{index}").as_str())).unwrap().is_some());
+    }
 }
 
 #[test]
