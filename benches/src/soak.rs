@@ -59,7 +59,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[("swell-loadgen", env!("CARGO_PKG_VERSION").to_owned())]);
     let (count, compared, every) = if setup.quick { (3, 1, Duration::from_secs(1)) } else { (ROUNDS, COMPARED, ROUND_EVERY) };
     let scale = Scale::base(setup.quick);
-    let server = Server::start(setup).await?;
+    let mut server = Server::start(setup).await?;
     let fleet = scale.set_up(&server).await?;
     let pipeline = pipeline_name(0);
     let mut clients = clients(&server).await?;
@@ -70,7 +70,8 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let began = tokio::time::Instant::now();
     for number in 0..count {
         sleep_until(began + every * number as u32).await;
-        let round = round(&server, &fleet, scale.agents, &releases[(number + 1) % 2]).await?;
+        let round = round(&server, &fleet, scale.agents, &releases[(number + 1) % 2]).await;
+        let round = round.map_err(|error| error.context(server.condition()))?;
         eprintln!("round {}: {round:.1?}, {:?}", number + 1, clients.totals());
         rounds.push(round);
     }
