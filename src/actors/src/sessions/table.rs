@@ -1,7 +1,7 @@
 //! The agents' sessions of this server, in shards by target number, so that whoever looks for one does not wait for all others.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -29,6 +29,10 @@ pub(super) const TICK: Duration = Duration::from_secs(1);
 /// Slots of the wheel: each session gets a heartbeat once a turn.
 const SLOTS: usize = (HEARTBEAT_EVERY.0 / 1000) as usize;
 
+/// So many sessions that were opened one after the other share a slot. They lie side by side in memory, the kernel's too, and most of the
+/// time of a heartbeat goes into fetching that memory.
+const RUN_SESSIONS: u64 = 128;
+
 /// How long reports wait for changes of the desired state to be sent. An abort must not compete with what its first targets answer.
 const SEEN_WITHIN: Duration = Duration::from_secs(2);
 
@@ -51,9 +55,9 @@ struct Departed {
 
 #[derive(Default)]
 struct Shard {
-    /// By slot of the wheel and target number.
-    slots: [HashMap<u32, Session>; SLOTS],
-    /// The targets of `slots`.
+    /// By target number.
+    sessions: HashMap<u32, Session>,
+    /// The targets of `sessions`.
     connected: RoaringBitmap,
     /// Those whose reports from before the session were not applied when somebody asked last.
     returning: RoaringBitmap,
@@ -63,6 +67,8 @@ struct Shard {
 /// All sessions of agents on this server.
 pub(super) struct SessionTable {
     shards: [Mutex<Shard>; SHARDS],
+    /// The same sessions by slot and number. Locked after a shard, if with one.
+    wheel: [Mutex<BTreeMap<u64, Arc<Outbox>>>; SLOTS],
     next_number: AtomicU64,
     now: AtomicU32,
     /// Sessions that have yet to look at a change of the desired state.
@@ -73,7 +79,8 @@ impl SessionTable {
     pub fn new() -> Self {
         let unseen = TaskTracker::new();
         unseen.close();
-        Self { shards: std::array::from_fn(|_| Mutex::default()), next_number: AtomicU64::new(1), now: AtomicU32::new(0), unseen }
+        let (shards, wheel) = Default::default();
+        Self { shards, wheel, next_number: AtomicU64::new(1), now: AtomicU32::new(0), unseen }
     }
 
     /// Ticks since the start.
@@ -96,8 +103,12 @@ impl SessionTable {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         shard.departed.remove(&target);
         shard.returning.insert(target);
-        match shard.slots[slot(target)].insert(target, Session { number, agent, address, outbox }) {
-            Some(before) => before.outbox.end(End::Replaced),
+        self.slot(number).insert(number, Arc::clone(&outbox));
+        match shard.sessions.insert(target, Session { number, agent, address, outbox }) {
+            Some(before) => {
+                self.slot(before.number).remove(&before.number);
+                before.outbox.end(End::Replaced);
+            }
             None => {
                 shard.connected.insert(target);
             }
@@ -108,11 +119,11 @@ impl SessionTable {
     /// Forgets a session, unless another took its place.
     pub fn close(&self, target: u32, number: u64) {
         let mut shard = self.shard(target);
-        let sessions = &mut shard.slots[slot(target)];
-        if sessions.get(&target).is_none_or(|session| session.number != number) {
+        if shard.sessions.get(&target).is_none_or(|session| session.number != number) {
             return;
         }
-        if let Some(Session { agent, address, .. }) = sessions.remove(&target) {
+        if let Some(Session { agent, address, .. }) = shard.sessions.remove(&target) {
+            self.slot(number).remove(&number);
             shard.connected.remove(target);
             shard.returning.remove(target);
             shard.departed.insert(target, Departed { agent, address, at: Instant::now() });
@@ -122,7 +133,7 @@ impl SessionTable {
     /// Tells the sessions of `targets` that their desired state may have changed.
     pub fn desired_changed(&self, targets: &RoaringBitmap) {
         for target in targets {
-            if let Some(session) = self.shard(target).slots[slot(target)].get(&target) {
+            if let Some(session) = self.shard(target).sessions.get(&target) {
                 session.outbox.desired_changed_first(self.unseen.token());
             }
         }
@@ -141,13 +152,13 @@ impl SessionTable {
 
     /// The outbox of a target's session, if it has one.
     pub fn outbox(&self, target: u32) -> Option<Arc<Outbox>> {
-        self.shard(target).slots[slot(target)].get(&target).map(|session| Arc::clone(&session.outbox))
+        self.shard(target).sessions.get(&target).map(|session| Arc::clone(&session.outbox))
     }
 
     /// Does something with every session.
     pub fn for_each(&self, mut each: impl FnMut(&Outbox)) {
         for shard in &self.shards {
-            for session in lock(shard).slots.iter().flat_map(HashMap::values) {
+            for session in lock(shard).sessions.values() {
                 each(&session.outbox);
             }
         }
@@ -156,17 +167,16 @@ impl SessionTable {
     /// Turns the wheel by one slot: its sessions are due a heartbeat, and those that were silent for too long end.
     pub fn turn(&self) {
         let now = self.now.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
-        for shard in &self.shards {
-            let mut shard = lock(shard);
-            for session in shard.slots[now as usize % SLOTS].values() {
-                if session.outbox.silence(now) > SILENT_TICKS_MAX {
-                    session.outbox.end(End::Silent);
-                } else {
-                    session.outbox.heartbeat();
-                }
+        for outbox in lock(&self.wheel[now as usize % SLOTS]).values() {
+            if outbox.silence(now) > SILENT_TICKS_MAX {
+                outbox.end(End::Silent);
+            } else {
+                outbox.heartbeat();
             }
-            if (now as usize).is_multiple_of(SLOTS) {
-                shard.departed.retain(|_, departed| departed.at.elapsed() < TARGET_GRACE.as_duration());
+        }
+        if (now as usize).is_multiple_of(SLOTS) {
+            for shard in &self.shards {
+                lock(shard).departed.retain(|_, departed| departed.at.elapsed() < TARGET_GRACE.as_duration());
             }
         }
     }
@@ -174,19 +184,23 @@ impl SessionTable {
     fn shard(&self, target: u32) -> MutexGuard<'_, Shard> {
         lock(&self.shards[target as usize % SHARDS])
     }
+
+    fn slot(&self, number: u64) -> MutexGuard<'_, BTreeMap<u64, Arc<Outbox>>> {
+        lock(&self.wheel[(number / RUN_SESSIONS) as usize % SLOTS])
+    }
 }
 
 impl Shard {
     fn reported(&mut self) -> RoaringBitmap {
-        let Self { slots, connected, returning, .. } = self;
-        let has_reported = |target: &u32| slots[slot(*target)].get(target).is_none_or(|session| session.outbox.has_reported());
+        let Self { sessions, connected, returning, .. } = self;
+        let has_reported = |target: &u32| sessions.get(target).is_none_or(|session| session.outbox.has_reported());
         let reported: RoaringBitmap = returning.iter().filter(has_reported).collect();
         *returning -= reported;
         &*connected - &*returning
     }
 
     fn other_agent(&self, target: u32, agent: &AgentId) -> Option<IpAddr> {
-        if let Some(open) = self.slots[slot(target)].get(&target).filter(|open| !open.outbox.is_ending()) {
+        if let Some(open) = self.sessions.get(&target).filter(|open| !open.outbox.is_ending()) {
             return (open.agent != *agent).then_some(open.address);
         }
         let departed = self.departed.get(&target)?;
@@ -195,13 +209,8 @@ impl Shard {
     }
 }
 
-/// Neighbors in one shard are in different slots.
-fn slot(target: u32) -> usize {
-    target as usize / SHARDS % SLOTS
-}
-
-fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
-    shard.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -248,6 +257,20 @@ mod tests {
         table.changes_seen().await;
         table.desired_changed(&RoaringBitmap::from([3]));
         assert_eq!(table.unseen.len(), 0, "it is sending, and its agent may not read");
+    }
+
+    #[test]
+    fn wheel_spreads_sessions_evenly_and_keeps_none_that_was_replaced_or_closed() {
+        let table = SessionTable::new();
+        let open = |target| table.open(target, agent("a"), address(1), Arc::new(Outbox::new(0))).unwrap();
+        let sizes = || table.wheel.each_ref().map(|slot| lock(slot).len() as u64);
+        let replaced: Vec<u64> = (0..5000).map(open).collect();
+        let numbers: Vec<u64> = (0..5000).map(open).collect();
+        (0..).zip(replaced).for_each(|(target, number)| table.close(target, number));
+        assert_eq!(sizes().iter().sum::<u64>(), 5000);
+        assert!(sizes().iter().all(|size| size.abs_diff(500) <= RUN_SESSIONS), "{:?}", sizes());
+        (0..).zip(numbers).for_each(|(target, number)| table.close(target, number));
+        assert_eq!(sizes(), [0; SLOTS]);
     }
 
     #[tokio::test]
