@@ -95,10 +95,15 @@ impl PipelineInstances {
         self.0.iter().filter(|(_, service)| service.releases.contains_key(release)).map(|(name, _)| name)
     }
 
-    /// The instances of a service, by release, each release's by target number.
-    pub fn of(&self, service: &ServiceName) -> impl Iterator<Item = (&ReleaseId, impl Iterator<Item = (u32, &Observed)>)> {
+    /// The instances of a service on `targets`, by release, each release's by target number. Those on other targets are not visited: a
+    /// pipeline may run in hundreds of environments, each of which asks for its own.
+    pub fn of(
+        &self,
+        service: &ServiceName,
+        targets: &RoaringBitmap,
+    ) -> impl Iterator<Item = (&ReleaseId, impl Iterator<Item = (u32, &Observed)>)> {
         let releases = self.0.get(service).into_iter().flat_map(|service| &service.releases);
-        releases.map(|(release, by_target)| (release, by_target.iter().map(|((target, _), observed)| (*target, observed))))
+        releases.map(|(release, by_target)| (release, on_targets(by_target, targets)))
     }
 }
 
@@ -130,6 +135,14 @@ impl ServiceInstances {
         };
         is_changed
     }
+}
+
+/// One search for each run of consecutive targets.
+fn on_targets<'i>(by_target: &'i ByTarget, targets: &RoaringBitmap) -> impl Iterator<Item = (u32, &'i Observed)> {
+    let mut targets = targets.iter();
+    let runs = std::iter::from_fn(move || targets.next_range());
+    let instances = runs.flat_map(|run| by_target.range((*run.start(), 0)..=(*run.end(), u32::MAX)));
+    instances.map(|((target, _), observed)| (*target, observed))
 }
 
 /// Adds the instances of one target, which has none there.

@@ -207,16 +207,14 @@ impl Routes {
             return Some(route);
         };
         let mut releases = Vec::new();
-        for (release, by_target) in instances.of(&service.service) {
+        for (release, by_target) in instances.of(&service.service, members) {
             let port = self.releases.get(release).and_then(|ports| ports.get(&service.service)?.as_ref());
             let candidate = |(target, observed): (u32, &Observed)| {
                 let place = self.targets.get(target as usize)?.as_ref()?;
                 let address = SocketAddr::new(place.address, observed.port(port)?);
                 Some(Candidate { target, place, address, state: observed.state })
             };
-            let is_own = |(target, observed): &(u32, &Observed)| {
-                members.contains(*target) && *observed.environment() == service.environment
-            };
+            let is_own = |(_, observed): &(u32, &Observed)| *observed.environment() == service.environment;
             let list: Vec<_> = by_target.filter(is_own).filter_map(candidate).collect();
             releases.push((release, list));
         }

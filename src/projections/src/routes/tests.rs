@@ -392,6 +392,20 @@ fn gateway_is_sent_only_services_that_it_serves() {
 }
 
 #[test]
+fn route_has_the_instances_of_members_alone_however_those_are_scattered() {
+    let (templates, mut routes) = large(6000);
+    // Single targets, and runs of several lengths; so many that the bitmap is dense.
+    let members: RoaringBitmap = (0..6000).filter(|target| target % 7 != 0 && target % 11 != 0 || *target > 5000).collect();
+    let mut tables = MemoryTables::new();
+    let mut recording = RecordingTables::new(&mut tables);
+    set_members(&mut recording, &templates.environment.name, &members);
+    routes.update(&AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
+    let route = routes.route(&"shop/production/web".parse().unwrap(), |_| {}).unwrap();
+    let routed = route.releases.into_values().flatten().map(|instance| instance.target);
+    assert!(routed.eq(members.iter().map(|target| info(target).name)));
+}
+
+#[test]
 fn cordoned_target_is_left_out_while_another_serves() {
     let (templates, mut routes) = large(3);
     let service: ServiceKey = "shop/production/web".parse().unwrap();
