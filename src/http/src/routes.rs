@@ -1,6 +1,9 @@
 //! The router with its layers, the access rules and the OpenAPI document, all made from the table of endpoints.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use axum::{
     Router,
@@ -38,6 +41,9 @@ use swell_model::digest::Digest;
 
 const DOCUMENT_PATH: &str = "/openapi.json";
 
+/// Made when it is first asked for: most servers never are.
+static DOCUMENT: LazyLock<Document> = LazyLock::new(|| Document::new(&openapi()));
+
 #[derive(OpenApi)]
 #[openapi(
     info(title = "Groundswell", description = "Turns a git push into a healthy fleet, and a bad push back before users notice."),
@@ -48,13 +54,12 @@ struct Description;
 /// The API as a service, with its state inside.
 pub fn router(api: Api, request_slots: Arc<RequestSlots>) -> Router {
     let app = App::new(api, Rules::new(rules()), request_slots);
-    let (mut router, document) = documented().split_for_parts();
+    let mut router = Router::from(documented());
     for endpoint in endpoints::undocumented() {
         router = router.route(endpoint.path, endpoint.routes);
     }
-    let document = Arc::new(Document::new(&finished(document)));
     router
-        .route(DOCUMENT_PATH, get(async move |headers: HeaderMap| document.answer(&headers)))
+        .route(DOCUMENT_PATH, get(async |headers: HeaderMap| DOCUMENT.answer(&headers)))
         .route_layer(middleware::from_fn_with_state(app.clone(), access::guard))
         .method_not_allowed_fallback(method_not_allowed)
         .fallback(not_found)
