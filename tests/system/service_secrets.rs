@@ -60,7 +60,9 @@ fn wait_for_all(client: &Client, password: &str) {
 
 /// Writes the records of each database below `folder` into a file beside its own, which are compressed.
 pub fn unpack_databases(folder: &Path) {
-    let options = rocksdb::Options::default();
+    let mut options = rocksdb::Options::default();
+    // As the writer did, or a read-only open may crash: see `applied_of_checkpoint`.
+    options.set_track_and_verify_wals_in_manifest(true);
     for current in walkdir::WalkDir::new(folder).into_iter().flatten().filter(|file| file.file_name() == "CURRENT") {
         let path = current.path().parent().unwrap();
         let families = rocksdb::DB::list_cf(&options, path).unwrap();
