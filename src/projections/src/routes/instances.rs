@@ -95,8 +95,8 @@ impl PipelineInstances {
         self.0.iter().filter(|(_, service)| service.releases.contains_key(release)).map(|(name, _)| name)
     }
 
-    /// The instances of a service on `targets`, by release, each release's by target number. Those on other targets are not visited: a
-    /// pipeline may run in hundreds of environments, each of which asks for its own.
+    /// The instances of a service on `targets`, by release, each release's by target number. The cost of a release is bounded by the number
+    /// of `targets`: a pipeline may run in hundreds of environments, each of which asks for its own.
     pub fn of(
         &self,
         service: &ServiceName,
@@ -137,12 +137,13 @@ impl ServiceInstances {
     }
 }
 
-/// One search for each run of consecutive targets.
+/// Goes through the instances or through the runs of consecutive targets, by which of the two sets is smaller.
 fn on_targets<'i>(by_target: &'i ByTarget, targets: &RoaringBitmap) -> impl Iterator<Item = (u32, &'i Observed)> {
-    let mut targets = targets.iter();
-    let runs = std::iter::from_fn(move || targets.next_range());
-    let instances = runs.flat_map(|run| by_target.range((*run.start(), 0)..=(*run.end(), u32::MAX)));
-    instances.map(|((target, _), observed)| (*target, observed))
+    let (mut whole, mut runs) = (Some(0..=u32::MAX), targets.iter());
+    let has_few_instances = by_target.len() as u64 <= targets.len();
+    let ranges = std::iter::from_fn(move || if has_few_instances { whole.take() } else { runs.next_range() });
+    let instances = ranges.flat_map(|range| by_target.range((*range.start(), 0)..=(*range.end(), u32::MAX)));
+    instances.map(|((target, _), observed)| (*target, observed)).filter(|(target, _)| targets.contains(*target))
 }
 
 /// Adds the instances of one target, which has none there.
