@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use hyper::{Method, StatusCode};
 use swell_loadgen::fleet::Fleet;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 
 use crate::{
     Setup,
@@ -33,8 +33,9 @@ const COMPARED: usize = 10;
 /// How much a figure may differ from the beginning and count as flat: medians of ten rounds differ by less when nothing grows.
 const FLAT: f64 = 1.1;
 
-/// Reads of a list in each round.
-const READS: usize = 20;
+/// Reads of a list in each round. They are spread over half of it: back to back they would all meet the same few milliseconds of the
+/// server, and count as one.
+const READS: u32 = 200;
 
 /// What was measured in one round.
 #[derive(Debug, Clone, Copy)]
@@ -70,7 +71,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let began = tokio::time::Instant::now();
     for number in 0..count {
         sleep_until(began + every * number as u32).await;
-        let round = round(&server, &fleet, scale.agents, &releases[(number + 1) % 2]).await;
+        let round = round(&server, &fleet, scale.agents, &releases[(number + 1) % 2], every / 2 / READS).await;
         let round = round.map_err(|error| error.context(server.condition()))?;
         eprintln!("round {}: {round:.1?}, {:?}", number + 1, clients.totals());
         rounds.push(round);
@@ -92,7 +93,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     Ok(())
 }
 
-async fn round(server: &Server, fleet: &Fleet, agents: u32, release: &str) -> Result<Round> {
+async fn round(server: &Server, fleet: &Fleet, agents: u32, release: &str, read_every: Duration) -> Result<Round> {
     let (id, all) = (release.parse()?, u64::from(agents));
     fleet.counters().clear_timeline();
     let began = Instant::now();
@@ -102,6 +103,7 @@ async fn round(server: &Server, fleet: &Fleet, agents: u32, release: &str) -> Re
     let state = server.ended(&rollout, PATIENCE).await?;
     ensure!(state == "deployed", "rollout {rollout} ended as {state}");
 
+    let usage = server.usage()?;
     let mut connection = server.api()?.connect().await?;
     let mut reads = Vec::new();
     for _ in 0..READS {
@@ -109,8 +111,8 @@ async fn round(server: &Server, fleet: &Fleet, agents: u32, release: &str) -> Re
         let (status, _) = connection.send(Method::GET, "/v1/targets?limit=50", Default::default()).await?;
         ensure!(status == StatusCode::OK, "a list of targets was refused with {status}");
         reads.push(ms(began.elapsed()));
+        sleep(read_every).await;
     }
-    let usage = server.usage()?;
     let list_ms = median(&reads).unwrap_or_default();
     Ok(Round {
         rollout_ms,
