@@ -26,12 +26,12 @@ pub struct IdError {
 pub const NAME_BYTES_MAX: usize = 63;
 
 fn is_name(text: &str) -> bool {
-    let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_' | '.');
-    text.len() <= NAME_BYTES_MAX
-        && text.chars().all(allowed)
-        && text.starts_with(|c: char| c.is_ascii_lowercase() || c.is_ascii_digit())
-        && !text.ends_with('.')
-        && !text.contains("..")
+    let bytes = text.as_bytes();
+    bytes.len() <= NAME_BYTES_MAX
+        && matches!(bytes, [b'a'..=b'z' | b'0'..=b'9', ..])
+        && bytes.iter().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
+        && !bytes.ends_with(b".")
+        && !bytes.windows(2).any(|pair| pair == b"..")
 }
 
 /// Id of an agent: 32 random hexadecimal digits, made once on its machine.
@@ -74,7 +74,9 @@ macro_rules! names {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                SmolStr::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+                // Not by `parse`, which copies the text once more: a start reads millions of names.
+                let text = SmolStr::deserialize(deserializer)?;
+                if is_name(&text) { Ok(Self(text)) } else { Err(de::Error::custom(IdError { text: text.into(), expected: $expected })) }
             }
         }
     )*};
@@ -239,7 +241,9 @@ mod tests {
             assert_eq!(good.parse::<PipelineName>().unwrap().to_string(), good);
         }
         for bad in ["", "Shop", "-x", "a/b", "..", "a..b", "x.", "é", &"x".repeat(64)] {
-            assert!(bad.parse::<PipelineName>().is_err(), "{bad}");
+            let error = bad.parse::<PipelineName>().unwrap_err();
+            let decoded = rmp_serde::from_slice::<PipelineName>(&rmp_serde::to_vec(bad).unwrap());
+            assert_eq!(decoded.unwrap_err().to_string(), error.to_string());
         }
     }
 
