@@ -22,7 +22,7 @@ use swell_model::{
     release::{Artifact, Release, release_key},
     rollout::{
         ChunkSets, Deployment, OpenRollout, Rollout, RolloutHead,
-        assignment::{DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion, assigned_by, assigned_sets},
+        assignment::{self, DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion, assigned_sets},
     },
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
@@ -43,6 +43,58 @@ pub struct DesiredIdentity {
     /// A hash of each release with its ports, in the order of pipelines. Means nothing to other processes. Should two be the same by chance,
     /// [`DesiredChange::complete`] notices.
     pub releases: Vec<u64>,
+}
+
+/// What is assigned to one target.
+#[derive(Debug)]
+pub struct Assigned<'a> {
+    state_version: StateVersion,
+    target: u32,
+    name: &'a TargetName,
+    /// In the order of pipelines.
+    releases: Vec<(&'a PipelineName, &'a AssignedRelease)>,
+    /// Those of the target's chunk.
+    leases: &'a [Arc<PortLeases>],
+    /// [`DesiredTarget::assigned_by`] of its desired state.
+    pub assigned_by: BTreeMap<PipelineName, AssignedBy>,
+}
+
+impl Assigned<'_> {
+    /// Identifies the desired state without making it.
+    pub fn identity(&self) -> DesiredIdentity {
+        let mut hasher = DesiredHasher::for_pipelines(self.releases.len());
+        let hash = |&(pipeline, assigned): &(&PipelineName, &AssignedRelease)| {
+            let ports = assigned.release.ports_with(|service, port| self.pair(pipeline, service, port));
+            let mut release = DefaultHasher::new();
+            release.write(hasher.add(pipeline, &assigned.hash, ports));
+            release.finish()
+        };
+        let releases = self.releases.iter().map(hash).collect();
+        DesiredIdentity { hash: hasher.finish(), releases }
+    }
+
+    /// The desired state for an agent that has the releases which `known` identifies, and without these. `identity` is
+    /// [`Assigned::identity`].
+    pub fn since(&self, identity: &DesiredIdentity, known: &[u64]) -> DesiredChange {
+        let (mut deployments, mut unchanged) = (BTreeMap::new(), Vec::with_capacity(known.len()));
+        for (&(pipeline, assigned), release) in self.releases.iter().zip(&identity.releases) {
+            if known.contains(release) {
+                unchanged.push(pipeline.clone());
+            } else {
+                let release = assigned.release.with_ports(|service, port| self.pair(pipeline, service, port));
+                deployments.insert(pipeline.clone(), release);
+            }
+        }
+        let (target, assigned_by) = (self.name.clone(), self.assigned_by.clone());
+        let desired = DesiredTarget { state_version: self.state_version, target, deployments, assigned_by };
+        DesiredChange { desired, unchanged: BTreeSet::from_iter(unchanged), hash: identity.hash }
+    }
+
+    /// The pair that the target leases for an `auto` port.
+    fn pair(&self, pipeline: &PipelineName, service: &ServiceName, port: &PortName) -> Option<[u16; 2]> {
+        let place = find_leases(self.leases, (pipeline.as_str(), service.as_str(), port.as_str())).ok()?;
+        self.leases[place].pair(self.target)
+    }
 }
 
 /// What a pipeline has in an environment.
@@ -149,95 +201,34 @@ impl Assignments {
         self.state_version.index = index;
     }
 
-    /// All that a target should run; `None`: there is no such target.
-    pub fn desired(&self, target: u32) -> Option<DesiredTarget> {
-        self.desired_since(target, &self.identity(target)?, self.assigned_by(target), &[]).map(|change| change.desired)
-    }
-
-    /// The same for an agent that has the releases which `known` identifies, and without these. `identity` and `assigned_by` are the target's
-    /// present ones.
-    pub fn desired_since(
-        &self,
-        target: u32,
-        identity: &DesiredIdentity,
-        assigned_by: BTreeMap<PipelineName, AssignedBy>,
-        known: &[u64],
-    ) -> Option<DesiredChange> {
-        let name = self.targets.get(target as usize)?.clone()?;
-        let (mut deployments, mut unchanged) = (BTreeMap::new(), BTreeSet::new());
-        for ((pipeline, assigned), release) in self.assigned(target).into_iter().zip(&identity.releases) {
-            if known.contains(release) {
-                unchanged.insert(pipeline.clone());
-            } else {
-                let leased = |service: &ServiceName, port: &PortName| self.pair(target, pipeline, service, port);
-                deployments.insert(pipeline.clone(), assigned.release.with_ports(leased));
+    /// What is assigned to a target; `None`: there is no such target. Of two environments with one pipeline, which the rules refuse, the
+    /// first by name counts.
+    pub fn of(&self, target: u32) -> Option<Assigned<'_>> {
+        let name = self.targets.get(target as usize)?.as_ref()?;
+        let (mut releases, mut assigned_by) = (Vec::new(), BTreeMap::new());
+        for environment in self.environments.values().filter(|environment| environment.members.contains(target)) {
+            let is_first = releases.is_empty();
+            releases.reserve(environment.deployments.len());
+            for (pipeline, deployment) in &environment.deployments {
+                releases.extend(deployment.release_of(target).map(|release| (pipeline, release)));
+                let rollout = deployment.record.rollout.and_then(|id| self.rollouts.get(&id));
+                if let Some(step) = assignment::assigned_by(&deployment.record, rollout, target) {
+                    assigned_by.entry(pipeline.clone()).or_insert(step);
+                }
+            }
+            if !is_first {
+                releases.sort_by_key(|(pipeline, _)| *pipeline);
+                releases.dedup_by_key(|(pipeline, _)| *pipeline);
             }
         }
-        let desired = DesiredTarget { state_version: self.state_version, target: name, deployments, assigned_by };
-        Some(DesiredChange { desired, unchanged, hash: identity.hash })
+        let leases = self.leases.get(&chunk_of(target)).map_or(&[][..], Vec::as_slice);
+        Some(Assigned { state_version: self.state_version, target, name, releases, leases, assigned_by })
     }
 
     /// The pipelines on which the agent of `target` reports: those that it should run, and those whose rollouts wait for its answer.
     pub fn pipelines(&self, target: u32) -> BTreeSet<PipelineName> {
-        self.assigned(target)
-            .into_iter()
-            .map(|(pipeline, _)| pipeline.clone())
-            .chain(self.assigned_by(target).into_keys())
-            .collect()
-    }
-
-    /// [`DesiredTarget::assigned_by`] of what [`Assignments::desired`] returns.
-    pub fn assigned_by(&self, target: u32) -> BTreeMap<PipelineName, AssignedBy> {
-        let mut steps = BTreeMap::new();
-        for environment in self.environments.values().filter(|environment| environment.members.contains(target)) {
-            for (pipeline, deployment) in &environment.deployments {
-                let rollout = deployment.record.rollout.and_then(|id| self.rollouts.get(&id));
-                if let Some(step) = assigned_by(&deployment.record, rollout, target) {
-                    steps.entry(pipeline.clone()).or_insert(step);
-                }
-            }
-        }
-        steps
-    }
-
-    /// Identifies what [`Assignments::desired`] returns.
-    pub fn identity(&self, target: u32) -> Option<DesiredIdentity> {
-        self.targets.get(target as usize)?.as_ref()?;
-        let all = self.assigned(target);
-        let (mut hasher, mut releases) = (DesiredHasher::default(), Vec::with_capacity(all.len()));
-        for (pipeline, assigned) in all {
-            let leased = |service: &ServiceName, port: &PortName| self.pair(target, pipeline, service, port);
-            let ports: Vec<_> = assigned.release.ports_with(leased).collect();
-            let ports = ports.iter().map(|(service, port, numbers)| (*service, *port, numbers.as_slice()));
-            let mut release = DefaultHasher::new();
-            release.write(hasher.add(pipeline, &assigned.hash, ports));
-            releases.push(release.finish());
-        }
-        Some(DesiredIdentity { hash: hasher.finish(), releases })
-    }
-
-    /// The pair that a target leases for an `auto` port.
-    fn pair(&self, target: u32, pipeline: &PipelineName, service: &ServiceName, port: &PortName) -> Option<[u16; 2]> {
-        let kept = self.leases.get(&chunk_of(target))?;
-        let place = find_leases(kept, (pipeline.as_str(), service.as_str(), port.as_str())).ok()?;
-        kept[place].pair(target)
-    }
-
-    /// The releases of a target by pipeline. Of two environments with one pipeline, which the rules refuse, the first by name counts.
-    fn assigned(&self, target: u32) -> Vec<(&PipelineName, &AssignedRelease)> {
-        let mut assigned = Vec::new();
-        for environment in self.environments.values().filter(|environment| environment.members.contains(target)) {
-            let is_first = assigned.is_empty();
-            assigned.reserve(environment.deployments.len());
-            for (pipeline, deployment) in &environment.deployments {
-                assigned.extend(deployment.release_of(target).map(|release| (pipeline, release)));
-            }
-            if !is_first {
-                assigned.sort_by_key(|(pipeline, _)| *pipeline);
-                assigned.dedup_by_key(|(pipeline, _)| *pipeline);
-            }
-        }
-        assigned
+        let Some(Assigned { releases, assigned_by, .. }) = self.of(target) else { return BTreeSet::new() };
+        releases.into_iter().map(|(pipeline, _)| pipeline.clone()).chain(assigned_by.into_keys()).collect()
     }
 
     /// Takes in one record. Deployments that must be assigned anew become `stale`.

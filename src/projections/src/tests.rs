@@ -340,7 +340,10 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
     let mut before = Vec::new();
     // What an agent was sent since its session began, and what it makes of that.
     let mut followed = BTreeMap::<u32, (Vec<u64>, Option<DesiredTarget>)>::new();
-    let state = |held: &Assignments, target| (held.identity(target).map(|identity| identity.hash), held.assigned_by(target));
+    let state = |held: &Assignments, target| {
+        held.of(target).map(|assigned| (Some(assigned.identity().hash), assigned.assigned_by)).unwrap_or_default()
+    };
+    let desired = |held: &Assignments, target| held.of(target).map(|assigned| assigned.since(&assigned.identity(), &[]).desired);
     for_each_batch(|seed, projections, batch, world, is_last| {
         let Some(held) = projections else {
             let fresh = Projections::from(world);
@@ -357,16 +360,15 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
             assert!(is_same || changed.contains(target), "seed {seed}: {target} changed in {batch:?}");
             before[target as usize] = (hash, steps);
             let (sent, last) = followed.entry(target).or_default();
-            if let Some(identity) = held.assignments.identity(target)
-                && let Some(change) =
-                    held.assignments.desired_since(target, &identity, held.assignments.assigned_by(target), sent)
-            {
+            if let Some(assigned) = held.assignments.of(target) {
+                let identity = assigned.identity();
+                let change = assigned.since(&identity, sent);
                 *sent = identity.releases;
                 let whole = match last.take() {
                     Some(last) => change.complete(&last),
                     None => Some(change.desired),
                 };
-                assert_eq!(whole, held.assignments.desired(target), "seed {seed}: {target} in {batch:?}");
+                assert_eq!(whole, desired(&held.assignments, target), "seed {seed}: {target} in {batch:?}");
                 *last = whole;
             }
         }
@@ -376,8 +378,8 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
         let mut reader = DesiredReader::new(&world.tables, held.assignments.state_version().index).unwrap();
         for target in world.tables.scan::<Target>(&Scan::all(), 100).unwrap() {
             let (rules, held) = (reader.of(&target).unwrap(), &held.assignments);
-            assert_eq!(held.identity(target.index).map(|identity| identity.hash), Some(rules.hash()), "seed {seed}");
-            assert_eq!(held.desired(target.index), Some(rules), "seed {seed}");
+            assert_eq!(state(held, target.index).0, Some(rules.hash()), "seed {seed}");
+            assert_eq!(desired(held, target.index), Some(rules), "seed {seed}");
         }
     });
 }
@@ -425,7 +427,7 @@ fn target_at_risk_is_asked_by_a_rollback_until_it_has_recovered() {
             assignments.update(&batch, &world.tables).unwrap();
         }
         assert_eq!(assignments, Assignments::from_tables(&world.tables, world.index).unwrap());
-        assignments.assigned_by(target).into_values().next()
+        assignments.of(target).unwrap().assigned_by.into_values().next()
     };
     let back = world.start(&release, Purpose::Rollback).unwrap();
     assert_eq!(step(&world), Some(AssignedBy::TakeOver(back)));

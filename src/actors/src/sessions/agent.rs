@@ -266,11 +266,11 @@ impl Session<'_> {
     /// already and a rollout assigned it anew: its reports from before do not answer that.
     fn changed_desired(&mut self) -> Option<ServerToAgent> {
         let projections = self.shared.view.read();
-        let identity = projections.assignments.identity(self.target)?;
+        let assigned = projections.assignments.of(self.target)?;
+        let identity = assigned.identity();
         self.is_behind = projections.assignments.state_version() < self.following;
-        let assigned_by = projections.assignments.assigned_by(self.target);
         // A step whose rollout has ended waits for no answer.
-        let is_answered = assigned_by.iter().all(|(pipeline, step)| self.assigned_by.get(pipeline) == Some(step));
+        let is_answered = assigned.assigned_by.iter().all(|(pipeline, step)| self.assigned_by.get(pipeline) == Some(step));
         let is_followed = self.desired_hash == Some(identity.hash);
         if is_followed {
             // Also where a session before sent it.
@@ -279,8 +279,8 @@ impl Session<'_> {
         if self.is_behind || is_followed && is_answered {
             return None;
         }
-        let change = projections.assignments.desired_since(self.target, &identity, assigned_by.clone(), &self.known)?;
-        (self.desired_hash, self.assigned_by, self.known) = (Some(identity.hash), assigned_by, identity.releases);
+        let change = assigned.since(&identity, &self.known);
+        (self.desired_hash, self.assigned_by, self.known) = (Some(identity.hash), assigned.assigned_by, identity.releases);
         self.following = change.desired.state_version;
         let is_whole = change.unchanged.is_empty();
         Some(if is_whole { ServerToAgent::Desired(change.desired) } else { ServerToAgent::DesiredChange(Box::new(change)) })

@@ -51,7 +51,7 @@ impl DesiredTarget {
     /// Hash of the desired state without its state version and the steps that assigned it. Computed from the releases' hashes, so that a server
     /// hashes a release once for all of its targets.
     pub fn hash(&self) -> Digest {
-        let mut hasher = DesiredHasher::default();
+        let mut hasher = DesiredHasher::for_pipelines(self.deployments.len());
         for (pipeline, release) in &self.deployments {
             hasher.add(pipeline, &release.shared_hash(), release.ports());
         }
@@ -83,17 +83,22 @@ impl DesiredChange {
 }
 
 /// Computes [`DesiredTarget::hash`] without the desired state itself.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct DesiredHasher(Vec<u8>);
 
 impl DesiredHasher {
+    /// A hasher with room for so many pipelines of the usual size.
+    pub fn for_pipelines(count: usize) -> Self {
+        Self(Vec::with_capacity(count.saturating_mul(96)))
+    }
+
     /// Adds the next pipeline, in the pipelines' order: its release's [`DesiredRelease::shared_hash`] and its ports on the target. Returns the
     /// bytes that stand for it.
     pub fn add<'p>(
         &mut self,
         pipeline: &PipelineName,
         release: &Digest,
-        ports: impl IntoIterator<Item = (&'p ServiceName, &'p PortName, &'p [u16])>,
+        ports: impl IntoIterator<Item = (&'p ServiceName, &'p PortName, impl ExactSizeIterator<Item = u16>)>,
     ) -> &[u8] {
         let start = self.0.len();
         self.text(pipeline.as_str());
@@ -102,7 +107,7 @@ impl DesiredHasher {
             self.text(service.as_str());
             self.text(port.as_str());
             self.0.push(numbers.len() as u8);
-            self.0.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
+            self.0.extend(numbers.flat_map(u16::to_be_bytes));
         }
         // No name is empty: the next pipeline begins.
         self.0.push(0);
@@ -165,25 +170,25 @@ impl DesiredRelease {
     }
 
     /// The ports of the target, in the order of services and port names.
-    pub fn ports(&self) -> impl Iterator<Item = (&ServiceName, &PortName, &[u16])> {
-        self.services
-            .iter()
-            .flat_map(|(service, desired)| desired.ports.iter().map(move |(port, numbers)| (service, port, numbers.as_slice())))
+    fn ports(&self) -> impl Iterator<Item = (&ServiceName, &PortName, impl ExactSizeIterator<Item = u16>)> {
+        self.services.iter().flat_map(|(service, desired)| {
+            desired.ports.iter().map(move |(port, numbers)| (service, port, numbers.iter().copied()))
+        })
     }
 
-    /// The ports of the release on a target, in the order of [`DesiredRelease::ports`]. `leased` returns the pair that the target leases for an
+    /// The ports of the release on a target, in the order of services and port names. `leased` returns the pair that the target leases for an
     /// `auto` port.
     pub fn ports_with<'r>(
         &'r self,
         leased: impl Fn(&'r ServiceName, &'r PortName) -> Option<[u16; 2]>,
-    ) -> impl Iterator<Item = (&'r ServiceName, &'r PortName, Vec<u16>)> {
+    ) -> impl Iterator<Item = (&'r ServiceName, &'r PortName, impl ExactSizeIterator<Item = u16>)> {
         let ports = self.services.iter().flat_map(|(name, service)| service.settings.ports.iter().map(move |port| (name, port)));
         ports.map(move |(service, (port, kind))| {
-            let numbers = match kind {
-                Port::Fixed(number) => vec![*number],
-                Port::Auto => leased(service, port).map(Vec::from).unwrap_or_default(),
+            let (numbers, count) = match kind {
+                Port::Fixed(number) => ([*number; 2], 1),
+                Port::Auto => leased(service, port).map_or(([0; 2], 0), |pair| (pair, 2)),
             };
-            (service, port, numbers)
+            (service, port, numbers.into_iter().take(count))
         })
     }
 
@@ -192,7 +197,7 @@ impl DesiredRelease {
         let mut release = self.clone();
         for (service, port, numbers) in self.ports_with(leased) {
             if let Some(service) = release.services.get_mut(service) {
-                service.ports.insert(port.clone(), numbers);
+                service.ports.insert(port.clone(), numbers.collect());
             }
         }
         release
