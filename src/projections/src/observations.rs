@@ -21,6 +21,15 @@ struct Part {
     hash: [u8; 16],
 }
 
+impl Part {
+    fn of(report: &Report) -> Self {
+        let mut hash = ReportsHash::default();
+        hash.add(report);
+        let is_stopped = report.progress == Progress::Stopped;
+        Self { pipeline: name_hash(report.pipeline.as_str()), is_stopped, hash: hash.0.to_le_bytes() }
+    }
+}
+
 /// So many bytes that a [`Part`] has 24.
 type NameHash = [u8; 7];
 
@@ -42,7 +51,13 @@ impl Observations {
     /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
-        tables.for_each(Scan::all(), |observation: Observation| all.put(&observation))?;
+        // Most targets report of a pipeline what the one before does, and comparing costs less than hashing.
+        let mut last: Option<(Report, Part)> = None;
+        tables.for_each(Scan::all(), |Observation { target, report, .. }| {
+            let part = last.as_ref().filter(|(last, _)| *last == report).map_or_else(|| Part::of(&report), |(_, part)| *part);
+            all.replace(target, part.pipeline, Some(part));
+            last = Some((report, part));
+        })?;
         Ok(all)
     }
 
@@ -50,10 +65,13 @@ impl Observations {
     pub fn update(&mut self, batch: &AppliedBatch) {
         for change in &batch.changes {
             match change {
-                Change::Observation(observation) => self.put(observation),
+                Change::Observation(observation) => {
+                    let part = Part::of(&observation.report);
+                    self.replace(observation.target, part.pipeline, Some(part));
+                }
                 Change::Removed(Table::Observations, key) => {
                     if let [KeyPart::Text(pipeline), KeyPart::Number(target)] = key.0.as_slice() {
-                        self.replace(*target as u32, pipeline, None);
+                        self.replace(*target as u32, name_hash(pipeline), None);
                     }
                 }
                 _ => {}
@@ -85,21 +103,12 @@ impl Observations {
         parts.any(|part| !part.is_stopped && !named.contains(&part.pipeline))
     }
 
-    fn put(&mut self, observation: &Observation) {
-        self.replace(observation.target, observation.report.pipeline.as_str(), Some(&observation.report));
-    }
-
-    fn replace(&mut self, target: u32, pipeline: &str, report: Option<&Report>) {
+    fn replace(&mut self, target: u32, pipeline: NameHash, part: Option<Part>) {
         let index = target as usize;
         if self.0.len() <= index {
             self.0.resize_with(index + 1, Vec::new);
         }
-        let (parts, pipeline) = (&mut self.0[index], name_hash(pipeline));
-        let part = report.map(|report| {
-            let mut hash = ReportsHash::default();
-            hash.add(report);
-            Part { pipeline, is_stopped: report.progress == Progress::Stopped, hash: hash.0.to_le_bytes() }
-        });
+        let parts = &mut self.0[index];
         match (parts.binary_search_by_key(&pipeline, |known| known.pipeline), part) {
             (Ok(place), Some(part)) => parts[place] = part,
             (Ok(place), None) => drop(parts.remove(place)),
