@@ -360,6 +360,9 @@ impl Routes {
     }
 
     fn touch_observed(&self, pipeline: &PipelineName, target: u32, services: BTreeSet<ServiceName>, touched: &mut Touched) {
+        if services.is_empty() {
+            return;
+        }
         for environment in self.deployments.get(pipeline).into_iter().flat_map(BTreeMap::keys) {
             if self.members.get(environment).is_some_and(|members| members.contains(target)) {
                 touched.services.extend(services.iter().map(|service| service_key(pipeline, environment, service)));
