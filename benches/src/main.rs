@@ -124,7 +124,7 @@ fn run() -> Result<()> {
     let beside = || Ok::<_, std::io::Error>(std::env::current_exe()?.with_file_name("swell"));
     let swell = swell.map_or_else(beside, Ok).context("failed to find the program `swell`")?;
     let setup = Setup { swell: swell.canonicalize().with_context(|| format!("failed to find {}", swell.display()))?, quick };
-    let runtime = if name.starts_with("writes") { one_thread()? } else { runtime()? };
+    let runtime = if name.starts_with("writes") || name == "fleet" { one_thread()? } else { runtime()? };
     runtime.block_on(async {
         tokio::select! {
             ended = bench(&name, &setup) => ended,
@@ -137,7 +137,8 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread().enable_all().build().context("failed to start the runtime")
 }
 
-/// For clients that are to leave the processors to the servers.
+/// For clients that are to leave the processors to the servers, and for simulated agents whose frames are timed. Here tasks run in the order
+/// in which they were woken; on several threads some of thousands wait behind all later ones, and that would count as the server's time.
 fn one_thread() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().context("failed to start the runtime")
 }
