@@ -33,15 +33,18 @@ const COMPARED: usize = 10;
 /// How much a figure may differ from the beginning and count as flat: medians of ten rounds differ by less when nothing grows.
 const FLAT: f64 = 1.1;
 
-/// Reads of a list in each round. They are spread over half of it: back to back they would all meet the same few milliseconds of the
-/// server, and count as one.
-const READS: u32 = 200;
+/// Reads of a list, back to back, as soon as a rollout has ended: they meet whatever it has left to do.
+const FIRST_READS: u32 = 20;
+
+/// Reads after those, spread over half a round, so that they do not all meet the same few milliseconds of the server.
+const SPREAD_READS: u32 = 200;
 
 /// What was measured in one round.
 #[derive(Debug, Clone, Copy)]
 struct Round {
     rollout_ms: f64,
-    list_ms: f64,
+    first_list_ms: f64,
+    spread_list_ms: f64,
     memory_mib: f64,
     descriptors: f64,
 }
@@ -49,9 +52,10 @@ struct Round {
 /// A figure of a round: what it is called, where it is, its unit.
 type Figure = (&'static str, fn(&Round) -> f64, &'static str);
 
-const FIGURES: [Figure; 4] = [
+const FIGURES: [Figure; 5] = [
     ("a release to all targets", |round| round.rollout_ms, "ms"),
-    ("list of targets, median", |round| round.list_ms, "ms"),
+    ("list of targets right after a rollout, median", |round| round.first_list_ms, "ms"),
+    ("list of targets between rollouts, median", |round| round.spread_list_ms, "ms"),
     ("memory", |round| round.memory_mib, "MiB"),
     ("descriptors beside those of agents", |round| round.descriptors, "open"),
 ];
@@ -71,7 +75,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let began = tokio::time::Instant::now();
     for number in 0..count {
         sleep_until(began + every * number as u32).await;
-        let round = round(&server, &fleet, scale.agents, &releases[(number + 1) % 2], every / 2 / READS).await;
+        let round = round(&server, &fleet, scale.agents, &releases[(number + 1) % 2], every / 2 / SPREAD_READS).await;
         let round = round.map_err(|error| error.context(server.condition()))?;
         eprintln!("round {}: {round:.1?}, {:?}", number + 1, clients.totals());
         rounds.push(round);
@@ -103,21 +107,29 @@ async fn round(server: &Server, fleet: &Fleet, agents: u32, release: &str, read_
     let state = server.ended(&rollout, PATIENCE).await?;
     ensure!(state == "deployed", "rollout {rollout} ended as {state}");
 
+    let first_list_ms = list_ms(server, FIRST_READS, None).await?;
     let usage = server.usage()?;
+    Ok(Round {
+        rollout_ms,
+        first_list_ms,
+        spread_list_ms: list_ms(server, SPREAD_READS, Some(read_every)).await?,
+        memory_mib: usage.anonymous / f64::from(1 << 20),
+        descriptors: usage.descriptors - f64::from(agents),
+    })
+}
+
+/// The median time of `count` reads of a list of targets.
+async fn list_ms(server: &Server, count: u32, pause: Option<Duration>) -> Result<f64> {
     let mut connection = server.api()?.connect().await?;
     let mut reads = Vec::new();
-    for _ in 0..READS {
+    for _ in 0..count {
         let began = Instant::now();
         let (status, _) = connection.send(Method::GET, "/v1/targets?limit=50", Default::default()).await?;
         ensure!(status == StatusCode::OK, "a list of targets was refused with {status}");
         reads.push(ms(began.elapsed()));
-        sleep(read_every).await;
+        if let Some(pause) = pause {
+            sleep(pause).await;
+        }
     }
-    let list_ms = median(&reads).unwrap_or_default();
-    Ok(Round {
-        rollout_ms,
-        list_ms,
-        memory_mib: usage.anonymous / f64::from(1 << 20),
-        descriptors: usage.descriptors - f64::from(agents),
-    })
+    Ok(median(&reads).unwrap_or_default())
 }
