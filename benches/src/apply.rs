@@ -53,7 +53,6 @@ fn measure<const N: usize>(report: &Report, sizes: [(u32, u32); N], rounds: usiz
             let factor = match growth {
                 Growth::None => 1,
                 Growth::Environment => world.members / smallest.members,
-                Growth::Fleet => world.fleet / smallest.fleet,
             };
             let case = format!("{name}, {} of {} targets", world.members, world.fleet);
             let note = format!("{ours}; at {}: {peer}", smallest.fleet);

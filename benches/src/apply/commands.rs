@@ -19,10 +19,8 @@ use super::world::{ENVIRONMENT, PIPELINE, World, artifact, commit, create_enviro
 /// What the cost of a command may grow with.
 pub enum Growth {
     None,
-    /// It changes or checks all targets of a rollout.
+    /// It changes or checks all targets of an environment.
     Environment,
-    /// It compares the labels of every target.
-    Fleet,
 }
 
 /// Prepares a cluster for a command and returns it.
@@ -78,7 +76,7 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
     }),
     ("declare a target lost", Growth::None, |world| ok(FleetAction::DeclareLost { targets: [world.fleet].into() })),
     ("remove a target", Growth::None, |world| ok(FleetAction::Remove { name: newcomer(world)?.name })),
-    ("create an environment", Growth::Fleet, |_| ok(create_environment("staging")?)),
+    ("create an environment", Growth::Environment, |_| ok(create_environment("staging")?)),
     ("freeze", Growth::None, |_| ok(EnvironmentAction::Freeze { name: ENVIRONMENT.parse()?, why: "measured".into() })),
     ("unfreeze", Growth::None, |_| ok(EnvironmentAction::Unfreeze { name: ENVIRONMENT.parse()? })),
     ("create a rollout", Growth::None, |_| ok(World::deploy(2)?)),

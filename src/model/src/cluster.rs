@@ -61,6 +61,9 @@ pub struct Cluster {
     /// How full the leader last found the content store.
     #[serde(default)]
     pub content_level: Level,
+    /// Whether the index of targets by label is complete. It is not in a cluster that was founded before there was one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_label_index: bool,
 }
 
 impl Default for Cluster {
@@ -83,6 +86,7 @@ impl Default for Cluster {
             next_segment: 0,
             idempotency_key_count: 0,
             content_level: Level::Normal,
+            has_label_index: true,
         }
     }
 }

@@ -85,6 +85,8 @@ pub enum Table {
     TargetsByName,
     /// Numbers of targets, by address.
     TargetsByAddress,
+    /// Targets that are not drained, by label and chunk of targets.
+    TargetsByLabel,
     /// Connected targets, by chunk of targets and server.
     Presence,
     /// Targets that the leader declared lost, by chunk of targets.
@@ -157,7 +159,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 72] = [
+    pub const ALL: [Table; 73] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
@@ -195,6 +197,7 @@ impl Table {
         Table::Targets,
         Table::TargetsByName,
         Table::TargetsByAddress,
+        Table::TargetsByLabel,
         Table::Presence,
         Table::LostTargets,
         Table::Deployments,
@@ -272,6 +275,7 @@ impl Table {
             Table::Targets => "targets",
             Table::TargetsByName => "targets_by_name",
             Table::TargetsByAddress => "targets_by_address",
+            Table::TargetsByLabel => "targets_by_label",
             Table::Presence => "presence",
             Table::LostTargets => "lost_targets",
             Table::Deployments => "deployments",

@@ -11,6 +11,7 @@ use crate::{
         PortRange, Target,
         chunk::{TargetChunk, chunk_numbers, chunk_of},
         chunk_values::ChunkValues,
+        label_index,
     },
     tables::{Key, ReadTables, Record, Table, Tables, TablesError, key},
 };
@@ -45,8 +46,9 @@ impl Record for TargetAttributes {
     }
 }
 
-/// Writes a target and its attributes.
+/// Writes a target, its attributes and its entries in the index by label.
 pub(crate) fn put_target<T: Tables>(tables: &mut T, target: &Target) -> Result<(), TablesError> {
+    label_index::update(tables, target.index, Some(target))?;
     tables.put(target)?;
     change_attributes(tables, target.index, |attributes, only| {
         let Target { index, info, cordoned, .. } = target;
@@ -56,8 +58,9 @@ pub(crate) fn put_target<T: Tables>(tables: &mut T, target: &Target) -> Result<(
     })
 }
 
-/// Deletes a target and its attributes.
+/// Deletes a target, its attributes and its entries in the index by label.
 pub(crate) fn delete_target<T: Tables>(tables: &mut T, target: u32) -> Result<(), TablesError> {
+    label_index::update(tables, target, None)?;
     tables.delete::<Target>(&key(target))?;
     change_attributes(tables, target, |attributes, only| {
         attributes.cordoned.remove(target);

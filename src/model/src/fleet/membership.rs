@@ -1,12 +1,10 @@
 //! Reads which targets belong to an environment, are connected, or are lost. Knows nothing of how that changes.
 
-use std::collections::BTreeMap;
-
 use roaring::RoaringBitmap;
 
 use crate::{
     fleet::{
-        EnvironmentMembers, LostTargets, Presence, Target,
+        EnvironmentMembers, LostTargets, Presence,
         chunk::{chunk_numbers, chunk_of, read_set, set_contains},
     },
     ids::EnvironmentName,
@@ -60,13 +58,6 @@ pub fn target_state<T: ReadTables>(tables: &T, target: u32) -> Result<TargetStat
 /// When state cannot be read.
 pub fn members<T: ReadTables>(tables: &T, environment: &EnvironmentName) -> Result<RoaringBitmap, TablesError> {
     read_set::<EnvironmentMembers, T>(tables, key(environment.as_str()))
-}
-
-/// The targets that `selector` selects. Reads every target.
-pub(crate) fn selected<T: ReadTables>(tables: &T, selector: &BTreeMap<String, String>) -> Result<RoaringBitmap, TablesError> {
-    let mut selected = RoaringBitmap::new();
-    tables.for_each(Scan::all(), |target: Target| selected.extend(target.is_selected_by(selector).then_some(target.index)))?;
-    Ok(selected)
 }
 
 /// Whether `target` belongs to `environment`.

@@ -8,22 +8,25 @@ pub(crate) mod environment_apply;
 mod environment_changes;
 mod instance_events;
 pub(crate) mod join_apply;
+mod label_index;
 mod membership;
 pub mod observation;
 pub(crate) mod observed;
 pub mod port_leases;
 mod returning;
+mod selector;
 mod state;
 mod target_steps;
 
 pub(crate) use self::attributes::by_zone;
 pub use self::attributes::{TargetAttributes, Zone, cordoned_of, existing_of};
-pub(crate) use self::membership::selected;
+pub use self::label_index::TargetsByLabel;
 pub use self::membership::{
     TargetState, connected, connected_of, connected_to, is_member, lost, lost_of, members, servers_of, target_state,
 };
 pub use self::observed::{ObservedSets, ObservedTargets};
 pub use self::returning::ReturningAgent;
+pub(crate) use self::selector::selected;
 pub use self::state::{
     Environment, EnvironmentEdit, EnvironmentMembers, Freeze, LABELS_MAX, LostTargets, PolicyLimits, PortLeases, PortRange,
     Presence, RegisteredGateway, TARGET_GRACE, Target, TargetByAddress, TargetByName, TargetInfo, lease_key,

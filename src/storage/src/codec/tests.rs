@@ -21,7 +21,7 @@ use swell_model::{
     event::Subject,
     fleet::{
         Environment, EnvironmentMembers, LostTargets, ObservedTargets, PortLeases, Presence, RegisteredGateway, Target,
-        TargetAttributes, TargetByAddress, TargetByName,
+        TargetAttributes, TargetByAddress, TargetByName, TargetsByLabel,
         chunk::TargetChunk,
         observation::{Observation, Progress},
     },
@@ -114,6 +114,7 @@ macro_rules! of_table {
             Table::TargetAttributes => $function::<TargetAttributes>($argument),
             Table::ObservedTargets => $function::<ObservedTargets>($argument),
             Table::TargetsByAddress => $function::<TargetByAddress>($argument),
+            Table::TargetsByLabel => $function::<TargetsByLabel>($argument),
             Table::LostTargets => $function::<LostTargets>($argument),
             Table::Runners => $function::<Runner>($argument),
             Table::Gateways => $function::<RegisteredGateway>($argument),

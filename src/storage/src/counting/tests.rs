@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeMap;
+
 use super::*;
 use crate::{codec::encode_key, state::Applied};
 use swell_model::{
@@ -180,6 +182,13 @@ fn restart() -> EnvironmentAction {
     EnvironmentAction::Restart { name: name("production"), pipeline: name("shop"), target: Some(name("web-3")), why: None }
 }
 
+/// Returns the selector of that target.
+fn label_one_target(world: &mut World) -> BTreeMap<String, String> {
+    let labels = BTreeMap::from([("role".into(), "database".into())]);
+    world.ok(FleetAction::Join { info: TargetInfo { labels: labels.clone(), ..info(3) } });
+    labels
+}
+
 fn freeze() -> EnvironmentAction {
     EnvironmentAction::Freeze { name: name("production"), why: "holidays".into() }
 }
@@ -294,6 +303,15 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("target rename", |world, _| {
         world.connect(1, &[0].into());
         FleetAction::Rename { name: name("web-3"), to: name("db-3") }.into()
+    }),
+    ("environment create", |world, _| {
+        EnvironmentAction::Create { name: name("staging"), selector: label_one_target(world), policy: Default::default() }.into()
+    }),
+    ("selector edit", |world, _| {
+        let selector = [("role".into(), "none".into())].into();
+        world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy: Default::default() });
+        let edit = EnvironmentEdit { selector: Some(label_one_target(world)), ..EnvironmentEdit::default() };
+        EnvironmentAction::Edit { name: name("staging"), edit }.into()
     }),
     ("policy edit", |_, _| {
         let edit = EnvironmentEdit { min_bake: Some(Millis(5000)), ..EnvironmentEdit::default() };

@@ -23,6 +23,7 @@ mod retention;
 mod rollback;
 mod rollouts;
 mod scheduling;
+mod selectors;
 mod stragglers;
 mod time;
 mod waits;
