@@ -27,6 +27,11 @@ fn rollout(count: u32, deploy: &str) -> (World, RolloutId, ReleaseId) {
     (world, id, release)
 }
 
+/// Applies what the leader decides while all targets are connected.
+fn step(world: &mut World, id: RolloutId, elapsed_secs: u64) {
+    world.ok(decide(world, id, &world.members(), &set([]), elapsed_secs).action.unwrap());
+}
+
 #[test]
 fn max_failures_share_is_of_attempted_targets_and_never_a_whole_wave() {
     let (all, none) = (set(0..200), set([]));
@@ -181,6 +186,19 @@ fn rollback_fails_by_a_target_that_failed_before_it_was_lost() {
     world.report(1, Some(&stable), Progress::Failed, false);
     let next = decide(&world, back, &set([0]), &set([1]), 1);
     assert!(matches!(verdict(&next), Some((Verdict::Fail, _))), "{next:?}");
+}
+
+#[test]
+fn rollback_that_left_a_target_out_fails_by_one_that_failed() {
+    let (mut world, forward, _) = rollout(3, "");
+    let stable = world.rollout(forward).head.stable.unwrap();
+    let back = world.start(&stable, Purpose::Rollback).unwrap();
+    world.ok(FleetAction::Cordon { name: name("web-2"), why: "repair".into() });
+    step(&mut world, back, 0);
+    world.report(0, Some(&stable), Progress::Healthy, true);
+    world.report(1, Some(&stable), Progress::Failed, false);
+    step(&mut world, back, 1);
+    assert_eq!(world.rollout(back).state, RolloutState::Failed);
 }
 
 #[test]

@@ -32,9 +32,7 @@ pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditio
     let settled = &(&wave.tally.healthy | &wave.tally.failed) | &seen.lost;
     let is_settled = rollout.purpose == Purpose::Deploy || wave.is_late || wave.tally.targets.is_subset(&settled);
     if is_settled && wave.tally.has_too_many_failures() {
-        let failed = TargetSample::of(tables, &wave.tally.counted)?;
-        let (max_failures, cause) = (wave.tally.max_failures, cause(rollout, &wave));
-        return Ok(verdict(rollout, Verdict::Fail, Evidence::TooManyFailures { failed, max_failures, cause }));
+        return too_many_failures(tables, rollout, &wave);
     }
     match rollout.gate {
         Gate::Convergence => converge(tables, rollout, seen, &wave),
@@ -105,6 +103,10 @@ fn converge<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions, wav
     let undecided = &(&unchanged - &sets.left_out) - &seen.lost;
     if !undecided.is_empty() {
         return Ok(Next::wait(WaitReason::Connection { targets: TargetSample::of(tables, &undecided)? }));
+    }
+    // A rollback gets here with failures where it left targets out, which never settle.
+    if wave.tally.has_too_many_failures() {
+        return too_many_failures(tables, rollout, wave);
     }
     if let Some(next) = missing_data(tables, rollout, seen, wave)? {
         return Ok(next);
@@ -185,6 +187,12 @@ fn batch<T: ReadTables>(
         max_unavailable: max_unavailable(rollout),
         spread_zone: rollout.plan.spread_zone,
     }))
+}
+
+fn too_many_failures<T: ReadTables>(tables: &T, rollout: &Rollout, wave: &Wave) -> Result<Next, TablesError> {
+    let failed = TargetSample::of(tables, &wave.tally.counted)?;
+    let (max_failures, cause) = (wave.tally.max_failures, cause(rollout, wave));
+    Ok(verdict(rollout, Verdict::Fail, Evidence::TooManyFailures { failed, max_failures, cause }))
 }
 
 fn verdict(rollout: &Rollout, verdict: Verdict, evidence: Evidence) -> Next {

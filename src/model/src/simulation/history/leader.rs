@@ -61,10 +61,22 @@ impl History {
                 if matches!(action, RolloutAction::RevertTargets { .. }) && rollout.settings.in_place {
                     self.note("rollback in place");
                 }
-                self.lead(action)?;
+                self.lead_decided(&rollout, action)?;
             }
         }
         self.catch_up()
+    }
+
+    /// Proposes a step that was decided on `rollout`. Unless that has changed since, `apply` must accept the step: a leader would propose it
+    /// for ever.
+    fn lead_decided(&mut self, rollout: &Rollout, action: RolloutAction) -> Step {
+        let is_current = Rollout::load(&self.world.tables, rollout.id).unwrap().as_ref() == Some(rollout);
+        let rejected = self.rejected.clone();
+        self.lead(action)?;
+        if is_current && self.plant.is_none() && self.rejected != rejected {
+            return Err(format!("the step that was decided for {} was rejected", rollout.id));
+        }
+        Ok(())
     }
 
     /// Lets stragglers take their next step.
