@@ -482,6 +482,7 @@ pub enum RolloutAction {
     /// Stops a rollout and reverts its changed targets: `rollout.abort-requested`. Proposed by people.
     Abort { rollout: RolloutId, why: Option<String> },
     /// Passes the present gate without waiting. Proposed by people. Rejected while targets are not healthy, unless it is forced with a reason.
+    /// An irreversible release that failed in the middle of a wave goes on with that wave: `rollout.resumed`.
     Promote { rollout: RolloutId, force: bool, why: Option<String> },
 }
 

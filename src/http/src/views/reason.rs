@@ -14,6 +14,8 @@ use swell_model::{
 
 /// What to do where only a person can go on.
 const PROMOTE_OR_ABORT: &str = "promote or abort";
+/// No promotion goes beyond `max_unavailable`.
+const REPAIR_OR_ABORT: &str = "repair or drain the unavailable targets and resume, or abort";
 
 /// `web-1, web-2 and 7 more`.
 pub fn targets(sample: &TargetSample) -> String {
@@ -33,6 +35,9 @@ pub fn wait(reason: &WaitReason) -> String {
         WaitReason::Rollback(rollback) => format!("rollback {rollback} to take its place"),
         WaitReason::Paused { by, reason: PauseReason::Requested(text) } => {
             with_text(format!("somebody to resume it; paused by {}", by.name), text.as_deref())
+        }
+        WaitReason::Paused { reason: PauseReason::Irreversible(reason @ Evidence::UnavailabilityExhausted { .. }), .. } => {
+            format!("somebody to {REPAIR_OR_ABORT}: {}; the release is irreversible", evidence(reason))
         }
         WaitReason::Paused { reason: PauseReason::Irreversible(reason), .. } => {
             format!("somebody to promote or abort it: {}; the release is irreversible", evidence(reason))
@@ -94,7 +99,9 @@ pub fn pause(reason: &PauseReason) -> Option<String> {
     match reason {
         PauseReason::Requested(text) => text.clone(),
         PauseReason::Irreversible(reason) => {
-            Some(format!("{}; the release is irreversible: {PROMOTE_OR_ABORT}", evidence(reason)))
+            let way_out =
+                if matches!(reason, Evidence::UnavailabilityExhausted { .. }) { REPAIR_OR_ABORT } else { PROMOTE_OR_ABORT };
+            Some(format!("{}; the release is irreversible: {way_out}", evidence(reason)))
         }
     }
 }

@@ -136,6 +136,28 @@ fn irreversible_release_is_promoted_past_a_target_that_failed() {
 }
 
 #[test]
+fn irreversible_release_that_fails_in_the_middle_of_a_wave_goes_on_when_promoted() {
+    for (progress, elapsed_secs) in [(Progress::Failed, 0), (Progress::Starting, LATE)] {
+        let (mut world, id, release) = rollout(4, "strategy = \"rolling\"\nmax_unavailable = 2\nirreversible = true\n");
+        step(&mut world, id, 0);
+        world.report(0, Some(&release), progress, false);
+        world.report(1, Some(&release), Progress::Healthy, true);
+        step(&mut world, id, elapsed_secs);
+        assert!(world.rollout(id).paused.is_some());
+
+        world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("its disk is bad".into()) });
+        assert_eq!(world.rollout(id).sets.accepted, set([0]));
+        for target in [2, 3] {
+            step(&mut world, id, elapsed_secs);
+            assert_eq!(world.rollout(id).sets.changed, set(0..=target), "the failed target still counts as unavailable");
+            world.report(target, Some(&release), Progress::Healthy, true);
+        }
+        step(&mut world, id, elapsed_secs);
+        assert_eq!(world.rollout(id).state, RolloutState::Deployed);
+    }
+}
+
+#[test]
 fn aborted_redeploy_of_the_stable_release_does_not_quarantine_it() {
     let (mut world, file) = World::with_fleet(4, FILE);
     let good = world.deployed(1, &file);

@@ -10,8 +10,8 @@ use crate::{
     ids::RolloutId,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
-        EndReason, Evidence, Gate, PauseReason, Purpose, RollbackReason, Rollout, RolloutState, Verdict, VerdictRecord,
-        WaveTally,
+        EndReason, Evidence, FailureCause, Gate, PauseReason, Purpose, RollbackReason, Rollout, RolloutState, Verdict,
+        VerdictRecord, WaveTally,
         apply::event_reason::EventReason,
         apply::{
             backward,
@@ -152,9 +152,8 @@ fn judge<T: Tables>(
 /// whatever the deadline.
 fn check_passable(rollout: &Rollout, members: &RoaringBitmap, lost: &RoaringBitmap, verdict: Verdict) -> Result<(), RuleError> {
     let mut tally = WaveTally::new(rollout, members);
-    let at_convergence = rollout.gate == Gate::Convergence;
     // Targets that the wave leaves unchanged would all change at once when the rollout ends. Not even a person may pass it then.
-    if at_convergence && !tally.unchanged().is_subset(&rollout.sets.left_out) {
+    if has_targets_to_change(rollout, &tally) {
         return Err(illegal(rollout, RefusedStep::PassUnchanged));
     }
     if verdict == Verdict::Overridden {
@@ -163,7 +162,7 @@ fn check_passable(rollout: &Rollout, members: &RoaringBitmap, lost: &RoaringBitm
     if rollout.purpose == Purpose::Deploy && !tally.judged.is_empty() && tally.judged.is_disjoint(&tally.healthy) {
         return Err(illegal(rollout, RefusedStep::PassUnhealthy));
     }
-    if at_convergence {
+    if rollout.gate == Gate::Convergence {
         let mut unhealthy = &tally.changed - &tally.healthy;
         if rollout.purpose == Purpose::Rollback {
             // A rollback does not wait for lost targets: they converge when they connect again.
@@ -177,7 +176,13 @@ fn check_passable(rollout: &Rollout, members: &RoaringBitmap, lost: &RoaringBitm
     Ok(())
 }
 
+fn has_targets_to_change(rollout: &Rollout, tally: &WaveTally) -> bool {
+    rollout.gate == Gate::Convergence && !tally.unchanged().is_subset(&rollout.sets.left_out)
+}
+
 /// Passes the present gate at a person's request. Without `force` that only saves waiting: the targets must be healthy.
+///
+/// Where failures paused an irreversible release in the middle of a wave, `force` accepts them and resumes the wave instead.
 pub(crate) fn promote<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -192,6 +197,19 @@ pub(crate) fn promote<T: Tables>(
     if force && why.is_some() {
         // Every later gate would fail by the same failures otherwise.
         rollout.sets.accepted |= &rollout.sets.failed;
+        let tally = WaveTally::new(&rollout, &members);
+        if let Some(PauseReason::Irreversible(Evidence::TooManyFailures { cause, .. })) =
+            rollout.paused.as_ref().map(|pause| &pause.reason)
+            && has_targets_to_change(&rollout, &tally)
+        {
+            if matches!(cause, Some(FailureCause::Deadline(_))) {
+                rollout.sets.accepted |= &tally.changed - &tally.healthy;
+            }
+            rollout.paused = None;
+            let event = context.event(Subject::Rollout(id), EventKind::RolloutResumed);
+            event.data(DataKey::Targets, rollout.sets.accepted.len()).why_given(why.as_ref());
+            return save(context, rollout);
+        }
     } else if check_passable(&rollout, &members, &lost_of(context.tables, &members)?, Verdict::Pass).is_err() {
         // No advice to force what not even force passes.
         check_passable(&rollout, &members, &RoaringBitmap::new(), Verdict::Overridden)?;
