@@ -29,6 +29,7 @@ use swell_model::{
     build::Build,
     cluster::Cluster,
     command::{Action, ArchiveAction, ClusterAction, Outcome},
+    event::EventSeq,
     interfaces::ProposeError,
     release::{Release, release_key},
     rollout::Rollout,
@@ -93,12 +94,14 @@ pub struct Archiver {
     settings: ArchiveSettings,
     /// When sealing events is tried again.
     seal_events_at: Option<Instant>,
+    /// The end of the gap at which the last try failed. If no server has filled it by the next try, the archive goes on after it.
+    gap_end: Option<EventSeq>,
 }
 
 impl Archiver {
     /// An archiver over the state and events of `source`.
     pub fn new(source: Arc<dyn ArchiveSource>, content: Arc<dyn ContentStore>, settings: ArchiveSettings) -> Self {
-        Self { source, content, settings, seal_events_at: None }
+        Self { source, content, settings, seal_events_at: None, gap_end: None }
     }
 
     /// The archiver of a leader.
@@ -118,8 +121,11 @@ impl Archiver {
         if self.seal_events_at.is_some_and(|at| Instant::now() < at) {
             return Ok(false);
         }
-        let (view, events, settings) = (self.source.view(), self.source.events(), self.settings);
-        let sealed = blocking(move || due_events(&view, &events, &settings)).await.ok_or(ArchiveError::Ending)?;
+        let (view, events, settings, gap_end) = (self.source.view(), self.source.events(), self.settings, self.gap_end);
+        let sealed = blocking(move || due_events(&view, &events, &settings, gap_end)).await.ok_or(ArchiveError::Ending)?;
+        if let Err(ArchiveError::Events(EventsError::Gone { resume_after, .. })) = &sealed {
+            self.gap_end = Some(*resume_after);
+        }
         let sealed = sealed.inspect_err(|_| self.seal_events_at = Some(Instant::now() + SEAL_AGAIN_AFTER))?;
         let SealedEvents { sealed, up_to, head } = match sealed {
             Due::Sealed(sealed) => *sealed,
@@ -191,15 +197,32 @@ enum Due {
     Sealed(Box<SealedEvents>),
 }
 
-fn due_events(view: &View, events: &EventStore, settings: &ArchiveSettings) -> Result<Due, ArchiveError> {
+/// Seals the oldest events. A segment is one chain, so it ends before a gap, and begins after the one that ends at `gap_end`.
+fn due_events(
+    view: &View,
+    events: &EventStore,
+    settings: &ArchiveSettings,
+    gap_end: Option<EventSeq>,
+) -> Result<Due, ArchiveError> {
     let cluster = Cluster::load(view)?;
-    let mut page = events.range(cluster.events_archived_to, 1)?;
-    let Some(oldest) = page.first().map(|event| event.at) else { return Ok(Due::Nothing) };
-    let Some(wanted) = events_to_seal(view, cluster.clock.now, oldest, settings)? else { return Ok(Due::Nothing) };
-    let mut writer = EventsWriter::new(wanted.previous);
-    let mut cursor = wanted.after;
+    let (start, page) = match events.range(cluster.events_archived_to, 1) {
+        Err(EventsError::Gone { resume_after, .. }) if gap_end == Some(resume_after) => {
+            (resume_after, events.range(resume_after, 1)?)
+        }
+        page => (cluster.events_archived_to, page?),
+    };
+    let Some(oldest) = page.first() else { return Ok(Due::Nothing) };
+    let Some(mut wanted) = events_to_seal(view, cluster.clock.now, oldest.at, settings)? else { return Ok(Due::Nothing) };
+    if start != wanted.after {
+        tracing::warn!(after = %wanted.after, up_to = %start, "no server has these events, archiving those after them");
+        wanted.previous = oldest.previous;
+    }
+    let (mut writer, mut cursor) = (EventsWriter::new(wanted.previous), start);
     'read: while writer.count() < wanted.count_max {
-        page = events.range(cursor, EVENTS_READ)?;
+        let page = match events.range(cursor, EVENTS_READ) {
+            Err(EventsError::Gone { .. }) => return Ok(Due::Sealed(Box::new(writer.finish()?))),
+            page => page?,
+        };
         let Some(last) = page.last() else { break };
         cursor = last.seq;
         for event in &page {

@@ -23,7 +23,7 @@ use swell_model::{
     build::{Cause, Resources},
     command::{BuildAction, PipelineAction},
     digest::Digest,
-    event::{Event, EventSeq, Subject},
+    event::{Event, EventSeq, Subject, follow_chain},
     ids::BuildId,
     interfaces::{Proposal, Proposer},
     pipeline::{Retention, Source},
@@ -227,5 +227,47 @@ async fn segments_are_merged_and_the_sweep_keeps_what_state_names_through_lists(
     let swept = sweep_unnamed(&server.node, &server.content, Millis(0)).await;
     assert!(matches!(swept, Err(SweepError::Archive(_))), "{swept:?}");
     assert_eq!(stored(server.content.list(None, 10_000).await.unwrap()), before, "it is not known what the list named");
+    server.node.shutdown().await.unwrap();
+}
+
+/// A server's state with another event log.
+struct WithEvents(Node, EventStore);
+
+impl ArchiveSource for WithEvents {
+    fn view(&self) -> View {
+        self.0.view()
+    }
+
+    fn events(&self) -> EventStore {
+        self.1.clone()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn archive_goes_on_after_a_gap_that_is_still_there_at_the_second_try() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path()).await;
+    server.create_pipeline().await;
+    for round in 0..BUILDS {
+        server.cancel_builds(round, 1).await;
+    }
+    let all = server.node.events().range(EventSeq::default(), 1000).unwrap();
+    let holed = EventStore::open(&dir.path().join("holed")).unwrap();
+    holed.append(&all[..1]).unwrap();
+    holed.skip_to(all[2].seq).unwrap();
+    holed.append(&all[3..]).unwrap();
+    holed.show_up_to(holed.last_written().unwrap());
+    let mut archiver = Archiver::new(Arc::new(WithEvents(server.node.clone(), holed)), Arc::clone(&server.content), AT_ONCE);
+    let propose = |action: Action| -> BoxFuture<'_, _> { Box::pin(async { Ok(server.apply(action).await) }) };
+
+    assert!(archiver.seal_events(&propose).await.unwrap());
+    assert!(matches!(archiver.seal_events(&propose).await, Err(ArchiveError::Events(EventsError::Gone { .. }))));
+    archiver.seal_events_at = None;
+    assert!(archiver.seal_events(&propose).await.unwrap());
+
+    let roots = server.roots(ArchiveKind::Events);
+    let archived = events_after(&mut server.reader(), roots, EventSeq::default(), Wanted::All, 100).await.unwrap().events;
+    assert_eq!(archived, [&all[..1], &all[3..8]].concat());
+    assert_eq!(follow_chain(Digest::default(), &archived), Err(all[3].seq), "the audit shows the loss");
     server.node.shutdown().await.unwrap();
 }
