@@ -13,20 +13,28 @@ pub fn read_events(events: &EventStore, after: EventSeq, limit: usize) -> Result
 
 /// The same of one subject, from the index of subjects.
 pub fn read_subject(events: &EventStore, subject: &Subject, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
-    check_kept(events, after)?;
-    events.by_subject(subject, Some(after), false, limit).map_err(Problem::internal)
+    read_index(events, after, || events.by_subject(subject, Some(after), false, limit).map_err(Problem::internal))
 }
 
 /// The same of what the audit lists, from its index.
 pub fn read_audited(events: &EventStore, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
-    check_kept(events, after)?;
-    events.audited(after, limit).map_err(Problem::internal)
+    read_index(events, after, || events.audited(after, limit).map_err(Problem::internal))
 }
 
 /// An index alone does not tell whether events after `after` were deleted, or are still to come from another server.
-fn check_kept(events: &EventStore, after: EventSeq) -> Result<(), Problem> {
+fn read_index(
+    events: &EventStore,
+    after: EventSeq,
+    read: impl FnOnce() -> Result<Vec<Event>, Problem>,
+) -> Result<Vec<Event>, Problem> {
     read_events(events, after, 1)?;
-    if events.is_fetching_after(after) { Err(problem(events, EventsError::Fetching)) } else { Ok(()) }
+    if events.is_fetching_after(after) {
+        return Err(problem(events, EventsError::Fetching));
+    }
+    let found = read()?;
+    // They may have been deleted meanwhile.
+    read_events(events, after, 1)?;
+    Ok(found)
 }
 
 fn problem(events: &EventStore, error: EventsError) -> Problem {

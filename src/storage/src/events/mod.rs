@@ -246,12 +246,7 @@ impl EventStore {
     pub fn range(&self, after: EventSeq, limit: usize) -> Result<Vec<Event>, EventsError> {
         let shared = &*self.shared;
         let gaps = shared.gaps();
-        if let Some(gap) = gaps.at(after) {
-            if shared.is_fetching.load(Ordering::Relaxed) && after >= self.forgotten() {
-                return Err(EventsError::Fetching);
-            }
-            return Err(EventsError::Gone { first_kept: self.first_after(gap.up_to)?, resume_after: gap.up_to });
-        }
+        self.check_kept(&gaps, after)?;
         let last = gaps.first_from(after).map_or(self.last(), |gap| gap.after.min(self.last()));
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(key_of_seq(next(last)));
@@ -265,7 +260,17 @@ impl EventStore {
             let (_, value) = item.map_err(shared.failed("read"))?;
             events.push(self.decode(&value)?);
         }
+        // The first ones may have been forgotten since the check above.
+        self.check_kept(&shared.gaps(), after)?;
         Ok(events)
+    }
+
+    fn check_kept(&self, gaps: &Gaps, after: EventSeq) -> Result<(), EventsError> {
+        let Some(gap) = gaps.at(after) else { return Ok(()) };
+        if self.shared.is_fetching.load(Ordering::Relaxed) && after >= self.forgotten() {
+            return Err(EventsError::Fetching);
+        }
+        Err(EventsError::Gone { first_kept: self.first_after(gap.up_to)?, resume_after: gap.up_to })
     }
 
     /// The events about `subject` that this server has: at most `limit` (and [`EVENTS_READ_MAX`]), after `after` and oldest first, or
