@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The most that counts between two readings. A leader reads it every second (`fleet_check`).
+/// The most that counts between two readings. Each server reads it every second (`gateway_sessions`).
 const GAP_MAX: Duration = Duration::from_secs(5);
 
 static CLOCK: Mutex<Clock> = Mutex::new(Clock { read_at: None, awake: Duration::ZERO });

@@ -30,7 +30,7 @@ use swell_peers::Peers;
 use swell_projections::routes::{GatewayRoutes, Routes, Step};
 use swell_raft::{FeedItem, Node, View};
 
-use super::{disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text, supervise::blocking};
+use super::{awake_clock, disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text, supervise::blocking};
 use obeyed::ObeyedRoutes;
 pub(super) use obeyed::{GATEWAY_GRACE, GatewayStatus};
 
@@ -93,19 +93,19 @@ impl GatewaySessions {
 
     /// Takes in the [`status`](Self::status) of another server.
     pub fn mirror(&self, server: u64, sessions: Vec<GatewayStatus>) {
-        self.0.gateways().mirror(server, sessions, Instant::now());
+        self.0.gateways().mirror(server, sessions, awake_clock::now());
         self.0.publish_obeyed();
     }
 
     /// Lets the grace of lost gateways begin anew.
     pub fn renew_grace(&self) {
-        self.0.gateways().renew_grace(Instant::now());
+        self.0.gateways().renew_grace(awake_clock::now());
     }
 
     /// Registered gateways that have had no session for their grace, as many as one command takes. Blocking.
     pub fn departed(&self, view: &View) -> Result<Vec<GatewayId>, TablesError> {
         let followed = self.0.published.borrow().index;
-        let known = self.0.gateways().known(Instant::now());
+        let known = self.0.gateways().known(awake_clock::now());
         let noted = known::registered(view)?.into_iter().filter(|gateway| gateway.revision <= followed);
         Ok(noted.map(|gateway| gateway.id).filter(|id| !known.contains(id)).take(GATEWAYS_MAX).collect())
     }
@@ -183,7 +183,7 @@ impl Shared {
 
     /// Waits for the gateways that were registered since the last item, at whichever server. Blocking.
     fn note_registrations(&self, item: &FeedItem) -> Result<(), TablesError> {
-        let (followed, now) = (self.published.borrow().index, Instant::now());
+        let (followed, now) = (self.published.borrow().index, awake_clock::now());
         match item {
             FeedItem::StartOver(view) => {
                 for gateway in known::registered(view)?.iter().filter(|gateway| gateway.revision > followed) {
@@ -229,7 +229,7 @@ impl Shared {
         // Held to the end, so that an earlier result cannot replace a later one.
         let mut gateways = self.gateways();
         let published = *self.published.borrow();
-        let lowest = gateways.lowest(Instant::now());
+        let lowest = gateways.lowest(awake_clock::now());
         // Of a former generation of the cluster nothing counts.
         let now = lowest.map(|lowest| if lowest.cluster == published.cluster { lowest.index } else { 0 });
         // State that was not followed yet may have gateways of other servers, or from before a restart.
@@ -256,7 +256,7 @@ impl Session {
                 gateways.found_ahead(number);
             } else if held.is_none() {
                 // Its first table may be the present one.
-                gateways.sent(number, published, Instant::now());
+                gateways.sent(number, published, awake_clock::now());
             }
             number
         };
@@ -385,7 +385,7 @@ impl Session {
     }
 
     fn note_sent(&self, obeyed: StateVersion) {
-        self.shared.gateways().sent(self.number, obeyed, Instant::now());
+        self.shared.gateways().sent(self.number, obeyed, awake_clock::now());
         self.shared.publish_obeyed();
     }
 
@@ -393,7 +393,7 @@ impl Session {
         if gateway.is_confirmed() {
             self.shared.gateways().confirmed(self.number, gateway.obeyed());
         } else if gateway.is_compared() {
-            self.shared.gateways().advanced(self.number, gateway.obeyed(), Instant::now());
+            self.shared.gateways().advanced(self.number, gateway.obeyed(), awake_clock::now());
         }
         self.shared.publish_obeyed();
     }
@@ -401,7 +401,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.shared.gateways().disconnect(self.number, Instant::now());
+        self.shared.gateways().disconnect(self.number, awake_clock::now());
         self.shared.publish_obeyed();
     }
 }

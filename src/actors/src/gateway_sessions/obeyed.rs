@@ -1,5 +1,5 @@
 //! Which routes the gateways of all servers obey, connected or lost, and which of them no longer count. Pure; knows nothing of how
-//! sessions are served.
+//! sessions are served. Times are those of `awake_clock`: a server that was stopped has given no gateway its grace.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -7,7 +7,6 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
 
@@ -41,7 +40,7 @@ pub struct ObeyedRoutes {
     /// For each other server, the numbers in `connected` of its sessions.
     mirrored: BTreeMap<u64, BTreeMap<(u64, GatewayId), u64>>,
     /// With the end of their last session, in that order.
-    lost: VecDeque<(Instant, Gateway)>,
+    lost: VecDeque<(Duration, Gateway)>,
     /// The newest state, and the one with which routes changed last.
     newest: StateVersion,
     changed: StateVersion,
@@ -54,7 +53,7 @@ struct Gateway {
     /// The oldest table that it may route by; `None`: it holds none.
     obeyed: Option<StateVersion>,
     /// When it was first sent something that it has not confirmed, or when its session ended.
-    unconfirmed_since: Option<Instant>,
+    unconfirmed_since: Option<Duration>,
     /// Confirmed all routes as of `obeyed`: it obeys later states, too, until routes change.
     is_confirmed: bool,
     /// Counts no more: its grace is over.
@@ -82,7 +81,7 @@ impl ObeyedRoutes {
     }
 
     /// Counts a registered gateway as lost from now on, unless it has a session. It may route by any older table.
-    pub fn remember(&mut self, id: &GatewayId, name: &str, now: Instant) {
+    pub fn remember(&mut self, id: &GatewayId, name: &str, now: Duration) {
         if self.connected.values().all(|gateway| gateway.id != *id) {
             let session = self.connect(id, name, None);
             self.found_ahead(session);
@@ -91,13 +90,13 @@ impl ObeyedRoutes {
     }
 
     /// The gateways that have a session, or had one within the grace.
-    pub fn known(&self, now: Instant) -> BTreeSet<GatewayId> {
-        let lately = self.lost.iter().filter(|(since, _)| now.saturating_duration_since(*since) < self.grace);
+    pub fn known(&self, now: Duration) -> BTreeSet<GatewayId> {
+        let lately = self.lost.iter().filter(|(since, _)| now.saturating_sub(*since) < self.grace);
         self.connected.values().chain(lately.map(|(_, gateway)| gateway)).map(|gateway| gateway.id.clone()).collect()
     }
 
     /// Lets the grace of lost gateways begin anew, unless it is over.
-    pub fn renew_grace(&mut self, now: Instant) {
+    pub fn renew_grace(&mut self, now: Duration) {
         for (since, gateway) in &mut self.lost {
             (*since, gateway.unconfirmed_since) = (now, Some(now));
         }
@@ -118,7 +117,7 @@ impl ObeyedRoutes {
     }
 
     /// Counts the sessions in the [`status`](Self::status) of another server as if they were here. Those that it no longer lists have ended.
-    pub fn mirror(&mut self, server: u64, sessions: Vec<GatewayStatus>, now: Instant) {
+    pub fn mirror(&mut self, server: u64, sessions: Vec<GatewayStatus>, now: Duration) {
         let mut before = self.mirrored.remove(&server).unwrap_or_default();
         for GatewayStatus { session, id, name, obeyed, is_confirmed, is_awaited } in sessions {
             let there = (session, id);
@@ -188,7 +187,7 @@ impl ObeyedRoutes {
     }
 
     /// Notes that the gateway of a session is sent an update; until it confirms that, it may route by the table of `obeyed`.
-    pub fn sent(&mut self, session: u64, obeyed: StateVersion, now: Instant) {
+    pub fn sent(&mut self, session: u64, obeyed: StateVersion, now: Duration) {
         if let Some(gateway) = self.connected.get_mut(&session) {
             // It obeys all states since it confirmed, up to the change that it is sent.
             let since_confirmed = gateway.obeyed.filter(|_| std::mem::take(&mut gateway.is_confirmed));
@@ -210,7 +209,7 @@ impl ObeyedRoutes {
 
     /// Notes that the gateway of a session obeys routes as of `obeyed` and lacks later ones, if only on its disk. Where it obeys more than
     /// before, its grace begins anew: it confirms what it is sent, only not as fast as routes change.
-    pub fn advanced(&mut self, session: u64, obeyed: StateVersion, now: Instant) {
+    pub fn advanced(&mut self, session: u64, obeyed: StateVersion, now: Duration) {
         let Some(gateway) = self.connected.get_mut(&session) else { return };
         if gateway.obeyed < Some(obeyed) {
             self.confirmed(session, obeyed);
@@ -222,7 +221,7 @@ impl ObeyedRoutes {
     }
 
     /// Ends a session. The gateway counts for the rest of its grace, unless it has another session.
-    pub fn disconnect(&mut self, session: u64, now: Instant) {
+    pub fn disconnect(&mut self, session: u64, now: Duration) {
         let Some(mut gateway) = self.connected.remove(&session) else { return };
         // A gateway that connects again says nothing more in its session before: who does is a copy of it.
         let is_copy = |number: u64, other: &Gateway| match number > session {
@@ -243,8 +242,8 @@ impl ObeyedRoutes {
     }
 
     /// What every gateway that counts obeys; `None` when none counts.
-    pub fn lowest(&mut self, now: Instant) -> Option<StateVersion> {
-        while self.lost.front().is_some_and(|(since, _)| now.saturating_duration_since(*since) >= REMEMBERED_FOR) {
+    pub fn lowest(&mut self, now: Duration) -> Option<StateVersion> {
+        while self.lost.front().is_some_and(|(since, _)| now.saturating_sub(*since) >= REMEMBERED_FOR) {
             self.lost.pop_front();
         }
         let grace = self.grace;
@@ -255,8 +254,8 @@ impl ObeyedRoutes {
 
 impl Gateway {
     /// The table that departures wait for it to leave; `None`: they do not wait for it.
-    fn counts(&mut self, now: Instant, grace: Duration) -> Option<StateVersion> {
-        let is_over = self.unconfirmed_since.is_some_and(|since| now.saturating_duration_since(since) >= grace);
+    fn counts(&mut self, now: Duration, grace: Duration) -> Option<StateVersion> {
+        let is_over = self.unconfirmed_since.is_some_and(|since| now.saturating_sub(since) >= grace);
         if is_over && !std::mem::replace(&mut self.is_excluded, true) {
             tracing::warn!(
                 gateway = %self.name,

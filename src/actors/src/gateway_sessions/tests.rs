@@ -194,7 +194,7 @@ async fn gateway_of_another_version_is_refused() {
     assert_eq!(gateway.receive().await, Some(ServerToGateway::Refused(Refusal::Version { server: PROTOCOL_VERSION })));
     assert_eq!(gateway.receive().await, None);
     timeout(PATIENCE, gateway.served).await.unwrap().unwrap();
-    assert!(sessions.0.gateways().known(Instant::now()).is_empty());
+    assert!(sessions.0.gateways().known(awake_clock::now()).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

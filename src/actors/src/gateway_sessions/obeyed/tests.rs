@@ -14,7 +14,7 @@ fn gateways() -> ObeyedRoutes {
 
 #[test]
 fn lost_gateway_counts_until_its_grace_is_over_or_it_is_back() {
-    let (start, mut gateways) = (Instant::now(), gateways());
+    let (start, mut gateways) = (Duration::ZERO, gateways());
     let (slow, fast) = (GatewayId("slow".into()), GatewayId("fast".into()));
     assert_eq!(gateways.lowest(start), None);
     let (first, second) = (gateways.connect(&slow, "edge", Some(at(5))), gateways.connect(&fast, "edge", Some(at(9))));
@@ -31,7 +31,7 @@ fn lost_gateway_counts_until_its_grace_is_over_or_it_is_back() {
 
 #[test]
 fn gateway_that_reconnects_without_confirming_counts_for_one_grace_in_all() {
-    let (start, mut gateways) = (Instant::now(), gateways());
+    let (start, mut gateways) = (Duration::ZERO, gateways());
     let id = GatewayId("edge".into());
     let mut now = start;
     while now < start + 3 * GATEWAY_GRACE {
@@ -52,7 +52,7 @@ fn gateway_that_reconnects_without_confirming_counts_for_one_grace_in_all() {
 
 #[test]
 fn connected_gateway_that_never_confirms_counts_for_its_grace() {
-    let (start, mut gateways) = (Instant::now(), gateways());
+    let (start, mut gateways) = (Duration::ZERO, gateways());
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
     for second in 0..60 {
         // It asks for the whole table again and again.
@@ -64,7 +64,7 @@ fn connected_gateway_that_never_confirms_counts_for_its_grace() {
 
 #[test]
 fn gateway_that_only_lacks_the_last_table_on_its_disk_counts_for_its_grace() {
-    let (start, mut gateways) = (Instant::now(), gateways());
+    let (start, mut gateways) = (Duration::ZERO, gateways());
     // This server was started again, and sends nothing: the table in force is the newest.
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
     for second in 0..60 {
@@ -78,7 +78,7 @@ fn gateway_that_only_lacks_the_last_table_on_its_disk_counts_for_its_grace() {
 
 #[test]
 fn gateway_obeys_later_states_until_routes_change() {
-    let (now, mut gateways) = (Instant::now(), gateways());
+    let (now, mut gateways) = (Duration::ZERO, gateways());
     gateways.published(at(5), true);
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
     gateways.published(at(6), false);
@@ -104,7 +104,7 @@ fn gateway_obeys_later_states_until_routes_change() {
 
 #[test]
 fn slow_gateway_that_confirms_always_counts() {
-    let (start, mut gateways) = (Instant::now(), gateways());
+    let (start, mut gateways) = (Duration::ZERO, gateways());
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(1)));
     let mut now = start;
     for index in 1..100 {
@@ -117,7 +117,7 @@ fn slow_gateway_that_confirms_always_counts() {
 
 #[test]
 fn gateway_that_shows_a_newer_table_when_it_reconnects_begins_a_new_grace() {
-    let (start, mut gateways) = (Instant::now(), gateways());
+    let (start, mut gateways) = (Duration::ZERO, gateways());
     let id = GatewayId("edge".into());
     let first = gateways.connect(&id, "edge", Some(at(5)));
     gateways.sent(first, at(5), start);
@@ -130,7 +130,7 @@ fn gateway_that_shows_a_newer_table_when_it_reconnects_begins_a_new_grace() {
 
 #[test]
 fn gateway_that_a_former_server_knew_counts_until_it_is_back_or_its_grace_is_over() {
-    let (start, mut before) = (Instant::now(), gateways());
+    let (start, mut before) = (Duration::ZERO, gateways());
     let id = GatewayId("edge".into());
     before.connect(&id, "edge", Some(at(5)));
     let mut gateways = gateways();
@@ -149,7 +149,7 @@ fn gateway_that_a_former_server_knew_counts_until_it_is_back_or_its_grace_is_ove
 
 #[test]
 fn gateway_without_a_table_counts_from_its_first_one() {
-    let (now, mut gateways) = (Instant::now(), gateways());
+    let (now, mut gateways) = (Duration::ZERO, gateways());
     let session = gateways.connect(&GatewayId("new".into()), "edge", None);
     assert_eq!(gateways.lowest(now), None, "it routes nothing");
     gateways.sent(session, at(7), now);
@@ -158,7 +158,7 @@ fn gateway_without_a_table_counts_from_its_first_one() {
 
 #[test]
 fn gateway_with_a_newer_session_is_not_lost() {
-    let (now, mut gateways) = (Instant::now(), gateways());
+    let (now, mut gateways) = (Duration::ZERO, gateways());
     let id = GatewayId("edge".into());
     let (old, _new) = (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
     gateways.disconnect(old, now);
@@ -168,7 +168,7 @@ fn gateway_with_a_newer_session_is_not_lost() {
 
 #[test]
 fn lost_gateway_counts_though_a_copy_of_its_machine_is_connected() {
-    let (start, mut gateways) = (Instant::now(), gateways());
+    let (start, mut gateways) = (Duration::ZERO, gateways());
     let id = GatewayId("copied".into());
     let (first, copy) = (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
     gateways.note_alive(first);
@@ -182,7 +182,7 @@ fn lost_gateway_counts_though_a_copy_of_its_machine_is_connected() {
 
 #[test]
 fn lost_gateways_are_bounded() {
-    let (now, mut gateways) = (Instant::now(), gateways());
+    let (now, mut gateways) = (Duration::ZERO, gateways());
     for number in 0..2 * LOST_MAX as u64 {
         let session = gateways.connect(&GatewayId(number.to_string()), "edge", Some(at(number)));
         gateways.disconnect(session, now);
@@ -194,7 +194,7 @@ fn lost_gateways_are_bounded() {
 }
 
 /// The server with the session of a registered gateway that obeys index 5, that session, and a server that mirrors it as server 1.
-fn two_servers(now: Instant) -> (ObeyedRoutes, u64, ObeyedRoutes) {
+fn two_servers(now: Duration) -> (ObeyedRoutes, u64, ObeyedRoutes) {
     let (id, mut first, mut second) = (GatewayId("edge".into()), gateways(), gateways());
     let session = first.connect(&id, "edge", Some(at(5)));
     first.confirmed(session, at(5));
@@ -207,7 +207,7 @@ fn two_servers(now: Instant) -> (ObeyedRoutes, u64, ObeyedRoutes) {
 
 #[test]
 fn gateway_of_another_server_counts_with_what_it_confirmed_there() {
-    let start = Instant::now();
+    let start = Duration::ZERO;
     let (mut first, session, mut second) = two_servers(start);
     assert!(second.status().is_empty() && second.connected() == 0, "hearsay is not passed on");
     let later = start + 10 * GATEWAY_GRACE;
@@ -223,7 +223,7 @@ fn gateway_of_another_server_counts_with_what_it_confirmed_there() {
 
 #[test]
 fn gateway_of_a_silent_server_counts_for_its_grace_which_waits_for_a_majority() {
-    let start = Instant::now();
+    let start = Duration::ZERO;
     let (_, _, mut second) = two_servers(start);
     second.mirror(1, Vec::new(), start);
     let later = start + GATEWAY_GRACE - SECOND;
@@ -236,7 +236,7 @@ fn gateway_of_a_silent_server_counts_for_its_grace_which_waits_for_a_majority() 
 #[test]
 fn gateway_that_moves_is_not_waited_for_at_its_former_server_whichever_news_comes_first() {
     for order in [[1, 3], [3, 1]] {
-        let (now, mut third) = (Instant::now(), gateways());
+        let (now, mut third) = (Duration::ZERO, gateways());
         let (_, _, mut second) = two_servers(now);
         let session = third.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
         third.confirmed(session, at(9));
@@ -250,7 +250,7 @@ fn gateway_that_moves_is_not_waited_for_at_its_former_server_whichever_news_come
 
 #[test]
 fn gateway_that_tries_server_after_server_without_confirming_counts_for_one_grace_in_all() {
-    let start = Instant::now();
+    let start = Duration::ZERO;
     let (mut first, session, mut second) = two_servers(start);
     first.sent(session, at(5), start);
     for server in 1..20 {
