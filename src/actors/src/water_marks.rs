@@ -9,6 +9,7 @@ use super::{
     periodic::PeriodicTask,
     reconciler::ReconcileError,
     retention::{DELETED_AT_ONCE, delete_artifacts},
+    supervise::blocking,
 };
 use swell_model::{
     cluster::Cluster,
@@ -39,7 +40,10 @@ impl PeriodicTask for WaterMarksTask {
             tracing::warn!(from = recorded.name(), to = level.name(), "level of the content store changed");
             context.propose(Self::NAME, ArtifactAction::RecordLevel { level }).await?;
         } else if level > Level::Normal && self.evicted_at.is_none_or(|at| at.elapsed() >= EVICT_EVERY) {
-            let digests = evictable_artifacts(&context.node.view(), DELETED_AT_ONCE)?;
+            let view = context.node.view();
+            let Some(digests) = blocking(move || evictable_artifacts(&view, DELETED_AT_ONCE)).await.transpose()? else {
+                return Ok(POLL_INTERVAL);
+            };
             let propose = |action: Action| -> BoxFuture<'_, _> { Box::pin(context.propose(Self::NAME, action)) };
             delete_artifacts(&context.node, digests, &context.content, &propose).await?;
             self.evicted_at = Some(Instant::now());

@@ -11,7 +11,7 @@ use crate::{
     release::{Artifact, ArtifactExpiry, Release},
     repository::Bundle,
     rollout::RolloutEvidence,
-    tables::{ReadTables, Scan, TablesError, key},
+    tables::{ReadTables, Record, Scan, TablesError, key},
     units::{Millis, Timestamp},
 };
 
@@ -19,9 +19,6 @@ pub use crate::rollout::FORMER_RELEASES_KEPT;
 
 /// Age below which no artifact is evicted: its bytes are still leased, so no space would be freed.
 const EVICTED_AGE_MIN: Millis = Millis::from_secs(3600);
-
-/// Artifacts that are read to find some to evict.
-const EVICTION_SCAN_MAX: usize = 1000;
 
 /// Returns at most `limit` artifacts that nothing needs and no retention keeps at `now`. Reads no more records than it returns.
 ///
@@ -37,20 +34,26 @@ pub(crate) fn is_evictable(artifact: &Artifact, level: Level, now: Timestamp) ->
     level > Level::Normal && now.since(artifact.created_at) >= EVICTED_AGE_MIN
 }
 
-/// Returns at most `limit` artifacts that nothing needs and that make room at a water mark, those that expire next.
+/// Returns at most `limit` artifacts that nothing needs and that make room at a water mark, those that expire next. Passes over those of the
+/// last hour, however many they are.
 ///
 /// # Errors
 /// When state cannot be read.
 pub fn evictable_artifacts<T: ReadTables>(tables: &T, limit: usize) -> Result<Vec<Digest>, TablesError> {
     let (cluster, mut digests) = (Cluster::load(tables)?, Vec::new());
-    for ArtifactExpiry { digest, .. } in tables.scan(&Scan::all(), EVICTION_SCAN_MAX)? {
-        let artifact: Option<Artifact> = tables.get(&key(digest.hex().as_str()))?;
-        if digests.len() < limit
-            && artifact.is_some_and(|artifact| is_evictable(&artifact, cluster.content_level, cluster.clock.now))
-        {
-            digests.push(digest);
+    let mut scan = Scan::all();
+    while digests.len() < limit && cluster.content_level > Level::Normal {
+        let page: Vec<ArtifactExpiry> = tables.scan(&scan, limit)?;
+        let Some(last) = page.last() else { break };
+        scan = scan.after(last.key());
+        for ArtifactExpiry { digest, .. } in page {
+            let artifact: Option<Artifact> = tables.get(&key(digest.hex().as_str()))?;
+            if artifact.is_some_and(|artifact| is_evictable(&artifact, cluster.content_level, cluster.clock.now)) {
+                digests.push(digest);
+            }
         }
     }
+    digests.truncate(limit);
     Ok(digests)
 }
 

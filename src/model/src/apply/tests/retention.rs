@@ -15,7 +15,7 @@ use crate::{
     pipeline_file::PipelineFile,
     principal::Principal,
     release::{
-        Artifact, Release, release_key,
+        Artifact, ArtifactExpiry, Release, release_key,
         retention::{evictable_artifacts, expired_artifacts, unnamed_content},
     },
     repository::Bundle,
@@ -112,6 +112,13 @@ fn water_mark_ends_the_retention_only_of_old_artifacts_that_nothing_needs() {
     assert_eq!(world.refused(delete(vec![old])), "needed", "there is space");
     world.ok(ArtifactAction::RecordLevel { level: Level::Low });
     assert_eq!(evictable_artifacts(&world.tables, 1).unwrap(), [old]);
+    let mut crowded = world.tables.clone();
+    for number in 0..1001u64 {
+        let digest = Digest::of(&number.to_be_bytes());
+        crowded.put(&Artifact { digest, created_at: world.now, ..world.get(key(old.hex().as_str())) }).unwrap();
+        crowded.put(&ArtifactExpiry { expires_at: Timestamp(number), digest }).unwrap();
+    }
+    assert_eq!(evictable_artifacts(&crowded, 1).unwrap(), [old], "behind young ones that expire earlier");
     assert_eq!(world.refused(delete(vec![stable])), "needed");
     world.ok(delete(vec![old]));
 }
