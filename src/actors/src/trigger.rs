@@ -75,7 +75,10 @@ impl TriggerReconciler {
             Ok(listing) => {
                 let considered: Vec<ConsideredRef> =
                     context.node.view().scan(&Scan::prefix(key(self.name.as_str())), SCAN_RECORDS_MAX)?;
-                let Comparison { record, moved } = compare(trigger, &considered, listing.head.as_deref(), &listing.refs);
+                let Comparison { record, moved, ignored } = compare(trigger, &considered, listing.head.as_deref(), &listing.refs);
+                if ignored > 0 {
+                    tracing::warn!(pipeline = %self.name, ignored, "repository has too many branches, new ones are not built");
+                }
                 if let Some(record) = record {
                     context.propose(Self::NAME, record).await?;
                 }

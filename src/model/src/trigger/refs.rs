@@ -27,6 +27,8 @@ pub struct Comparison {
     pub record: Option<TriggerAction>,
     /// The default branch, deleted refs, other branches, pull requests: in this order.
     pub moved: Vec<MovedRef>,
+    /// Number of branches that are not followed, since there are too many.
+    pub ignored: usize,
 }
 
 /// Compares the refs that a repository has now, and the branch that its `HEAD` names, with those that were `considered`.
@@ -34,7 +36,12 @@ pub fn compare(trigger: &Trigger, considered: &[ConsideredRef], head: Option<&st
     let is_branch = |name: &str| name.starts_with("refs/heads/") && is_harmless_ref(name);
     let head = head.filter(|head| is_branch(head));
     let refs = refs.iter().map(|(name, commit)| (name.as_str(), commit));
-    let mut followed: BTreeMap<&str, &CommitId> = refs.clone().filter(|(name, _)| is_branch(name)).take(BRANCHES_MAX).collect();
+    let considered: BTreeMap<&str, &CommitId> = considered.iter().map(|seen| (seen.git_ref.as_str(), &seen.commit)).collect();
+    let mut branches: Vec<_> = refs.clone().filter(|(name, _)| is_branch(name) && Some(*name) != head).collect();
+    // A branch that a new one displaced would count as deleted.
+    branches.sort_by_cached_key(|(name, _)| !considered.contains_key(name));
+    let ignored = branches.len().saturating_sub(BRANCHES_MAX);
+    let mut followed: BTreeMap<&str, &CommitId> = branches.into_iter().take(BRANCHES_MAX).collect();
     followed.extend(refs.clone().find(|(name, _)| Some(*name) == head));
 
     let pull_requests: BTreeMap<u64, _> = refs.filter_map(|found| Some((pull_request_number(found.0)?, found))).collect();
@@ -48,7 +55,6 @@ pub fn compare(trigger: &Trigger, considered: &[ConsideredRef], head: Option<&st
         followed.extend(heads.filter(|(_, commit)| !of_branches.contains(commit)));
     }
 
-    let considered: BTreeMap<&str, &CommitId> = considered.iter().map(|seen| (seen.git_ref.as_str(), &seen.commit)).collect();
     let names: BTreeSet<&str> = followed.keys().chain(considered.keys()).copied().collect();
     let moved = names.into_iter().filter(|name| followed.get(name) != considered.get(name)).map(|name| MovedRef {
         git_ref: name.to_owned(),
@@ -65,6 +71,7 @@ pub fn compare(trigger: &Trigger, considered: &[ConsideredRef], head: Option<&st
     Comparison {
         record: (!is_recorded).then_some(TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after }),
         moved,
+        ignored,
     }
 }
 

@@ -199,6 +199,15 @@ fn default_branch_is_recorded_and_followed_beyond_the_most_branches() {
 }
 
 #[test]
+fn branch_beyond_the_most_is_counted_and_displaces_none() {
+    let refs = Vec::from_iter((0..=10_000).map(|number| (format!("refs/heads/b{number}"), commit(1))));
+    let seen = |(git_ref, commit)| ConsideredRef { pipeline: name("shop"), git_ref, commit, skipped: None, before_skips: None };
+    let considered = Vec::from_iter(refs[1..].iter().cloned().map(seen));
+    let found = compare(&world().get(key("shop")), &considered, None, &refs);
+    assert_eq!((found.moved, found.ignored), (Vec::new(), 1));
+}
+
+#[test]
 fn build_ends_its_status_although_its_commit_was_imported_meanwhile() {
     let mut world = world();
     let build = world.request(1);
