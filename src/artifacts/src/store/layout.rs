@@ -248,33 +248,31 @@ impl Layout {
         Ok(true)
     }
 
-    fn objects_of(&self, first: u8) -> Result<Vec<Stored>> {
+    /// The digests in one shard, in ascending order. Their objects may be deleted at any time.
+    fn digests_of(&self, first: u8) -> Result<Vec<Digest>> {
         let shard = self.shard(first);
-        let mut objects = Vec::new();
+        let mut digests = Vec::new();
         for entry in fs::read_dir(&shard).map_err(io_error("list", &shard))? {
-            let entry = entry.map_err(io_error("list", &shard))?;
-            let name = entry.file_name();
-            let digest = name.to_str().and_then(|rest| format!("{first:02x}{rest}").parse::<Digest>().ok());
-            // It may have been deleted since the folder was read.
-            if let Some(digest) = digest
-                && let Some(stored) = self.stat(digest)?
-            {
-                objects.push(stored);
-            }
+            let name = entry.map_err(io_error("list", &shard))?.file_name();
+            digests.extend(name.to_str().and_then(|rest| format!("{first:02x}{rest}").parse::<Digest>().ok()));
         }
-        objects.sort_unstable_by_key(|stored| stored.digest);
-        Ok(objects)
+        digests.sort_unstable();
+        Ok(digests)
+    }
+
+    fn objects_of(&self, first: u8) -> Result<Vec<Stored>> {
+        self.digests_of(first)?.into_iter().filter_map(|digest| self.stat(digest).transpose()).collect()
     }
 
     pub(super) fn list(&self, after: Option<Digest>, limit: usize) -> Result<Vec<Stored>> {
         let limit = limit.min(super::LISTED_MAX);
         let mut page = Vec::new();
         for first in after.map_or(0, |after| after.0[0])..=255 {
-            let objects = self.objects_of(first)?;
-            page.extend(objects.into_iter().filter(|stored| after.is_none_or(|after| stored.digest > after)));
-            if page.len() >= limit {
-                page.truncate(limit);
-                break;
+            for digest in self.digests_of(first)?.into_iter().filter(|digest| Some(*digest) > after) {
+                if page.len() == limit {
+                    return Ok(page);
+                }
+                page.extend(self.stat(digest)?);
             }
         }
         Ok(page)
