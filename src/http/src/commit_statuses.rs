@@ -112,7 +112,7 @@ fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, 
         Provider::BitbucketDc => {
             (format!("projects/{}/commits/{commit}/builds", repository.replace('/', "/repos/")), bitbucket(center, &name))
         }
-        _ => (
+        Provider::Github | Provider::Gitea | Provider::Forgejo | Provider::Gogs => (
             format!("repos/{repository}/statuses/{commit}"),
             json!({ "state": github, "context": name, "description": description }),
         ),

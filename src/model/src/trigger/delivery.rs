@@ -110,7 +110,9 @@ pub fn parse(provider: Provider, event: &str, payload: &[u8]) -> Option<Delivery
             let name = repository["slug"].as_str().map(|slug| format!("{}/{slug}", text(&repository["project"]["key"])));
             (name.unwrap_or_default(), bitbucket_dc(event, &body))
         }
-        _ => (text(&body["repository"]["full_name"]).to_owned(), github(event, &body)),
+        Provider::Github | Provider::Gitea | Provider::Forgejo | Provider::Gogs => {
+            (text(&body["repository"]["full_name"]).to_owned(), github(event, &body))
+        }
     };
     let is_name = (1..=1000).contains(&repository.len()) && !repository.contains('\0');
     Some(Delivery { repository: is_name.then(|| repository.to_lowercase()), event })
