@@ -11,9 +11,10 @@ use serde_json::Value;
 
 use super::failure::{Exit, Failure, Result};
 use swell_model::{
-    build::{BuildState, test_results::TestSummary},
+    build::{BuildState, RunnerState, test_results::TestSummary},
     health::HealthState,
     rollout::{Purpose, RestartState, RolloutState, Verdict},
+    token::TokenState,
 };
 
 /// Parses an answer of the server.
@@ -170,7 +171,7 @@ views! {
     Authority { number: u64, hash: String, certificate: String, created_at: u64, unconfirmed_servers: BTreeMap<String, String>, }
     /// A token; with its secret only when it is created.
     Token {
-        id: String, token: String, name: String, role: String, state: String, region: Option<String>, zone: Option<String>,
+        id: String, token: String, name: String, role: String, state: Named<TokenState>, region: Option<String>, zone: Option<String>,
         labels: BTreeMap<String, String>, addresses: Vec<String>, environments: Vec<String>, created_by: String, expires_at: u64,
         kind: String, terms: Option<String>,
     }
@@ -199,7 +200,7 @@ views! {
     Cron { expression: String, time_zone: String, git_ref: Option<String>, }
     /// A machine that runs builds.
     Runner {
-        name: String, state: String, cpu_millis: u32, memory_bytes: u64, labels: BTreeMap<String, String>, builds: Vec<String>,
+        name: String, state: Named<RunnerState>, cpu_millis: u32, memory_bytes: u64, labels: BTreeMap<String, String>, builds: Vec<String>,
     }
     /// The last push to a branch, which led to no build.
     SkippedPush { git_ref: String, commit: String, pushed_at: u64, why: String, }

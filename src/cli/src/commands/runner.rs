@@ -13,6 +13,7 @@ use crate::{
     roles::RunnerCommand,
     views::{self, Runner},
 };
+use swell_model::build::RunnerState;
 
 /// Interval between looks at a runner that drains. The time limits of its builds bound the wait.
 const DRAINED_EVERY: Duration = Duration::from_secs(1);
@@ -44,7 +45,7 @@ async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Res
     let (mut value, mut announced) = (client.post(&["v1", "runners", name, "edit"], &request).await?, Vec::new());
     loop {
         let runner: Runner = views::read(&value)?;
-        if !waits || runner.state != "draining" {
+        if !waits || runner.state.get() != Some(RunnerState::Draining) {
             return context.output.result(&value, || text(vec![runner]));
         }
         if runner.builds != announced {
@@ -59,7 +60,14 @@ async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Res
 fn text(runners: Vec<Runner>) -> String {
     let row = |runner: Runner| {
         let (cpus, builds) = (f64::from(runner.cpu_millis) / 1000.0, or_dash(Some(runner.builds.join(","))));
-        [runner.name, runner.state, cpus.to_string(), human::bytes(runner.memory_bytes), labels(&runner.labels), builds]
+        [
+            runner.name,
+            runner.state.to_string(),
+            cpus.to_string(),
+            human::bytes(runner.memory_bytes),
+            labels(&runner.labels),
+            builds,
+        ]
     };
     let header = ["RUNNER", "STATE", "CPUS", "MEMORY", "LABELS", "BUILDS"];
     table(header, runners.into_iter().map(row), "no runners; start one with `swell runner`")

@@ -14,7 +14,7 @@ use crate::{
     output::{Tone, table},
     views::{self, Token},
 };
-use swell_model::{ids::TokenId, principal::Role, units::Millis};
+use swell_model::{ids::TokenId, principal::Role, token::TokenState, units::Millis};
 
 /// Subcommands of `swell token`
 #[derive(Debug, clap::Subcommand)]
@@ -115,8 +115,10 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
     };
     let tokens: Vec<Token> = views::read_all(&items)?;
     // A server lets its own expire only once it has replaced them.
-    let expiring =
-        tokens.iter().filter(|token| token.state == "expiring" && !token.created_by.starts_with("system:")).count() as u64;
+    let expiring = tokens
+        .iter()
+        .filter(|token| token.state.get() == Some(TokenState::Expiring) && !token.created_by.starts_with("system:"))
+        .count() as u64;
     let header = ["ID", "NAME", "ROLE", "KIND", "STATE", "EXPIRES", "BOUND TO", "CREATED BY"];
     let rows = tokens.into_iter().map(|token| row(context, token));
     context.output.result(&json!({ "items": items }), || table(header, rows, "no such tokens"))?;
@@ -156,7 +158,7 @@ async fn change(client: &Client, args: ChangeArgs, verb: &str, mut body: Value) 
         return Err(Failure::usage(format!("no token to {verb} is named")).hint("give its id, the name of its holder, or --role"));
     }
     let mut tokens: Vec<Token> = views::read_all(&select(client, args.selection, usize::MAX).await?)?;
-    tokens.retain(|token| token.state != "revoked");
+    tokens.retain(|token| token.state.get() != Some(TokenState::Revoked));
     if tokens.is_empty() {
         let failure = Failure::new(Exit::Failed, "not_found", "there is no such token, or it is revoked already");
         return Err(failure.hint("`swell token ls` lists them"));
@@ -185,11 +187,11 @@ fn row(context: &Context, token: Token) -> [String; 8] {
         None if token.role == Role::Gateway.name() => listed(&token.environments, "all environments"),
         None => "-".to_owned(),
     };
-    let tone = match token.state.as_str() {
-        "active" => Tone::Good,
-        "revoked" => Tone::Faint,
+    let tone = match token.state.get() {
+        Some(TokenState::Active) => Tone::Good,
+        Some(TokenState::Revoked) => Tone::Faint,
         _ => Tone::Bad,
     };
-    let (state, expires) = (context.output.paint(tone, &token.state), human::date_time(token.expires_at, &context.zone));
+    let (state, expires) = (context.output.paint(tone, token.state.name()), human::date_time(token.expires_at, &context.zone));
     [token.id, token.name, token.role, token.kind, state, expires, token.terms.unwrap_or(bound), token.created_by]
 }

@@ -12,7 +12,7 @@ use super::{
     targets::TargetSet,
 };
 use swell_model::{
-    build::Runner,
+    build::{Runner, RunnerState},
     fleet::{
         Environment, LostTargets, ObservedTargets, Target, TargetState, chunk::chunk_of, connected, members,
         observation::Observation,
@@ -297,7 +297,8 @@ pub struct RunnerView {
     /// Name of the runner.
     pub name: String,
     /// `ready`, `unavailable` while it is not connected or accepts no work, `draining` or `drained`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: RunnerState,
     /// Labels by which pipelines select it.
     pub labels: BTreeMap<String, String>,
     /// Whether it has a scale hook.
@@ -315,14 +316,8 @@ pub struct RunnerView {
 impl RunnerView {
     /// The runner with the builds that run there.
     pub fn new(runner: Runner, builds: Vec<String>, is_available: bool) -> Self {
-        let state = match (runner.is_drained, is_available) {
-            (true, _) if builds.is_empty() => "drained",
-            (true, _) => "draining",
-            (false, true) => "ready",
-            (false, false) => "unavailable",
-        };
         Self {
-            state: state.to_owned(),
+            state: runner.state(builds.len(), is_available),
             labels: runner.labels,
             pooled: runner.is_pooled,
             name: runner.name.to_string(),

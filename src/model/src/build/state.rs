@@ -449,6 +449,30 @@ pub struct Runner {
     pub registered_at: Timestamp,
 }
 
+/// Whether a runner is assigned builds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RunnerState {
+    Ready,
+    /// It is not connected, or accepts no work.
+    Unavailable,
+    /// It finishes its builds and gets no further ones.
+    Draining,
+    Drained,
+}
+
+impl Runner {
+    /// Its state while it runs so many `builds`. `is_available`: it is connected and accepts work.
+    pub fn state(&self, builds: usize, is_available: bool) -> RunnerState {
+        match (self.is_drained, builds, is_available) {
+            (true, 0, _) => RunnerState::Drained,
+            (true, _, _) => RunnerState::Draining,
+            (false, _, true) => RunnerState::Ready,
+            (false, _, false) => RunnerState::Unavailable,
+        }
+    }
+}
+
 impl Record for Runner {
     const TABLE: Table = Table::Runners;
     const IS_FOLLOWED: bool = true;
