@@ -34,7 +34,7 @@ const COMMITS: usize = 500;
 
 /// Time for one build, and between two looks at it.
 const PATIENCE: Duration = Duration::from_secs(1800);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let git = installed("git", "git")?;
@@ -159,7 +159,7 @@ impl<'a> Project<'a> {
                 return Ok(connection.json(Method::GET, &path, None).await?);
             }
             ensure!(Instant::now() < deadline, "a build has not ended after {PATIENCE:?}: {build}");
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

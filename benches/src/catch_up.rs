@@ -24,7 +24,7 @@ const FEW_CLIENTS: usize = 3;
 /// Clients that write while it catches up.
 const CLIENTS_MEANWHILE: usize = 16;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A leader purges its log only between two attempts to reach the server that is away.
 const PURGED_WITHIN: Duration = Duration::from_secs(3);
 /// The longest that each step may take.
@@ -66,7 +66,7 @@ async fn absence(
     cluster.servers[away].resume().await?;
     let follows = async || {
         let applied = cluster.figure(leader, "applied").await?;
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         Ok(cluster.figure(away, "applied").await? >= applied)
     };
     until(&load, follows).await?;
@@ -87,7 +87,7 @@ async fn until(load: &Load, condition: impl AsyncFn() -> Result<bool>) -> Result
     let deadline = Instant::now() + PATIENCE;
     while load.runs() && !condition().await? {
         ensure!(Instant::now() < deadline, "a step has not ended after {PATIENCE:?}");
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

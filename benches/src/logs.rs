@@ -22,7 +22,7 @@ const ROUNDS: usize = 3;
 const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Between two looks at memory, or at a build.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Each log with the command that prints it, and its bytes. Random text does not shrink much when it is stored.
 const LOGS: [(&str, &str, u64); 2] = [("256 MiB", "base64 /dev/urandom", 256 << 20), ("15 M lines", "yes", 30_000_000)];
@@ -100,7 +100,7 @@ async fn build(server: &Server, git: &Path, pipeline: &str, script: &str) -> Res
             ensure!(build["failure"].is_null(), "the build failed: {build}");
             return Ok(build["id"].as_str().context("a build without an id")?.to_owned());
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -109,7 +109,7 @@ async fn read(server: &Server, id: &str, flags: &[&str]) -> Result<Reading> {
     let mut child = server.client()?.args(["logs", id]).args(flags).stdout(Stdio::piped()).spawn()?;
     let (mut output, process) = child.stdout.take().zip(child.id()).context("swell logs did not start")?;
     let mut reading = std::pin::pin!(async { tokio::io::copy(&mut output, &mut tokio::io::sink()).await });
-    let (mut looks, mut client_resident, mut server_growth) = (interval(LOOK_EVERY), 0.0_f64, 0.0_f64);
+    let (mut looks, mut client_resident, mut server_growth) = (interval(POLL_INTERVAL), 0.0_f64, 0.0_f64);
     let printed_bytes = loop {
         tokio::select! {
             bytes = &mut reading => break bytes?,

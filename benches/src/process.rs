@@ -24,7 +24,7 @@ const START_WITHIN: Duration = Duration::from_secs(60);
 const STOP_WITHIN: Duration = Duration::from_secs(30);
 
 /// Between two looks whether a process listens.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Clock ticks of /proc: `USER_HZ` of Linux on all that we build for.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -119,7 +119,7 @@ impl Process {
                 self.name,
                 self.tail()
             );
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

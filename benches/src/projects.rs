@@ -44,7 +44,7 @@ const DEPLOY: &str = "\n[deploy.production]\nauto = [\"main\"]\nwaves = [\"100%\
 
 /// Time for each step: fetching, a build, a rollout.
 const PATIENCE: Duration = Duration::from_secs(15 * 60);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A cluster on this machine, and the index.
 struct Site {
@@ -181,7 +181,7 @@ async fn ended(api: &Api, collection: &str, pipeline: &str, before: usize) -> Re
             return Ok(api.get(&format!("/v1/{collection}/{id}")).await?);
         }
         ensure!(Instant::now() < deadline, "the {collection} have not ended after {PATIENCE:?}: {page}");
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

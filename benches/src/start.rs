@@ -37,7 +37,7 @@ const FILE_BYTES: usize = 2000;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Between two looks at a build.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the command prints before the time.
 const MARK: &str = "began=";
@@ -118,7 +118,7 @@ async fn until_first_command(server: &Server, round: usize) -> Result<f64> {
             break builds.iter().max_by_key(|build| build["created_at"].as_u64()).cloned().unwrap_or_default();
         }
         ensure!(Instant::now() < deadline, "build {round} has not ended after {PATIENCE:?}: {page}");
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     };
     ensure!(build["failure"] == json!(null), "a build failed: {build}");
     let id = build["id"].as_str().context("a build without an id")?;

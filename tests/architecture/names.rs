@@ -53,6 +53,8 @@ const REPLACED: &[(&str, Scope, &str)] = &[
     ("archive", Scope::ModuleOf("artifacts"), "pack"),
     ("decisions", Scope::ModuleOf("http"), "waits"),
     ("look", Scope::Item, "reconcile"),
+    ("surroundings", Scope::Type, "HostInfo"),
+    ("given", Scope::Type, "PhaseInput"),
     ("After::Look", Scope::Variant, "Requeue"),
     ("leading", Scope::Type, "LeaderContext"),
     ("charge", Scope::Type, "Controller"),

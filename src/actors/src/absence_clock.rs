@@ -15,11 +15,11 @@ use swell_model::{fleet::TARGET_GRACE, units::Millis};
 #[derive(Debug)]
 pub(super) struct AbsenceClock {
     began: Duration,
-    seen: Mutex<Seen>,
+    absences: Mutex<Absences>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct Absences {
     connected: RoaringBitmap,
     gone_since: BTreeMap<u32, Duration>,
 }
@@ -27,7 +27,7 @@ struct Seen {
 impl AbsenceClock {
     /// Nobody was seen yet.
     pub fn new() -> Self {
-        Self { began: awake_clock::now(), seen: Mutex::new(Seen::default()) }
+        Self { began: awake_clock::now(), absences: Mutex::new(Absences::default()) }
     }
 
     /// How long this leader has watched.
@@ -37,20 +37,20 @@ impl AbsenceClock {
 
     /// These are connected now.
     pub fn update(&self, connected: RoaringBitmap) {
-        self.seen().update(connected, awake_clock::now());
+        self.absences().update(connected, awake_clock::now());
     }
 
     /// Those of `all` targets that have been gone for longer than the grace and are not `lost` already.
     pub fn gone(&self, all: &RoaringBitmap, lost: &RoaringBitmap) -> RoaringBitmap {
-        self.seen().gone(all, lost, awake_clock::now())
+        self.absences().gone(all, lost, awake_clock::now())
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn absences(&self) -> MutexGuard<'_, Absences> {
+        self.absences.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Seen {
+impl Absences {
     fn update(&mut self, connected: RoaringBitmap, now: Duration) {
         let went = &self.connected - &connected;
         self.gone_since.extend(went.iter().map(|target| (target, now)));
@@ -80,32 +80,32 @@ mod tests {
 
     #[test]
     fn target_that_joins_has_the_whole_grace_however_long_the_leader_has_led() {
-        let (mut seen, hour, none) = (Seen::default(), Duration::from_secs(3600), RoaringBitmap::new());
-        seen.update(RoaringBitmap::from([0]), Duration::ZERO);
-        assert_eq!(seen.gone(&RoaringBitmap::from([0]), &none, Duration::ZERO), none);
+        let (mut absences, hour, none) = (Absences::default(), Duration::from_secs(3600), RoaringBitmap::new());
+        absences.update(RoaringBitmap::from([0]), Duration::ZERO);
+        assert_eq!(absences.gone(&RoaringBitmap::from([0]), &none, Duration::ZERO), none);
         let all = RoaringBitmap::from([0, 1]);
-        assert_eq!(seen.gone(&all, &none, hour), none, "its presence is not recorded yet");
-        assert_eq!(seen.gone(&all, &none, hour + GRACE), none);
+        assert_eq!(absences.gone(&all, &none, hour), none, "its presence is not recorded yet");
+        assert_eq!(absences.gone(&all, &none, hour + GRACE), none);
         let late = hour + GRACE + MOMENT;
-        assert_eq!(seen.gone(&all, &none, late), RoaringBitmap::from([1]), "it never connected");
-        seen.update(RoaringBitmap::from([1]), late);
-        assert_eq!(seen.gone(&all, &none, late + GRACE), none);
-        assert_eq!(seen.gone(&all, &none, late + GRACE + MOMENT), RoaringBitmap::from([0]));
-        assert_eq!(seen.gone(&RoaringBitmap::from([1]), &none, late + hour), none, "the other one was removed");
+        assert_eq!(absences.gone(&all, &none, late), RoaringBitmap::from([1]), "it never connected");
+        absences.update(RoaringBitmap::from([1]), late);
+        assert_eq!(absences.gone(&all, &none, late + GRACE), none);
+        assert_eq!(absences.gone(&all, &none, late + GRACE + MOMENT), RoaringBitmap::from([0]));
+        assert_eq!(absences.gone(&RoaringBitmap::from([1]), &none, late + hour), none, "the other one was removed");
     }
 
     #[test]
     fn lost_target_is_not_walked_again_and_has_the_whole_grace_once_it_was_back() {
-        let (mut seen, none, all) = (Seen::default(), RoaringBitmap::new(), RoaringBitmap::from([0, 1]));
-        seen.update(all.clone(), Duration::ZERO);
-        seen.update(RoaringBitmap::from([0]), Duration::ZERO);
-        let lost = seen.gone(&all, &none, GRACE + MOMENT);
+        let (mut absences, none, all) = (Absences::default(), RoaringBitmap::new(), RoaringBitmap::from([0, 1]));
+        absences.update(all.clone(), Duration::ZERO);
+        absences.update(RoaringBitmap::from([0]), Duration::ZERO);
+        let lost = absences.gone(&all, &none, GRACE + MOMENT);
         assert_eq!(lost, RoaringBitmap::from([1]));
-        assert_eq!(seen.gone(&all, &lost, 2 * GRACE), none);
-        assert!(seen.gone_since.is_empty(), "{seen:?}");
-        seen.update(all.clone(), 3 * GRACE);
-        seen.update(none.clone(), 3 * GRACE);
-        assert_eq!(seen.gone(&all, &none, 4 * GRACE), none);
-        assert_eq!(seen.gone(&all, &none, 4 * GRACE + MOMENT), all);
+        assert_eq!(absences.gone(&all, &lost, 2 * GRACE), none);
+        assert!(absences.gone_since.is_empty(), "{absences:?}");
+        absences.update(all.clone(), 3 * GRACE);
+        absences.update(none.clone(), 3 * GRACE);
+        assert_eq!(absences.gone(&all, &none, 4 * GRACE), none);
+        assert_eq!(absences.gone(&all, &none, 4 * GRACE + MOMENT), all);
     }
 }

@@ -38,7 +38,7 @@ use swell_model::{
 use swell_raft::{EventStore, EventsError, Node, View};
 
 /// How often the archiver looks for something that is due.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Between two tries to seal events where a segment could not be filled, or this server lacks some of them.
 const SEAL_AGAIN_AFTER: Duration = Duration::from_secs(600);
@@ -297,13 +297,13 @@ impl PeriodicTask for Archiver {
         for _ in 0..STEPS_A_PASS {
             match self.step(&propose).await {
                 Ok(true) => {}
-                Ok(false) => return Ok(LOOK_EVERY),
+                Ok(false) => return Ok(POLL_INTERVAL),
                 Err(ArchiveError::Tables(error)) => return Err(error.into()),
                 Err(ArchiveError::Propose(error)) => return Err(error.into()),
                 // What is due stays where it is. Builds and rollouts go on without the archive.
                 Err(error) => {
-                    tracing::warn!(%error, retry_in_s = LOOK_EVERY.as_secs(), "failed to archive what is due");
-                    return Ok(LOOK_EVERY);
+                    tracing::warn!(%error, retry_in_s = POLL_INTERVAL.as_secs(), "failed to archive what is due");
+                    return Ok(POLL_INTERVAL);
                 }
             }
         }

@@ -10,7 +10,7 @@ use swell_model::{
 };
 
 /// How often the leader looks for repositories with many bundles.
-const LOOK_EVERY: Duration = Duration::from_secs(3600);
+const POLL_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Merges the bundles of one repository after the other.
 #[derive(Default)]
@@ -21,14 +21,14 @@ pub(super) struct BundlesTask {
 
 impl PeriodicTask for BundlesTask {
     const NAME: &'static str = "bundles";
-    const FIRST_AFTER: Duration = LOOK_EVERY;
+    const FIRST_AFTER: Duration = POLL_INTERVAL;
 
     /// Looks at one repository, since merging may take minutes. One that fails is tried again the next time.
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
         if self.left.is_empty() {
             context.node.view().for_each(Scan::all(), |repository: Repository| self.left.push(repository.name))?;
         }
-        let Some(name) = self.left.pop() else { return Ok(LOOK_EVERY) };
+        let Some(name) = self.left.pop() else { return Ok(POLL_INTERVAL) };
         match context.repositories.merge_bundles(&name).await {
             Ok(false) => {}
             Ok(true) => {
@@ -38,6 +38,6 @@ impl PeriodicTask for BundlesTask {
             }
             Err(error) => tracing::warn!(%error, repository = %name, "failed to merge the bundles of a repository"),
         }
-        Ok(if self.left.is_empty() { LOOK_EVERY } else { Duration::ZERO })
+        Ok(if self.left.is_empty() { POLL_INTERVAL } else { Duration::ZERO })
     }
 }

@@ -15,7 +15,7 @@ use swell_model::{
 use swell_raft::Node;
 
 /// How often the leader looks for artifacts that have expired.
-const LOOK_EVERY: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Artifacts deleted by one command.
 pub(super) const DELETED_AT_ONCE: usize = 50;
@@ -34,7 +34,7 @@ impl PeriodicTask for RetentionTask {
         let propose = |action: Action| -> BoxFuture<'_, _> { Box::pin(context.propose(Self::NAME, action)) };
         for _ in 0..COMMANDS_A_PASS {
             if !delete_expired(&context.node, &context.content, &propose).await? {
-                return Ok(LOOK_EVERY);
+                return Ok(POLL_INTERVAL);
             }
         }
         Ok(Duration::ZERO)

@@ -18,7 +18,7 @@ use swell_model::{
     release::retention::evictable_artifacts,
 };
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Time for the servers to free the space of deleted artifacts and report it, so that no more go than must.
 const EVICT_EVERY: Duration = Duration::from_secs(30);
@@ -31,10 +31,10 @@ pub(super) struct WaterMarksTask {
 
 impl PeriodicTask for WaterMarksTask {
     const NAME: &'static str = "water-marks";
-    const FIRST_AFTER: Duration = LOOK_EVERY;
+    const FIRST_AFTER: Duration = POLL_INTERVAL;
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
-        let Some(level) = context.content.level() else { return Ok(LOOK_EVERY) };
+        let Some(level) = context.content.level() else { return Ok(POLL_INTERVAL) };
         let recorded = Cluster::load(&context.node.view())?.content_level;
         if level != recorded {
             tracing::warn!(from = recorded.name(), to = level.name(), "level of the content store changed");
@@ -48,6 +48,6 @@ impl PeriodicTask for WaterMarksTask {
             delete_artifacts(&context.node, digests, &context.content, &propose).await?;
             self.evicted_at = Some(Instant::now());
         }
-        Ok(LOOK_EVERY)
+        Ok(POLL_INTERVAL)
     }
 }

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Instant};
 use tokio::sync::watch;
 
 use super::{
-    data_folder::Identity, deliver::Origin, launch::Surroundings, options::Timing, ports_in_use::PortsInUse, reports::Reports,
+    data_folder::Identity, deliver::Origin, launch::HostInfo, options::Timing, ports_in_use::PortsInUse, reports::Reports,
 };
 use swell_model::units::ByteSize;
 use swell_sandbox::runtime::ShimRuntime;
@@ -15,7 +15,7 @@ use swell_session::Servers;
 pub(super) struct Context {
     pub identity: Identity,
     pub data_dir: PathBuf,
-    pub around: Surroundings,
+    pub host: HostInfo,
     pub runtime: ShimRuntime,
     pub timing: Timing,
     /// Bytes that stay free on the disk of `data_dir`.

@@ -13,7 +13,7 @@ const ASKED_WITHIN: Duration = Duration::from_secs(120);
 /// Time for all instances to drain and stop.
 const STOPPED_WITHIN: Duration = Duration::from_secs(3600);
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Ends when nothing is left of any pipeline and the servers know it.
 pub(super) async fn drain(context: &Context) -> Result<(), AgentError> {
@@ -23,7 +23,7 @@ pub(super) async fn drain(context: &Context) -> Result<(), AgentError> {
     let folder = context.data_dir.join("pipelines");
     let stopped = async {
         while !(names_in(&folder).is_ok_and(|left| left.is_empty()) && context.reports.are_stopped()) {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     timeout(STOPPED_WITHIN, stopped).await.map_err(|_| AgentError::Drain("instances did not stop within an hour".to_owned()))?;
@@ -35,7 +35,7 @@ pub(super) async fn drain(context: &Context) -> Result<(), AgentError> {
 async fn ask(context: &Context) -> Result<(), String> {
     let mut servers = context.server.subscribe();
     let server = servers.wait_for(Option::is_some).await.map_err(|error| error.to_string())?.clone().unwrap_or_default();
-    let request = context.servers.http().post(format!("{server}/v1/targets/{}/drain", context.around.info.name));
+    let request = context.servers.http().post(format!("{server}/v1/targets/{}/drain", context.host.info.name));
     let answer = request.send().await.and_then(reqwest::Response::error_for_status);
     answer.map(drop).map_err(|error| error.to_string())
 }

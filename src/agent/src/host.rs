@@ -19,7 +19,7 @@ use super::{
     context::Context,
     data_folder::{self, DataFolder},
     decide::Desired,
-    launch::Surroundings,
+    launch::HostInfo,
     options::{AgentError, AgentOptions},
     pipeline::{self, Assignment},
     ports_in_use::PortsInUse,
@@ -61,7 +61,7 @@ impl Agent {
         let desired = folder.load_desired()?;
         let context = Context {
             identity: folder.begin_incarnation()?,
-            around: Surroundings { info: options.info, tag: folder.tag(), confinement },
+            host: HostInfo { info: options.info, tag: folder.tag(), confinement },
             runtime: options.shim.map_or_else(ShimRuntime::default, ShimRuntime::with_executable),
             timing: options.timing,
             reserve: options.reserve,
@@ -129,7 +129,7 @@ impl Agent {
     /// Follows `desired`, saved before, unless it is older than what is followed or the same.
     async fn follow(&mut self, desired: DesiredTarget) -> bool {
         let offered = desired.state_version;
-        if desired.target != self.context.around.info.name {
+        if desired.target != self.context.host.info.name {
             tracing::error!(target = %desired.target, "ignored desired state of another target");
             return false;
         }
@@ -183,7 +183,7 @@ impl Agent {
 
 /// Runs the task of a pipeline and starts it again when it panics: the target keeps its agent.
 async fn keep_running(context: Arc<Context>, name: PipelineName, wants: watch::Receiver<Assignment>, stop: CancellationToken) {
-    let span = tracing::info_span!("pipeline", pipeline = %name, target = %context.around.info.name);
+    let span = tracing::info_span!("pipeline", pipeline = %name, target = %context.host.info.name);
     loop {
         let task = pipeline::run(context.clone(), name.clone(), wants.clone(), stop.clone());
         match tokio::spawn(task.instrument(span.clone())).await {

@@ -22,7 +22,7 @@ const OUTPUT_FILE_BYTES: u64 = 4 << 20;
 
 /// What all instances on this target are started with.
 #[derive(Debug, Clone)]
-pub(super) struct Surroundings {
+pub(super) struct HostInfo {
     pub info: TargetInfo,
     /// Tells this agent's control groups from those of another of the same name on this machine.
     pub tag: String,
@@ -44,7 +44,7 @@ pub(super) struct Launch {
 
 impl Launch {
     /// Of the present run of `instance`, whose release is unpacked in `folder`.
-    pub fn of(pipeline: &PipelineName, instance: &Instance, folder: &Path, around: &Surroundings) -> Result<Self, Refusal> {
+    pub fn of(pipeline: &PipelineName, instance: &Instance, folder: &Path, host: &HostInfo) -> Result<Self, Refusal> {
         let service = &instance.settings.settings;
         if let Some(unit) = &service.systemd {
             return Err(Refusal::new(
@@ -56,10 +56,10 @@ impl Launch {
             tracing::warn!(service = %instance.service, "keeping output in files, this agent does not write to journald");
         }
         let id = format!("{pipeline}-{}", instance.name());
-        let lookup = |variable: &Variable| variable_of(variable, pipeline, instance, &id, around);
+        let lookup = |variable: &Variable| variable_of(variable, pipeline, instance, &id, host);
         let fill = |text: &String| expand(text, lookup).map_err(|error| not_filled(instance, text, &error));
         let fill_all = |texts: &[String]| texts.iter().map(fill).collect::<Result<Vec<_>, _>>();
-        let mut env = own_env(pipeline, instance, &id, &around.info);
+        let mut env = own_env(pipeline, instance, &id, &host.info);
         for (name, value) in &service.env {
             env.insert(name.clone(), fill(value)?);
         }
@@ -68,7 +68,7 @@ impl Launch {
                 env.insert(variable.clone(), format!("{SECRETS_FOLDER}/{name}"));
             }
         }
-        let policy = &around.confinement.policy;
+        let policy = &host.confinement.policy;
         Ok(Self {
             command: in_folder(fill_all(&service.command)?, folder),
             probe: in_folder(fill_all(&service.health.command)?, folder),
@@ -81,7 +81,7 @@ impl Launch {
                 nofile: service.limits.nofile,
             },
             stop: StopPolicy { signal: service.stop.signal.name().to_owned(), timeout: service.stop.timeout },
-            cgroup: format!("/groundswell/agent/{}-{}/{pipeline}/{}", around.info.name, around.tag, instance.name()),
+            cgroup: format!("/groundswell/agent/{}-{}/{pipeline}/{}", host.info.name, host.tag, instance.name()),
         })
     }
 
@@ -105,14 +105,8 @@ fn not_filled(instance: &Instance, text: &str, error: &InterpolationError) -> Re
     Refusal::new(format!("service {}: `{text}` cannot be filled in: {error}", instance.service), "correct it in swell.toml")
 }
 
-fn variable_of(
-    variable: &Variable,
-    pipeline: &PipelineName,
-    instance: &Instance,
-    id: &str,
-    around: &Surroundings,
-) -> Option<String> {
-    let info = &around.info;
+fn variable_of(variable: &Variable, pipeline: &PipelineName, instance: &Instance, id: &str, host: &HostInfo) -> Option<String> {
+    let info = &host.info;
     Some(match variable {
         Variable::Port(port) => instance.ports.get(port)?.to_string(),
         Variable::Pipeline => pipeline.to_string(),
@@ -125,7 +119,7 @@ fn variable_of(
         Variable::Region => info.region.clone(),
         Variable::Zone => info.zone.clone(),
         Variable::Instance => id.to_owned(),
-        Variable::Data => around.confinement.data_of(pipeline).to_str()?.to_owned(),
+        Variable::Data => host.confinement.data_of(pipeline).to_str()?.to_owned(),
     })
 }
 

@@ -202,7 +202,7 @@ impl Pipeline {
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
-            port_range: self.context.around.info.ports,
+            port_range: self.context.host.info.ports,
         }
     }
 
@@ -272,7 +272,7 @@ impl Pipeline {
             stop.cancel();
         }
         let name = desired.release().map(|release| release.release.to_string());
-        tracing::info!(pipeline = %self.name, target = %self.context.around.info.name, release = name.as_deref(), "desired release changed");
+        tracing::info!(pipeline = %self.name, target = %self.context.host.info.name, release = name.as_deref(), "desired release changed");
         // Whatever failed so far failed with something else.
         (self.hold_until, self.fetch_failures, self.desired) = (0, 0, desired);
         let desired = self.desired.release();

@@ -98,7 +98,7 @@ impl Pipeline {
             let marker = self.stop_marker();
             blocking(move || {
                 let marked = write_marker(&marker);
-                context.around.confinement.release_id(&folder).map_err(failed("give up the id of", &folder))?;
+                context.host.confinement.release_id(&folder).map_err(failed("give up the id of", &folder))?;
                 remove_tree(&folder).map_err(failed("remove", &folder))?;
                 // A disk that was full may have space now.
                 if let Err(error) = marked.or_else(|_| write_marker(&marker)) {
@@ -143,10 +143,10 @@ impl Pipeline {
         // What was current has proven itself; it need not do so again only because the agent was started again. But whether it still
         // answers only a probe says, and one that fails is believed.
         let proven = instance.role == Role::Current || instance.served;
-        match Launch::of(&self.name, instance, &self.release_dir(instance.artifact), &self.context.around) {
+        match Launch::of(&self.name, instance, &self.release_dir(instance.artifact), &self.context.host) {
             Ok(launch) => {
                 let question =
-                    Question::of(instance, self.context.around.info.address, &launch, &self.context.runtime, handle.dir());
+                    Question::of(instance, self.context.host.info.address, &launch, &self.context.runtime, handle.dir());
                 let probe_state = if matches!(question, Question::Alive) {
                     ProbeState { passing_since: proven.then_some(now), passed: proven, ..ProbeState::default() }
                 } else {

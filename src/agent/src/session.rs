@@ -104,7 +104,7 @@ fn hello(context: &Context, following: Option<&Following>) -> AgentHello {
     let desired = following.map(|following| &following.desired);
     AgentHello {
         version: PROTOCOL_VERSION,
-        info: context.around.info.clone(),
+        info: context.host.info.clone(),
         agent: context.identity.id.clone(),
         incarnation: context.identity.incarnation,
         following: desired.map(|desired| desired.state_version).unwrap_or_default(),
@@ -133,7 +133,7 @@ async fn obey(
             context.reports.welcomed(reports_known);
         }
         ServerToAgent::Refused(refusal) => {
-            let info = Box::new(context.around.info.clone());
+            let info = Box::new(context.host.info.clone());
             return Err(SessionEnd::Refused { server: server.to_owned(), refusal, info });
         }
         ServerToAgent::Busy { retry_after } => return Err(SessionError::Busy { server: server.to_owned(), retry_after }.into()),

@@ -72,7 +72,7 @@ impl Pipeline {
     }
 
     async fn try_launch(&mut self, instance: &Instance) -> Result<(), Refusal> {
-        let launch = Launch::of(&self.name, instance, &self.release_dir(instance.artifact), &self.context.around)?;
+        let launch = Launch::of(&self.name, instance, &self.release_dir(instance.artifact), &self.context.host)?;
         let secrets = self.secrets.of(instance)?;
         self.check_ports(instance).await?;
         let dir = self.dir_of(instance);
@@ -97,7 +97,7 @@ impl Pipeline {
         let probe_state =
             ProbeState { passing_since: is_alive.then(|| self.context.now()), passed: is_alive, ..ProbeState::default() };
         tracing::info!(pipeline = %self.name, release = %instance.release, instance = instance.name(), "instance started");
-        let question = Question::of(instance, self.context.around.info.address, &launch, &self.context.runtime, handle.dir());
+        let question = Question::of(instance, self.context.host.info.address, &launch, &self.context.runtime, handle.dir());
         self.watch(instance, handle, question, probe_state);
         Ok(())
     }
@@ -105,8 +105,7 @@ impl Pipeline {
     async fn prepare(&self, instance: &Instance) -> Result<Isolation, Refusal> {
         let (context, name, folder) = (self.context.clone(), self.name.clone(), self.folder.clone());
         let (release, instance) = (self.release_dir(instance.artifact), instance.clone());
-        let prepared =
-            tokio::task::spawn_blocking(move || context.around.confinement.prepare(&name, &folder, release, &instance));
+        let prepared = tokio::task::spawn_blocking(move || context.host.confinement.prepare(&name, &folder, release, &instance));
         prepared.await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
     }
 
@@ -116,7 +115,7 @@ impl Pipeline {
         let (context, pipeline) = (self.context.clone(), self.name.clone());
         blocking(move || {
             let own: BTreeSet<u16> = journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
-            let range = context.around.info.ports;
+            let range = context.host.info.ports;
             let mut spare = (range.first..=range.last).rev().filter(|port| !own.contains(port) && !is_taken(*port));
             let Some(instance) = journal.instance_mut(id) else { return Ok(journal) };
             for (name, port) in &mut instance.ports {
@@ -183,7 +182,7 @@ impl Pipeline {
 
     /// The first service of the desired release that the policy refuses.
     pub(super) fn refusal(&self) -> Option<(ServiceName, Refusal)> {
-        self.context.around.confinement.refusal_of(&self.name, self.desired.release()?)
+        self.context.host.confinement.refusal_of(&self.name, self.desired.release()?)
     }
 
     pub(super) async fn no_port(&mut self, service: &ServiceName, port: &PortName) {

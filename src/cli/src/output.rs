@@ -77,7 +77,7 @@ pub struct Output {
 
 /// The terminals and variables that color depends on.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Surroundings {
+pub struct Terminal {
     pub out_is_terminal: bool,
     /// Standard error is a terminal that understands cursor movement.
     pub err_is_terminal: bool,
@@ -85,7 +85,7 @@ pub struct Surroundings {
     pub no_color: bool,
 }
 
-impl Surroundings {
+impl Terminal {
     /// Those of this process.
     pub fn of_process() -> Self {
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
@@ -109,21 +109,21 @@ impl Surroundings {
 impl Output {
     /// The streams of this process.
     pub fn of_process(json: bool, quiet: bool, choice: ColorChoice) -> Self {
-        let around = Surroundings::of_process();
-        Self::new(json, quiet, around, choice, Box::new(io::stdout()), Box::new(io::stderr()))
+        let terminal = Terminal::of_process();
+        Self::new(json, quiet, terminal, choice, Box::new(io::stdout()), Box::new(io::stderr()))
     }
 
     /// Other streams, for tests.
     pub fn new(
         json: bool,
         quiet: bool,
-        around: Surroundings,
+        terminal: Terminal,
         choice: ColorChoice,
         out: Box<dyn Write + Send>,
         err: Box<dyn Write + Send>,
     ) -> Self {
-        let color = around.color(choice);
-        Self { json, quiet, live: around.err_is_terminal && !quiet, color, out: Mutex::new(out), err: Mutex::new(err) }
+        let color = terminal.color(choice);
+        Self { json, quiet, live: terminal.err_is_terminal && !quiet, color, out: Mutex::new(out), err: Mutex::new(err) }
     }
 
     /// Prints the result: `value` as JSON with `--json`, else `text`.
@@ -279,11 +279,11 @@ mod tests {
 
     #[test]
     fn color_is_used_only_on_terminals_or_when_forced() {
-        let terminal = Surroundings { out_is_terminal: true, err_is_terminal: true, no_color: false };
+        let terminal = Terminal { out_is_terminal: true, err_is_terminal: true, no_color: false };
         assert!(terminal.color(ColorChoice::Auto));
-        assert!(!Surroundings { no_color: true, ..terminal }.color(ColorChoice::Auto));
-        assert!(!Surroundings { out_is_terminal: false, ..terminal }.color(ColorChoice::Auto));
-        assert!(Surroundings { no_color: true, ..terminal }.color(ColorChoice::Always));
+        assert!(!Terminal { no_color: true, ..terminal }.color(ColorChoice::Auto));
+        assert!(!Terminal { out_is_terminal: false, ..terminal }.color(ColorChoice::Auto));
+        assert!(Terminal { no_color: true, ..terminal }.color(ColorChoice::Always));
         assert!(!terminal.color(ColorChoice::Never));
     }
 
@@ -291,7 +291,7 @@ mod tests {
     fn text_of_others_does_not_command_the_terminal() -> io::Result<()> {
         let (printed, pipe) = io::pipe()?;
         let (out, err) = (Box::new(pipe.try_clone()?), Box::new(pipe));
-        let output = Output::new(false, false, Surroundings::default(), ColorChoice::Always, out, err);
+        let output = Output::new(false, false, Terminal::default(), ColorChoice::Always, out, err);
         let colors = [Tone::Good, Tone::Bad, Tone::Notice, Tone::Faint].map(|tone| output.paint(tone, "é")).concat();
         assert!(output.print(&format!("{colors}\u{1b}]52;c;aWQK\u{7}\t")).is_ok());
         output.error_line("\r\u{9b}2J\u{1b}[8m");
@@ -314,7 +314,7 @@ mod tests {
     #[test]
     fn color_does_not_shift_table_columns() {
         let sink = || Box::new(io::sink());
-        let output = Output::new(false, false, Surroundings::default(), ColorChoice::Always, sink(), sink());
+        let output = Output::new(false, false, Terminal::default(), ColorChoice::Always, sink(), sink());
         let rows = |state: fn(&Output, &str) -> String| {
             let row = |name: &str, is: &str| [name.to_owned(), state(&output, is), "eu/a".to_owned()];
             table(["TARGET", "STATE", "ZONE"], [row("web-1", "connected"), row("web-2", "lost"), row("web-3", "odd")], "none")

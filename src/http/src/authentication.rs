@@ -49,7 +49,7 @@ pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Pr
     let mut finding = check()?;
     if matches!(finding, Finding::Unknown | Finding::Denied(_, Denial::TokenExpired | Denial::CertificateExpired)) {
         // It may have been created or renewed at another server just now. Boxed, since few requests come here.
-        Box::pin(app.catch_up.wait(&app.node)).await?;
+        Box::pin(app.token_freshness.wait(&app.node)).await?;
         finding = check()?;
     }
     let holder = |token: &Token| token.grant.holder().with_origin(Origin { token: Some(token.id()), address: peer.address });

@@ -7,9 +7,9 @@ use tokio::time::{sleep, timeout};
 use super::{
     GitSource,
     folder::{CheckedOut, now},
+    phase_outcome::{capped, checkout_timed_out},
     run::{Run, Stop, lost},
     sources::{Tree, failed, stop_for},
-    verdict::{capped, checkout_timed_out},
 };
 use swell_git::Mirrors;
 use swell_model::{
@@ -117,7 +117,7 @@ fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
         phase: Phase::Checkout,
         reason,
         hint: hint.to_owned(),
-        output: super::verdict::cut(output),
+        output: super::phase_outcome::cut(output),
     };
     let text = std::str::from_utf8(bytes)
         .map_err(|error| failure(format!("`{path}` is not UTF-8: {error}"), "save it as UTF-8 and push again", String::new()))?;

@@ -10,8 +10,8 @@ use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     folder::{FolderError, make_dir},
+    phase_outcome::Shortage,
     run::{Run, Stop, lost},
-    verdict::Shortage,
 };
 use swell_model::units::ByteSize;
 use swell_sandbox::{runtime::is_disk_full, shim::ContainerSpec, volume::Exhausted};
@@ -21,7 +21,7 @@ use swell_system::{disk_space, files::failed};
 const VOLUME_BYTES_MIN: u64 = 8 << 20;
 
 /// How often the runner's own disk is looked at while a phase runs.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The bytes for a disk of `size` in `folder`: half of the free space at most, so that no build fills that by itself.
 fn bytes_allowed(folder: &Path, size: ByteSize) -> Result<u64, FolderError> {
@@ -89,7 +89,7 @@ impl Run {
 /// Ready once the disk of `folder` has only its reserve left. Volumes take space as they are written, so several can get there.
 pub(super) async fn reserve_reached(folder: PathBuf) {
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let folder = folder.clone();
         if matches!(spawn_blocking(move || disk_space::of(&folder)).await, Ok(Ok(space)) if space.available == 0) {
             return;

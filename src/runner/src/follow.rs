@@ -23,7 +23,7 @@ use super::{
 use swell_model::interfaces::LogChunk;
 
 /// How often a log is looked at when it has just changed, and at the least when it does not.
-const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
 
 /// A follower shows the beginning of a line that is not ended after so long: a prompt, a progress bar.
 const PARTIAL_LINE_AFTER: Duration = Duration::from_millis(500);
@@ -75,17 +75,17 @@ impl FollowedLogs {
 
 /// Looks at a log until nobody follows it.
 async fn watch_files(folder: Folder, changes: watch::Sender<()>) {
-    let (mut known, mut pause) = (None, LOOK_EVERY.0);
+    let (mut known, mut pause) = (None, POLL_INTERVAL.0);
     loop {
         let folder = folder.clone();
         // Fails when the program begins to shut down.
         let Ok(extent) = spawn_blocking(move || LogExtent::of(&folder)).await else { return };
         if known.replace(extent) != Some(extent) {
-            pause = LOOK_EVERY.0;
+            pause = POLL_INTERVAL.0;
             changes.send_replace(());
         }
         sleep(pause).await;
-        pause = (pause * 2).min(LOOK_EVERY.1);
+        pause = (pause * 2).min(POLL_INTERVAL.1);
     }
 }
 

@@ -45,6 +45,7 @@ mod log;
 mod log_readers;
 mod network;
 mod phase;
+mod phase_outcome;
 mod report;
 mod run;
 pub mod scale_hook;
@@ -55,7 +56,6 @@ mod sources;
 mod test_reports;
 mod transfer;
 mod upload;
-mod verdict;
 
 use std::{
     collections::HashMap,

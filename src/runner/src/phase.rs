@@ -14,8 +14,8 @@ use super::{
     disk::reserve_reached,
     folder::Running,
     log::last_output,
+    phase_outcome::{EndedBy, OUTPUT_BYTES_MAX, PhaseInput, ended_well, exit_code, in_a_sentence, no_time_left, phase_outcome},
     run::{Run, Stop, lost},
-    verdict::{EndedBy, Given, OUTPUT_BYTES_MAX, ended_well, exit_code, in_a_sentence, no_time_left, verdict},
 };
 use swell_model::{
     build::{Phase, PhaseRecord, Resources, caps::BuildLimits, secrets::secrets_of_phase},
@@ -58,12 +58,12 @@ impl Run {
         swell_system::crash::point("attempt::before_phase");
         let begun = self.begin(phase).await?;
         let granted = self.inner.options.caps.grant(file);
-        let given = Given { phase, script, memory: granted.resources.memory, timeout: granted.timeout };
+        let input = PhaseInput { phase, script, memory: granted.resources.memory, timeout: granted.timeout };
         let dir = match self.present_segment(phase) {
             Some(dir) => dir,
             None => {
                 if self.record.spent >= granted.timeout {
-                    return Err(Stop::End(no_time_left(given)));
+                    return Err(Stop::End(no_time_left(input)));
                 }
                 self.unless_stopped(async {}).await?;
                 self.line(phase, &format!("running {}", in_a_sentence(script)))?;
@@ -89,7 +89,7 @@ impl Run {
         let ended_by = match ended_by {
             // Most likely asked by this runner before it died.
             EndedBy::Itself if exit.stopped && self.was_stopped() => EndedBy::Cancel,
-            EndedBy::Itself if exit.stopped => EndedBy::Stranger,
+            EndedBy::Itself if exit.stopped => EndedBy::External,
             ended_by => ended_by,
         };
         swell_system::crash::point("attempt::phase_ended");
@@ -110,7 +110,7 @@ impl Run {
         if let Some(test) = file.test.as_ref().filter(|_| phase == Phase::Test && ended_by == EndedBy::Itself) {
             self.read_test_reports(&test.reports).await?;
         }
-        match verdict(given, &exit, ended_by, shortage, output) {
+        match phase_outcome(input, &exit, ended_by, shortage, output) {
             None => self.end_well(ended, exit.took).await?,
             Some(end) => {
                 // Not kept: after a crash here, the shim's exit record leads to the same end.

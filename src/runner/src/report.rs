@@ -23,7 +23,7 @@ const WAITING_MAX: usize = 16;
 
 /// Progress of the reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Progress {
+struct ReporterState {
     /// Number of answered reports.
     answered: u64,
     /// Whether the attempt is not, or no longer, the live one.
@@ -34,7 +34,7 @@ struct Progress {
 
 /// Outcome of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum ReportOutcome {
     Applied,
     /// The rules reject it, now and later.
     Refused,
@@ -48,14 +48,14 @@ pub(super) enum Answer {
 pub(super) struct Reporter {
     queue: mpsc::Sender<AttemptReport>,
     queued: u64,
-    progress: watch::Receiver<Progress>,
+    progress: watch::Receiver<ReporterState>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Reporter {
     pub fn start(cluster: Arc<dyn Cluster>, attempt: AttemptKey) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
-        let (updates, progress) = watch::channel(Progress::default());
+        let (updates, progress) = watch::channel(ReporterState::default());
         let task = tokio::spawn(send_all(cluster, attempt, waiting, updates));
         Self { queue, queued: 0, progress, _task: AbortOnDropHandle::new(task) }
     }
@@ -69,22 +69,22 @@ impl Reporter {
     }
 
     /// Waits until every report is answered, at most for `patience`, and returns the answer to the last one.
-    pub async fn answer(&mut self, patience: Duration) -> Answer {
+    pub async fn answer(&mut self, patience: Duration) -> ReportOutcome {
         self.answer_to(self.queued, patience).await
     }
 
     /// Waits until the first report is answered, at most for `patience`.
-    pub async fn first_answer(&mut self, patience: Duration) -> Answer {
+    pub async fn first_answer(&mut self, patience: Duration) -> ReportOutcome {
         self.answer_to(1, patience).await
     }
 
-    async fn answer_to(&mut self, number: u64, patience: Duration) -> Answer {
+    async fn answer_to(&mut self, number: u64, patience: Duration) -> ReportOutcome {
         let answered = self.progress.wait_for(|progress| progress.fenced || progress.answered >= number);
         match timeout(patience, answered).await {
-            Ok(Ok(progress)) if progress.fenced => Answer::Fenced,
-            Ok(Ok(progress)) if progress.refused => Answer::Refused,
-            Ok(Ok(_)) => Answer::Applied,
-            _ => Answer::Silence,
+            Ok(Ok(progress)) if progress.fenced => ReportOutcome::Fenced,
+            Ok(Ok(progress)) if progress.refused => ReportOutcome::Refused,
+            Ok(Ok(_)) => ReportOutcome::Applied,
+            _ => ReportOutcome::Silence,
         }
     }
 
@@ -103,13 +103,13 @@ async fn send_all(
     cluster: Arc<dyn Cluster>,
     attempt: AttemptKey,
     mut waiting: mpsc::Receiver<AttemptReport>,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<ReporterState>,
 ) {
     while let Some(report) = waiting.recv().await {
         let answer = send(&*cluster, attempt, report).await;
-        let fenced = answer == Answer::Fenced;
+        let fenced = answer == ReportOutcome::Fenced;
         progress.send_modify(|progress| {
-            *progress = Progress { answered: progress.answered + 1, fenced, refused: answer == Answer::Refused };
+            *progress = ReporterState { answered: progress.answered + 1, fenced, refused: answer == ReportOutcome::Refused };
         });
         if fenced {
             return;
@@ -118,15 +118,15 @@ async fn send_all(
 }
 
 /// Sends a report until there is an answer.
-async fn send(cluster: &dyn Cluster, attempt: AttemptKey, report: AttemptReport) -> Answer {
+async fn send(cluster: &dyn Cluster, attempt: AttemptKey, report: AttemptReport) -> ReportOutcome {
     let mut pause = RETRY_AFTER.0;
     loop {
         match timeout(REPORT_TIMEOUT, cluster.report(attempt, report.clone())).await {
-            Ok(Ok(())) => return Answer::Applied,
-            Ok(Err(ClusterError::Fenced)) => return Answer::Fenced,
+            Ok(Ok(())) => return ReportOutcome::Applied,
+            Ok(Err(ClusterError::Fenced)) => return ReportOutcome::Fenced,
             Ok(Err(ClusterError::Refused(reason))) => {
                 tracing::warn!(build = %attempt.0, attempt = attempt.1, reason, "report of an attempt refused");
-                return Answer::Refused;
+                return ReportOutcome::Refused;
             }
             Ok(Err(ClusterError::Unavailable(error))) => tracing::debug!(error, "failed to report an attempt, trying again"),
             Err(_) => tracing::debug!("no answer to the report of an attempt, trying again"),

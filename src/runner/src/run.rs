@@ -15,7 +15,7 @@ use super::{
     cluster::ClusterError,
     folder::{AttemptKey, Ending, Folder, FolderError, Record, now},
     log::{Found, LogReader, LogWriter},
-    report::{Answer, Reporter},
+    report::{ReportOutcome, Reporter},
     transfer::{stream_of_file, upload},
 };
 use swell_artifacts::{hash::digest_of_file, log::LogEncoder};
@@ -263,7 +263,7 @@ impl Run {
         }
         self.reporter.report(report).await;
         let mut answer = self.reporter.answer(ANSWER_PATIENCE).await;
-        if answer == Answer::Refused {
+        if answer == ReportOutcome::Refused {
             let reason = "the server refused how the attempt ended; the runner's log says why".to_owned();
             let end = AttemptEnd::Lost(LossReason::Reported(reason));
             self.reporter.report(AttemptReport::Ended { end, log }).await;
@@ -271,19 +271,19 @@ impl Run {
         }
         swell_system::crash::point("attempt::end_told");
         match answer {
-            Answer::Applied => Ok(()),
-            Answer::Fenced => Err(Stop::Fenced),
-            Answer::Refused => Err(Stop::Later("state refuses how it ended".to_owned())),
-            Answer::Silence => Err(Stop::Later(format!("no answer within {ANSWER_PATIENCE:?}"))),
+            ReportOutcome::Applied => Ok(()),
+            ReportOutcome::Fenced => Err(Stop::Fenced),
+            ReportOutcome::Refused => Err(Stop::Later("state refuses how it ended".to_owned())),
+            ReportOutcome::Silence => Err(Stop::Later(format!("no answer within {ANSWER_PATIENCE:?}"))),
         }
     }
 
     /// Until state has acknowledged that the attempt is this runner's: before that, nothing of the repository's is executed.
     pub async fn acknowledged(&mut self) -> Result<(), Stop> {
         match self.reporter.first_answer(ANSWER_PATIENCE).await {
-            Answer::Applied | Answer::Refused => Ok(()),
-            Answer::Fenced => Err(Stop::Fenced),
-            Answer::Silence => Err(Stop::Later(format!("no answer within {ANSWER_PATIENCE:?}"))),
+            ReportOutcome::Applied | ReportOutcome::Refused => Ok(()),
+            ReportOutcome::Fenced => Err(Stop::Fenced),
+            ReportOutcome::Silence => Err(Stop::Later(format!("no answer within {ANSWER_PATIENCE:?}"))),
         }
     }
 

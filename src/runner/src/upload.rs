@@ -185,7 +185,7 @@ fn not_packed(error: PackError) -> Stop {
             let hint = "let [package].run put files under $OUT, such as `make install prefix=$OUT`".to_owned();
             return Stop::End(AttemptEnd::Failed(BuildFailure { phase: Phase::Package, reason, hint, output: String::new() }));
         }
-        PackError::TooLong { .. } => super::verdict::DISK_HINT,
+        PackError::TooLong { .. } => super::phase_outcome::DISK_HINT,
         _ => "change what [package].run leaves under $OUT",
     };
     let (reason, hint) = (chain(&error), hint.to_owned());

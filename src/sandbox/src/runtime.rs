@@ -35,7 +35,7 @@ use swell_system::disk_space::{self, DiskSpace};
 /// How long a shim may take until it has recorded itself.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Where the kernel has no pidfd: how often to look.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a shim could not be started, found or ended.
 #[derive(Debug, thiserror::Error)]
@@ -314,7 +314,7 @@ impl ShimHandle {
             Ok(None) => {}
             Err(error) if error.raw_os_error() == Some(libc::ENOSYS) => {
                 while self.shim.is_alive() {
-                    sleep(LOOK_INTERVAL).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             }
             Err(error) => return Err(failed(error)),

@@ -21,7 +21,7 @@ const BACKLOG: u32 = 65_535;
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 /// The pause before looking again at a beginning that says nothing yet: peeking does not wait for more.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// What a connection of HTTP/2 with prior knowledge begins with (RFC 9113, 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -75,7 +75,7 @@ pub async fn speaks(stream: &TcpStream, limit: Duration) -> io::Result<Speaks> {
             _ if Instant::now() >= deadline => return Err(io::ErrorKind::TimedOut.into()),
             _ => {}
         }
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -54,13 +54,13 @@ const COMMANDS_MAX: usize = 2;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Tells a session what became of its message. Dropped without an answer, it ends the session: the agent repeats the message in the next.
-struct Answer {
+struct PendingAck {
     outbox: Arc<Outbox>,
     sequence: u64,
     is_given: bool,
 }
 
-impl Answer {
+impl PendingAck {
     /// The session that is told, and of which message, once that is applied.
     fn accept(mut self) -> (Arc<Outbox>, u64) {
         self.is_given = true;
@@ -74,7 +74,7 @@ impl Answer {
     }
 }
 
-impl Drop for Answer {
+impl Drop for PendingAck {
     fn drop(&mut self) {
         if !self.is_given {
             self.outbox.end(End::Busy { retry_after: Millis::from_secs(1) });
@@ -87,7 +87,7 @@ pub(super) struct Message {
     target: u32,
     origin: ReportOrigin,
     reports: Vec<Report>,
-    answer: Answer,
+    answer: PendingAck,
     _credits: [OwnedSemaphorePermit; 2],
 }
 
@@ -122,7 +122,7 @@ impl ReportsInbox {
     ) -> bool {
         let size = reports.iter().map(size_of).sum::<usize>().clamp(MESSAGE_BYTES_MIN, WAITING_BYTES_MAX) as u32;
         let Ok(bytes) = Arc::clone(&self.bytes).acquire_many_owned(size).await else { return false };
-        let answer = Answer { outbox: Arc::clone(outbox), sequence: origin.sequence, is_given: false };
+        let answer = PendingAck { outbox: Arc::clone(outbox), sequence: origin.sequence, is_given: false };
         let message = Message { target, origin, reports, answer, _credits: [credit, bytes] };
         self.messages.send(message).await.is_ok()
     }
@@ -140,7 +140,7 @@ fn size_of(report: &Report) -> usize {
 /// A message whose reports are in a batch.
 struct Answered {
     target: u32,
-    answer: Answer,
+    answer: PendingAck,
     _credits: [OwnedSemaphorePermit; 2],
 }
 
@@ -360,7 +360,7 @@ mod tests {
         let pipeline = pipeline.parse().unwrap();
         let report =
             Report { pipeline, release: None, assigned_by: None, progress, serving: true, instances: Vec::new(), failure: None };
-        let answer = Answer { outbox: Arc::clone(outbox), sequence, is_given: false };
+        let answer = PendingAck { outbox: Arc::clone(outbox), sequence, is_given: false };
         let permit = || Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
         Message { target, origin, reports: vec![report], answer, _credits: [permit(), permit()] }
     }

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
     use crate::{
         follow::ResourceKind,
-        output::{ColorChoice, Surroundings},
+        output::{ColorChoice, Terminal},
     };
 
     #[test]
@@ -141,7 +141,7 @@ mod tests {
             ProgressStyle::with_template(template).unwrap();
         }
         let streams = || Box::new(std::io::sink());
-        let output = Output::new(false, false, Surroundings::default(), ColorChoice::Never, streams(), streams());
+        let output = Output::new(false, false, Terminal::default(), ColorChoice::Never, streams(), streams());
         let rollout = json!({
             "id": "r7", "release": "shop@12", "environment": "production", "state": "rolling-out", "created_at": 0, "wave": 2,
             "waits_for": "2 targets", "gate": { "gate": "bake", "elapsed_ms": 5000, "limit_ms": 60_000 },

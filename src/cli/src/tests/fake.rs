@@ -24,7 +24,7 @@ use crate::{
     config::{Settings, Sources},
     context::{Context, Pace},
     globals::Globals,
-    output::{ColorChoice, Output, Surroundings},
+    output::{ColorChoice, Output, Terminal},
     start,
 };
 
@@ -198,7 +198,7 @@ pub fn typed_with(addr: &str, arguments: &[&str], vars: &[(&'static str, &str)])
     let output = Output::new(
         globals.json,
         globals.quiet,
-        Surroundings::default(),
+        Terminal::default(),
         ColorChoice::Auto,
         Box::new(out.clone()),
         Box::new(err.clone()),

@@ -18,7 +18,7 @@ use swell_model::identity::{Authority, IdentityAction};
 use swell_security::ServerIdentity;
 
 /// How often a request looks whether servers have a new CA. The request's time-out bounds the wait for this one.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a rotation waits for the other servers to confirm it.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
@@ -86,7 +86,7 @@ async fn servers_behind(app: &App, index: u64) -> Result<BTreeMap<u64, String>, 
             let members = survey.servers.members.into_iter().filter(|(server, _)| behind.contains(server));
             return Ok(members.map(|(server, member)| (server, member.info.name.to_string())).collect());
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -103,6 +103,6 @@ pub(super) async fn signer(app: &App) -> Result<(&ServerIdentity, Authority), Pr
         if server.identity.authority() == authority.hash {
             return Ok((server, authority));
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -59,7 +59,7 @@ pub async fn deliver(State(app): State<App>, At(hook): At<Hook>, request: Reques
     let (mut secrets, mut is_incomplete) = open_secrets(&app, &hook).await?;
     if secrets.is_empty() && !is_incomplete {
         // The hook may have been set at another server just now.
-        app.catch_up.wait(&app.node).await?;
+        app.token_freshness.wait(&app.node).await?;
         (secrets, is_incomplete) = open_secrets(&app, &hook).await?;
     }
     let headers = head.headers.clone();

@@ -28,7 +28,7 @@ use crate::cgroup::Cgroup;
 const CONFINED_FILE: &str = "confined";
 /// How long a probe waits for that, and how often it looks.
 const CONFINED_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) fn start(
     dir: &Path,
@@ -66,7 +66,7 @@ pub(super) fn join(dir: &Path, spec: &ShimSpec, process: &ProcessSpec) -> Result
         if began.elapsed() > CONFINED_WITHIN {
             return Err(GONE.to_owned());
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     let instance = read_process(dir, CHILD_PID_FILE).map_err(|error| error.to_string())?.ok_or(GONE)?;
     let open = |kind| File::open(format!("/proc/{}/ns/{kind}", instance.pid)).map_err(|error| format!("{GONE}: {error}"));

@@ -14,7 +14,7 @@ const SCRIPT_CHARS_MAX: usize = 60;
 
 /// What a phase was given.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Given<'a> {
+pub(super) struct PhaseInput<'a> {
     pub phase: Phase,
     pub script: &'a str,
     pub memory: ByteSize,
@@ -32,7 +32,7 @@ pub(super) enum EndedBy {
     /// The runner's own disk was about to be full.
     RunnerDisk,
     /// Somebody asked its shim to end, and it was not the runner.
-    Stranger,
+    External,
 }
 
 /// The space that a phase ran out of.
@@ -77,12 +77,12 @@ pub(super) fn capped(asked: BuildLimits, granted: BuildLimits) -> Vec<String> {
 
 /// Whether the attempt goes on after a phase.
 pub(super) fn ended_well(exit: &ExitRecord, ended_by: EndedBy) -> bool {
-    matches!(ended_by, EndedBy::Itself | EndedBy::Stranger) && exit.succeeded()
+    matches!(ended_by, EndedBy::Itself | EndedBy::External) && exit.succeeded()
 }
 
 /// How the attempt ends for what became of a phase; `None` where it goes on. `output` are the phase's last words, where it did not.
-pub(super) fn verdict(
-    given: Given<'_>,
+pub(super) fn phase_outcome(
+    input: PhaseInput<'_>,
     exit: &ExitRecord,
     ended_by: EndedBy,
     shortage: Option<Shortage>,
@@ -91,40 +91,40 @@ pub(super) fn verdict(
     if ended_well(exit, ended_by) {
         return None;
     }
-    let script = in_a_sentence(given.script);
+    let script = in_a_sentence(input.script);
     if ended_by == EndedBy::Cancel {
         return Some(AttemptEnd::Canceled);
     }
     let shortage = if ended_by == EndedBy::RunnerDisk { Some(Shortage::RunnerDisk) } else { shortage };
     if let Some(shortage) = shortage.filter(|_| !exit.oom_killed) {
-        return Some(shortage.end(given.phase, &script, output));
+        return Some(shortage.end(input.phase, &script, output));
     }
     let besides =
         if exit.ran_out_of_pids { "; it had run out of processes and threads (the runner's `build_pids_max`)" } else { "" };
     let failure = |reason: String, hint: &str| BuildFailure {
-        phase: given.phase,
+        phase: input.phase,
         reason: reason + besides,
         hint: hint.to_owned(),
         output: cut(output),
     };
-    if ended_by == EndedBy::Stranger {
+    if ended_by == EndedBy::External {
         return Some(lost(format!("{script} was asked to end from outside, and {}", how_it_ended(&exit.outcome))));
     }
     if let Outcome::Failed(why) = &exit.outcome {
         return Some(lost(format!("{script} could not be started: {}: {}; {}", why.what, why.why, why.way_out)));
     }
     if exit.timed_out {
-        return Some(AttemptEnd::TimedOut(failure(timed_out(given), TIMEOUT_HINT)));
+        return Some(AttemptEnd::TimedOut(failure(timed_out(input), TIMEOUT_HINT)));
     }
     if exit.oom_killed {
         let peak = exit.memory_peak_bytes.map_or_else(String::new, |peak| format!(", peak {}", ByteSize(peak)));
-        let reason = format!("{script} was killed: out of memory (limit {}{peak})", given.memory);
+        let reason = format!("{script} was killed: out of memory (limit {}{peak})", input.memory);
         return Some(AttemptEnd::Failed(failure(
             reason,
             "use less memory, such as fewer parallel jobs, or raise [build].memory, up to the runner's `build_memory_max`",
         )));
     }
-    let hint = match (&exit.outcome, given.phase) {
+    let hint = match (&exit.outcome, input.phase) {
         (Outcome::Exited(126 | 127), _) => {
             "a command was not found or cannot be executed: install it in the image, or correct its name"
         }
@@ -146,9 +146,9 @@ const TIMEOUT_HINT: &str =
     "make it faster, or raise [build].timeout, which is for all phases together, up to the runner's `build_timeout_max`";
 
 /// The end of an attempt that had no time left for a phase.
-pub(super) fn no_time_left(given: Given<'_>) -> AttemptEnd {
-    let (reason, hint) = (timed_out(given), TIMEOUT_HINT.to_owned());
-    AttemptEnd::TimedOut(BuildFailure { phase: given.phase, reason, hint, output: String::new() })
+pub(super) fn no_time_left(input: PhaseInput<'_>) -> AttemptEnd {
+    let (reason, hint) = (timed_out(input), TIMEOUT_HINT.to_owned());
+    AttemptEnd::TimedOut(BuildFailure { phase: input.phase, reason, hint, output: String::new() })
 }
 
 /// The end of an attempt whose sources took all of its time.
@@ -157,8 +157,8 @@ pub(super) fn checkout_timed_out(timeout: Millis) -> AttemptEnd {
     AttemptEnd::TimedOut(BuildFailure { phase: Phase::Checkout, reason, hint, output: String::new() })
 }
 
-fn timed_out(given: Given<'_>) -> String {
-    format!("{} was not done after the {} of [build].timeout", in_a_sentence(given.script), given.timeout)
+fn timed_out(input: PhaseInput<'_>) -> String {
+    format!("{} was not done after the {} of [build].timeout", in_a_sentence(input.script), input.timeout)
 }
 
 fn how_it_ended(outcome: &Outcome) -> String {
@@ -203,7 +203,7 @@ mod tests {
     use swell_model::units::Timestamp;
     use swell_sandbox::shim::Failure;
 
-    const GIVEN: Given<'_> = Given {
+    const INPUT: PhaseInput<'_> = PhaseInput {
         phase: Phase::Test,
         script: "\n# the tests\nmake check\n",
         memory: ByteSize(4 << 30),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     fn reason(exit: &ExitRecord, ended_by: EndedBy, shortage: Option<Shortage>) -> String {
-        match verdict(GIVEN, exit, ended_by, shortage, "FAIL: one".into()) {
+        match phase_outcome(INPUT, exit, ended_by, shortage, "FAIL: one".into()) {
             Some(AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure)) => {
                 assert_eq!(failure.output, "FAIL: one");
                 failure.reason
@@ -254,8 +254,8 @@ mod tests {
         assert_eq!(reason(&late, EndedBy::Itself, None), "`make check` was not done after the 30m of [build].timeout");
         assert!(reason(&two, EndedBy::Itself, Some(Shortage::RunnerDisk)).starts_with("lost: the runner's disk is full"));
         assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Cancel, None), "Canceled");
-        assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Stranger, None), "goes on");
-        assert!(reason(&two, EndedBy::Stranger, None).starts_with("lost: `make check` was asked to end from outside"));
+        assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::External, None), "goes on");
+        assert!(reason(&two, EndedBy::External, None).starts_with("lost: `make check` was asked to end from outside"));
         assert!(reason(&two, EndedBy::Itself, Some(Shortage::Disk(ByteSize(1 << 30)))).contains("more than the 1GiB"));
         assert!(reason(&two, EndedBy::RunnerDisk, None).starts_with("lost: the runner's disk is full"));
         let failure = Failure { what: "create the container".into(), why: "no".into(), way_out: "doctor".into() };

@@ -14,17 +14,17 @@ const WAITING_MAX: usize = 1024;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The requests that wait for newer state.
-pub struct CatchUp {
+pub struct TokenFreshness {
     waiting: Semaphore,
 }
 
-impl Default for CatchUp {
+impl Default for TokenFreshness {
     fn default() -> Self {
         Self { waiting: Semaphore::new(WAITING_MAX) }
     }
 }
 
-impl CatchUp {
+impl TokenFreshness {
     /// Waits until `node` has applied all that was acknowledged before this call. Its problem can be retried.
     pub async fn wait(&self, node: &Node) -> Result<(), Problem> {
         let caught_up = async {
