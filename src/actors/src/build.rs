@@ -36,6 +36,10 @@ impl BuildReconciler {
 impl Reconciler for BuildReconciler {
     const NAME: &'static str = "build";
 
+    fn span(&self) -> tracing::Span {
+        tracing::info_span!("reconcile", build = %self.id)
+    }
+
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         let Some(build) = context.node.view().get::<Build>(&key(self.id.0))? else { return Ok(Requeue::Done) };
         if build.state.is_end() {

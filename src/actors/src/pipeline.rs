@@ -134,6 +134,10 @@ impl PipelineReconciler {
 impl Reconciler for PipelineReconciler {
     const NAME: &'static str = ACTOR;
 
+    fn span(&self) -> tracing::Span {
+        tracing::info_span!("reconcile", pipeline = %self.name)
+    }
+
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         let pipeline: Option<Pipeline> = context.node.view().get(&key(self.name.as_str()))?;
         let Some(pipeline) = pipeline else { return Ok(Requeue::Done) };

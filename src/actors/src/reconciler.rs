@@ -14,6 +14,7 @@ use std::{
 
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SpawnErr};
 use tokio_util::task::AbortOnDropHandle;
+use tracing::{Instrument as _, Span};
 
 use super::leader_context::LeaderContext;
 use swell_model::{interfaces::ProposeError, tables::TablesError};
@@ -41,6 +42,11 @@ pub(super) enum ReconcileError {
 pub(super) trait Reconciler: Send + Sync + 'static {
     /// Name of the actor: in what it proposes, and where tests let it panic.
     const NAME: &'static str;
+
+    /// Names the subject in all that a reconciliation logs.
+    fn span(&self) -> Span {
+        Span::none()
+    }
 
     /// Compares state with what should be and takes the step that follows.
     fn reconcile(&mut self, context: &LeaderContext) -> impl Future<Output = Result<Requeue, ReconcileError>> + Send;
@@ -130,13 +136,16 @@ impl<R: Reconciler> Actor for ReconcilerActor<R> {
         state.timer = None;
         swell_system::crash::panic_point(R::NAME);
         let (Some(mut reconciler), context) = (state.reconciler.take(), Arc::clone(&state.context)) else { return Ok(()) };
+        let span = reconciler.span();
         let reconciling = async move {
             let outcome = reconciler.reconcile(&context).await;
             (reconciler, outcome)
         };
-        let Some((reconciler, outcome)) = state.context.threads.run(reconciling).await else { return Ok(()) };
+        let Some((reconciler, outcome)) = state.context.threads.run(reconciling.instrument(span.clone())).await else {
+            return Ok(());
+        };
         state.reconciler = Some(reconciler);
-        match requeue(outcome, &mut state.rejections)? {
+        match span.in_scope(|| requeue(outcome, &mut state.rejections))? {
             Requeue::OnChange => {}
             Requeue::Done => myself.stop(None),
             Requeue::After(delay) => {

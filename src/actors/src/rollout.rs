@@ -109,6 +109,10 @@ impl RolloutReconciler {
 impl Reconciler for RolloutReconciler {
     const NAME: &'static str = "rollout";
 
+    fn span(&self) -> tracing::Span {
+        tracing::info_span!("reconcile", rollout = %self.id)
+    }
+
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         for _ in 0..STEPS_MAX {
             let (presence, view) = context.presence_and_view();
