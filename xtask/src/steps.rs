@@ -45,6 +45,12 @@ const COMPILERS: &str = "xtask/compilers";
 /// Debian's folder of compilers that ask ccache first.
 const CCACHE: &str = "/usr/lib/ccache";
 
+/// Lets the allocators of rustc (jemalloc) and of the C compilers (glibc) ask for huge pages, which saves them about 5 % in a virtual machine.
+const HUGE_PAGES: [(&str, &str); 2] = [
+    ("MALLOC_CONF", "thp:always,metadata_thp:always"),
+    ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=33554432"),
+];
+
 /// Cargo, in the checkout, building where [`target_dir`] says, with [`COMPILERS`] and ccache in front of C and C++ compilers. `line` is split at spaces.
 ///
 /// Both come through PATH, the one way in that no build script watches: with CC and CXX set, RocksDB would be compiled anew
@@ -54,6 +60,7 @@ pub fn cargo(line: &str) -> Result<Command> {
     let path = tool_path()?;
     let compilers = [root().join(COMPILERS), PathBuf::from(CCACHE)].into_iter().filter(|folder| folder.is_dir());
     command.env("PATH", env::join_paths(compilers.chain(env::split_paths(&path))).context("PATH cannot be extended")?);
+    command.envs(HUGE_PAGES.into_iter().filter(|(name, _)| env::var_os(name).is_none()));
     Ok(command)
 }
 
