@@ -30,8 +30,8 @@ const STALLED: u32 = 2;
 /// Rollouts whose canaries are timed. Of 200, the 99th percentile was one of the three slowest, and varied twofold between runs.
 const CANARIES: usize = 1_000;
 
-/// Rollouts to all targets that are aborted; the median counts.
-const ABORTS: usize = 5;
+/// Rollouts to all targets that are aborted; the median counts. With five, the ratio of the two scales varied by half between runs.
+const ABORTS: usize = 11;
 
 /// Restarts of the server; the slowest counts. Only the first follows much writing.
 const RESTARTS: usize = 3;
