@@ -152,7 +152,7 @@ fn irreversible_release_that_fails_in_the_middle_of_a_wave_goes_on_when_promoted
             assert_eq!(world.rollout(id).sets.changed, set(0..=target), "the failed target still counts as unavailable");
             world.report(target, Some(&release), Progress::Healthy, true);
         }
-        step(&mut world, id, elapsed_secs);
+        step(&mut world, id, 0);
         assert_eq!(world.rollout(id).state, RolloutState::Deployed);
     }
 }

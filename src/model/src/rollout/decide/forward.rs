@@ -20,7 +20,7 @@ use crate::{
 /// The present wave with its deadline applied.
 struct Wave {
     tally: WaveTally,
-    /// Targets that are changed, and neither healthy nor failed nor overdue.
+    /// Targets that are changed, and neither healthy nor failed nor overdue, and past which nobody has promoted the rollout.
     pending: RoaringBitmap,
     /// Whether the batch's deadline is over.
     is_late: bool,
@@ -55,6 +55,7 @@ fn wave(rollout: &Rollout, members: &RoaringBitmap, seen: &Conditions) -> Wave {
     let tally = WaveTally::new(rollout, members);
     let is_late = seen.elapsed > rollout.settings.batch_deadline && rollout.gate == Gate::Convergence;
     let mut pending = &(&tally.changed - &rollout.sets.healthy) - &rollout.sets.failed;
+    pending -= &rollout.sets.accepted;
     if rollout.purpose == Purpose::Rollback {
         // A rollback does not wait for lost targets: they converge when they connect again.
         pending -= &seen.lost;
