@@ -27,10 +27,17 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 pub const EVENTS: Method<EventSeq, Vec<Event>> =
     Method::new("raft/events", Channel::Bulk).timeout(Duration::from_secs(10)).bytes_max(64 << 20);
 
+/// Where the server's events go on, if it has a gap after this one.
+const GAP_END: Method<EventSeq, Option<EventSeq>> =
+    Method::new("raft/events-gap-end", Channel::Bulk).timeout(Duration::from_secs(10));
+
 /// Fills this server's gaps and answers the others. Once this is dropped, no handler keeps `history` open.
 pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
     let Some(peers) = &consensus.peers else { return };
     consensus.answer(&EVENTS, &Arc::downgrade(&history), page);
+    consensus.answer(&GAP_END, &Arc::downgrade(&history), |history, _, after| {
+        ready(history.upgrade().and_then(|history| history.events.gap_end(after)))
+    });
     consensus.answer(&CHAIN_HEAD, &Arc::downgrade(&history), |history, _, at| {
         ready(history.upgrade().and_then(|history| history.chain_head(at)))
     });
@@ -54,6 +61,20 @@ async fn page(history: Weak<History>, _: u64, after: EventSeq) -> Vec<Event> {
     read.await.ok().flatten().unwrap_or_default()
 }
 
+/// The first events of `gap` that `server` has, and the one that they follow; `None` if it does not answer. The server may have a smaller gap
+/// of its own there: the archive passes over what is not fetched, and all servers then delete it.
+async fn next_page(consensus: &Consensus, server: u64, gap: Gap) -> Option<(EventSeq, Vec<Event>)> {
+    let page = consensus.call(server, &EVENTS, &gap.after).await?;
+    if page.is_empty()
+        && let Some(end) = consensus.call(server, &GAP_END, &gap.after).await?
+        && gap.after < end
+        && end < gap.up_to
+    {
+        return Some((end, consensus.call(server, &EVENTS, &end).await?));
+    }
+    Some((gap.after, page))
+}
+
 /// Returns whether all servers that were asked answered.
 async fn fill(consensus: &Consensus, peers: &Peers, history: &Arc<History>, missing: &[Gap]) -> io::Result<bool> {
     let mut all_answered = true;
@@ -71,10 +92,10 @@ async fn fill(consensus: &Consensus, peers: &Peers, history: &Arc<History>, miss
         }
         for server in sources {
             while gap.after < gap.up_to {
-                let after = gap.after;
-                let page = consensus.call(server, &EVENTS, &after).await;
-                all_answered &= page.is_some();
-                let mut page = page.unwrap_or_default();
+                let Some((after, mut page)) = next_page(consensus, server, gap).await else {
+                    all_answered = false;
+                    break;
+                };
                 page.retain(|event| after < event.seq && event.seq <= gap.up_to);
                 let Some(last) = page.last() else { break };
                 if let Err(seq) = follow_chain(page[0].previous, &page) {

@@ -266,6 +266,24 @@ async fn events_of_a_server_that_has_diverged_are_not_fetched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_after_a_gap_of_the_other_servers_are_fetched() {
+    let cluster = Cluster::start().await;
+    let away = cluster.leave_one_behind().await;
+    let (_, leader) = cluster.leader(Some(away)).await;
+    let all = leader.events().range(EventSeq::default(), 1000).unwrap();
+    for server in cluster.others(away) {
+        cluster.nodes[&server].events().forget_up_to(all[20].seq, || true).unwrap();
+    }
+    cluster.network.heal();
+    cluster.all_have("r99").await;
+    let ours = cluster.nodes[&away].events();
+    eventually("they are fetched", || ours.range(all[20].seq, 1000).is_ok_and(|later| later.starts_with(&all[21..]))).await;
+    assert_eq!(Vec::from_iter(ours.missing().iter().map(|gap| gap.up_to)), [all[20].seq]);
+    drop(ours);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() {
     let mut cluster = Cluster::start().await;
     let away = cluster.leave_one_behind().await;

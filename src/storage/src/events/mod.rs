@@ -397,6 +397,11 @@ impl EventStore {
         self.shared.gaps().beyond(self.forgotten())
     }
 
+    /// The end of the gap in which the event after `after` would stand, if there is one.
+    pub fn gap_end(&self, after: EventSeq) -> Option<EventSeq> {
+        self.shared.gaps().at(after).map(|gap| gap.up_to)
+    }
+
     fn forgotten(&self) -> EventSeq {
         *self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
     }
