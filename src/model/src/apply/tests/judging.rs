@@ -158,6 +158,18 @@ fn irreversible_release_that_fails_in_the_middle_of_a_wave_goes_on_when_promoted
 }
 
 #[test]
+fn forced_promotion_accepts_a_target_that_is_starting_only_after_its_deadline() {
+    let (mut world, id, release) = rollout(4, "strategy = \"rolling\"\nmax_unavailable = 2\nirreversible = true\n");
+    step(&mut world, id, 0);
+    world.report(0, Some(&release), Progress::Failed, false);
+    for (elapsed_secs, accepted) in [(0, set([0])), (LATE, set([0, 1]))] {
+        step(&mut world, id, elapsed_secs);
+        world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("we know".into()) });
+        assert_eq!(world.rollout(id).sets.accepted, accepted);
+    }
+}
+
+#[test]
 fn aborted_redeploy_of_the_stable_release_does_not_quarantine_it() {
     let (mut world, file) = World::with_fleet(4, FILE);
     let good = world.deployed(1, &file);
