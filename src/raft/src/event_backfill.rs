@@ -10,7 +10,7 @@ use std::{
 use futures::future::{join_all, ready};
 use swell_model::event::{Event, EventSeq, follow_chain};
 use swell_peers::{Channel, Method, Peers};
-use swell_storage::events::Gap;
+use swell_storage::events::{EventsError, Gap};
 use tokio::task::spawn_blocking;
 
 use crate::{
@@ -23,8 +23,8 @@ const PAGE_EVENTS: usize = 1000;
 /// Pause while nothing is missing, or nobody has it.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// The events that follow one; none where the server lacks the next.
-pub const EVENTS: Method<EventSeq, Vec<Event>> =
+/// The events that follow one; empty where the server lacks the next, `None` where it cannot say.
+pub const EVENTS: Method<EventSeq, Option<Vec<Event>>> =
     Method::new("raft/events", Channel::Bulk).timeout(Duration::from_secs(10)).bytes_max(64 << 20);
 
 /// Where the server's events go on, if it has a gap after this one.
@@ -49,33 +49,52 @@ pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
         match fill(&consensus, peers, &history, &missing).await {
             Ok(true) if history.events.missing() == missing => lost = missing,
             Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "failed to store events of another server"),
+            Err(error) => {
+                tracing::warn!(%error, "failed to store events of another server");
+                lost.clear();
+            }
         }
         history.events.set_fetching(lost.is_empty() || history.events.missing() != lost);
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
-async fn page(history: Weak<History>, _: u64, after: EventSeq) -> Vec<Event> {
-    let read = spawn_blocking(move || history.upgrade()?.events.range(after, PAGE_EVENTS).ok());
-    read.await.ok().flatten().unwrap_or_default()
+async fn page(history: Weak<History>, _: u64, after: EventSeq) -> Option<Vec<Event>> {
+    let read = move || {
+        // A server that lags may still come to have them.
+        let history = history.upgrade().filter(|history| after < history.events.last())?;
+        answer_of(history.events.range(after, PAGE_EVENTS))
+    };
+    spawn_blocking(read).await.ok()?
 }
 
-/// The first events of `gap` that `server` has, and the one that they follow; `None` if it does not answer. The server may have a smaller gap
+/// A failed read is no empty page: what every server says that it lacks is given up, and then deleted everywhere.
+pub(crate) fn answer_of(read: Result<Vec<Event>, EventsError>) -> Option<Vec<Event>> {
+    match read {
+        Ok(events) => Some(events),
+        Err(EventsError::Gone { .. } | EventsError::Fetching) => Some(Vec::new()),
+        Err(EventsError::Storage(error)) => {
+            tracing::warn!(%error, "failed to read events for another server");
+            None
+        }
+    }
+}
+
+/// The first events of `gap` that `server` has, and the one that they follow; `None` if it cannot say. The server may have a smaller gap
 /// of its own there: the archive passes over what is not fetched, and all servers then delete it.
 async fn next_page(consensus: &Consensus, server: u64, gap: Gap) -> Option<(EventSeq, Vec<Event>)> {
-    let page = consensus.call(server, &EVENTS, &gap.after).await?;
+    let page = consensus.call(server, &EVENTS, &gap.after).await??;
     if page.is_empty()
         && let Some(end) = consensus.call(server, &GAP_END, &gap.after).await?
         && gap.after < end
         && end < gap.up_to
     {
-        return Some((end, consensus.call(server, &EVENTS, &end).await?));
+        return Some((end, consensus.call(server, &EVENTS, &end).await??));
     }
     Some((gap.after, page))
 }
 
-/// Returns whether all servers that were asked answered.
+/// Returns whether all servers that were asked gave their events intact, or said that they lack them.
 async fn fill(consensus: &Consensus, peers: &Peers, history: &Arc<History>, missing: &[Gap]) -> io::Result<bool> {
     let mut all_answered = true;
     for mut gap in missing.iter().copied() {
@@ -100,6 +119,7 @@ async fn fill(consensus: &Consensus, peers: &Peers, history: &Arc<History>, miss
                 let Some(last) = page.last() else { break };
                 if let Err(seq) = follow_chain(page[0].previous, &page) {
                     tracing::warn!(server, event = %seq, "event chain of another server is broken, asking the next");
+                    all_answered = false;
                     break;
                 }
                 gap.after = last.seq;

@@ -6,7 +6,12 @@ use swell_peers::{PeerError, testing::Network};
 use tempfile::TempDir;
 
 use super::*;
-use crate::{MembersChange, clocks::CLOCK, event_backfill::EVENTS, history::CHAIN_HEAD};
+use crate::{
+    MembersChange,
+    clocks::CLOCK,
+    event_backfill::{EVENTS, answer_of},
+    history::CHAIN_HEAD,
+};
 use swell_model::event::Event;
 use swell_storage::{
     EventsError,
@@ -256,7 +261,7 @@ async fn events_of_a_server_that_has_diverged_are_not_fetched() {
     let [diverged, unsure] = cluster.others(away).map(|server| cluster.nodes[&server].peers().unwrap());
     unsure.answer(&CHAIN_HEAD, |_, _| ready(None));
     diverged.answer(&CHAIN_HEAD, move |_, _| ready(Some(head)));
-    diverged.answer(&EVENTS, move |_, after| ready(other.iter().filter(|event| event.seq > after).cloned().collect()));
+    diverged.answer(&EVENTS, move |_, after| ready(Some(other.iter().filter(|event| event.seq > after).cloned().collect())));
     cluster.network.heal();
     cluster.all_have("r99").await;
     let ours = || cluster.nodes[&away].events().range(EventSeq::default(), 1000).unwrap();
@@ -292,7 +297,7 @@ async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() 
         let asked = asked.clone();
         cluster.nodes[&server].peers().unwrap().answer(&EVENTS, move |_, _| {
             asked.send_modify(|count| *count += 1);
-            ready(Vec::new())
+            ready(Some(Vec::new()))
         });
     }
     cluster.network.heal();
@@ -303,6 +308,40 @@ async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() 
     let before = *asked.borrow();
     eventually("the others are asked again", || *asked.borrow() >= before + 3).await;
     assert!(!is_waited_for(&cluster));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_that_the_others_fail_to_read_are_not_given_up() {
+    let failure = crate::EventStore::open("/dev/null/events".as_ref()).err().unwrap();
+    assert_events_are_waited_for(|_| answer_of(Err(failure.into()))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_around_one_that_was_altered_are_not_given_up() {
+    assert_events_are_waited_for(|mut events| {
+        events[20].why = Some("altered".to_owned());
+        Some(events)
+    })
+    .await;
+}
+
+/// Lets a server return whom the others give only what `answer` makes of all events.
+async fn assert_events_are_waited_for(answer: impl FnOnce(Vec<Event>) -> Option<Vec<Event>>) {
+    let cluster = Cluster::start().await;
+    let (away, asked) = (cluster.leave_one_behind().await, tokio::sync::watch::Sender::new(0));
+    let answer = answer(cluster.leader(Some(away)).await.1.events().range(EventSeq::default(), 1000).unwrap());
+    for server in cluster.others(away) {
+        let (asked, answer) = (asked.clone(), answer.clone());
+        cluster.nodes[&server].peers().unwrap().answer(&EVENTS, move |_, _| {
+            asked.send_modify(|count| *count += 1);
+            ready(answer.clone())
+        });
+    }
+    cluster.network.heal();
+    cluster.all_have("r99").await;
+    eventually("both are asked three times", || *asked.borrow() >= 6).await;
+    assert!(cluster.nodes[&away].events().is_fetching_after(EventSeq::default()));
     cluster.stop().await;
 }
 
