@@ -327,7 +327,7 @@ impl Maker {
         let Some(writer) = self.writer.take() else { return Ok(Vec::new()) };
         let SealedEvents { sealed, up_to, head } = writer.finish()?;
         self.content.put(stream_of(sealed.bytes), Some(sealed.summary.digest)).await?;
-        let forget = ClusterAction::ArchiveEvents { up_to, chain_head: head, segment: sealed.summary };
+        let forget = ClusterAction::ArchiveEvents { up_to, chain_head: head, segment: sealed.summary, lost_up_to: None };
         let command = self.command(at, forget);
         let (_, events) = self.folder.batch(|batch| batch.apply(&command))?;
         self.folder.events().forget_up_to(up_to, || true)?;

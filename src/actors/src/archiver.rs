@@ -127,8 +127,8 @@ impl Archiver {
             self.gap_end = Some(*resume_after);
         }
         let sealed = sealed.inspect_err(|_| self.seal_events_at = Some(Instant::now() + SEAL_AGAIN_AFTER))?;
-        let SealedEvents { sealed, up_to, head } = match sealed {
-            Due::Sealed(sealed) => *sealed,
+        let (SealedEvents { sealed, up_to, head }, lost_up_to) = match sealed {
+            Due::Sealed { events, lost_up_to } => (*events, lost_up_to),
             Due::Wait => {
                 self.seal_events_at = Some(Instant::now() + SEAL_AGAIN_AFTER);
                 return Ok(false);
@@ -137,7 +137,7 @@ impl Archiver {
         };
         let segment = self.store(sealed).await?;
         tracing::info!(%up_to, count = segment.count, bytes = segment.bytes, segment = %segment.digest, "events sealed");
-        propose(ClusterAction::ArchiveEvents { up_to, chain_head: head, segment }.into()).await?;
+        propose(ClusterAction::ArchiveEvents { up_to, chain_head: head, segment, lost_up_to }.into()).await?;
         swell_system::crash::point("archiver::events_forgotten");
         Ok(true)
     }
@@ -194,7 +194,10 @@ enum Due {
     Nothing,
     /// A segment cannot be filled yet.
     Wait,
-    Sealed(Box<SealedEvents>),
+    Sealed {
+        events: Box<SealedEvents>,
+        lost_up_to: Option<EventSeq>,
+    },
 }
 
 /// Seals the oldest events. A segment is one chain, so it ends before a gap, and begins after the one that ends at `gap_end`.
@@ -213,14 +216,15 @@ fn due_events(
     };
     let Some(oldest) = page.first() else { return Ok(Due::Nothing) };
     let Some(mut wanted) = events_to_seal(view, cluster.clock.now, oldest.at, settings)? else { return Ok(Due::Nothing) };
-    if start != wanted.after {
+    let lost_up_to = (start != wanted.after).then_some(start);
+    if lost_up_to.is_some() {
         tracing::warn!(after = %wanted.after, up_to = %start, "no server has these events, archiving those after them");
         wanted.previous = oldest.previous;
     }
     let (mut writer, mut cursor) = (EventsWriter::new(wanted.previous), start);
     'read: while writer.count() < wanted.count_max {
         let page = match events.range(cursor, EVENTS_READ) {
-            Err(EventsError::Gone { .. }) => return Ok(Due::Sealed(Box::new(writer.finish()?))),
+            Err(EventsError::Gone { .. }) => return Ok(Due::Sealed { events: Box::new(writer.finish()?), lost_up_to }),
             page => page?,
         };
         let Some(last) = page.last() else { break };
@@ -237,7 +241,7 @@ fn due_events(
     if writer.count() < wanted.count_min && !writer.is_full() {
         return Ok(Due::Wait);
     }
-    Ok(Due::Sealed(Box::new(writer.finish()?)))
+    Ok(Due::Sealed { events: Box::new(writer.finish()?), lost_up_to })
 }
 
 enum DueRecords {

@@ -123,6 +123,9 @@ pub enum ClusterAction {
         chain_head: Digest,
         /// The segment with the events, which state lists from now on.
         segment: SegmentSummary,
+        /// The last of the events between the archive and the segment, if there are any, which no server has: `cluster.events-lost`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lost_up_to: Option<EventSeq>,
     },
     /// Adopts the leader's wall clock, which is ahead of the adopted time by more than is plausible: `cluster.time-confirmed`. Rejected
     /// until it has been ahead by the same amount for [`crate::clock::CLOCK_CONFIRM_AFTER`].

@@ -47,11 +47,11 @@ pub struct Event {
 }
 
 impl Event {
-    /// Whether the audit lists it: what people did, changes of tokens, uses of secrets, and denials. Stores keep an index of these.
+    /// Whether the audit lists it: what people did, changes of tokens, uses of secrets, denials, and lost events. Stores keep an index of these.
     pub fn is_audited(&self) -> bool {
         self.principal.role.is_person()
             || matches!(self.subject, Subject::Token(_) | Subject::Secret(_))
-            || matches!(self.kind, EventKind::AccessDenied | EventKind::ServerJoined)
+            || matches!(self.kind, EventKind::AccessDenied | EventKind::ServerJoined | EventKind::ClusterEventsLost)
     }
 
     /// The chain's hash over everything up to and including this event: SHA-256 of its MessagePack, which holds the hash before.

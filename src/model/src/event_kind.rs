@@ -89,6 +89,8 @@ names! {
     ServerDiverged => "server.diverged",
     /// Sealed events left the event log; `segment` names where they are.
     ClusterEventsArchived => "cluster.events-archived",
+    /// No server had the events after `after` and up to `up_to` when they were to be archived.
+    ClusterEventsLost => "cluster.events-lost",
     /// The first CA was recorded, or another took its place.
     ClusterCaCreated => "cluster.ca-created",
     TokenCreated => "token.created",
@@ -234,6 +236,7 @@ names! {
     /// The name of a value in [`Event::data`]. Stable.
     DataKey, "a key of an event's data, such as `pipeline`";
     Addresses => "addresses",
+    After => "after",
     Attempt => "attempt",
     Artifact => "artifact",
     Build => "build",

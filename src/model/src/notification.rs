@@ -33,7 +33,7 @@ pub enum Topic {
     /// A service on a target crashed, fails its probes or does not start.
     FailedInstance,
     LostTarget,
-    /// A server stepped aside for a full disk, or has other events than the rest; or the content store passed a water mark.
+    /// A server stepped aside for a full disk, or has other events than the rest; events are lost; or the content store passed a water mark.
     FailedServer,
     /// A rollout waits until a person promotes or aborts it.
     Approval,
@@ -63,9 +63,10 @@ impl Topic {
             EventKind::InstanceFailed => Some(Self::FailedInstance),
             EventKind::FleetInstancesChanged if counts(DataKey::Failed) => Some(Self::FailedInstance),
             EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => Some(Self::LostTarget),
-            EventKind::ServerSteppedAside | EventKind::ServerDiverged | EventKind::ClusterContentLevelChanged => {
-                Some(Self::FailedServer)
-            }
+            EventKind::ServerSteppedAside
+            | EventKind::ServerDiverged
+            | EventKind::ClusterEventsLost
+            | EventKind::ClusterContentLevelChanged => Some(Self::FailedServer),
             EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => Some(Self::Approval),
             _ => None,
         }

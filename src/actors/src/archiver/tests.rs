@@ -23,7 +23,7 @@ use swell_model::{
     build::{Cause, Resources},
     command::{BuildAction, PipelineAction},
     digest::Digest,
-    event::{Event, EventSeq, Subject, follow_chain},
+    event::{DataKey, Event, EventKind, EventSeq, Subject, follow_chain},
     ids::BuildId,
     interfaces::{Proposal, Proposer},
     pipeline::{Retention, Source},
@@ -269,5 +269,10 @@ async fn archive_goes_on_after_a_gap_that_is_still_there_at_the_second_try() {
     let archived = events_after(&mut server.reader(), roots, EventSeq::default(), Wanted::All, 100).await.unwrap().events;
     assert_eq!(archived, [&all[..1], &all[3..8]].concat());
     assert_eq!(follow_chain(Digest::default(), &archived), Err(all[3].seq), "the audit shows the loss");
+    let mut losses = server.node.events().range(all[7].seq, 1000).unwrap();
+    losses.retain(|event| event.kind == EventKind::ClusterEventsLost);
+    let [loss] = &losses[..] else { panic!("not one event of the loss: {losses:?}") };
+    assert!(loss.is_audited());
+    assert_eq!([&loss.data[&DataKey::After], &loss.data[&DataKey::UpTo]], [&all[0].seq.to_string(), &all[2].seq.to_string()]);
     server.node.shutdown().await.unwrap();
 }

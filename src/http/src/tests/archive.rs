@@ -88,7 +88,7 @@ async fn seal_events(server: &Server) -> EventSeq {
     let sealed = writer.finish().unwrap();
     let (up_to, chain_head) = (sealed.up_to, sealed.head);
     let segment = put(server, sealed.sealed).await;
-    server.apply(ClusterAction::ArchiveEvents { up_to, chain_head, segment }).await;
+    server.apply(ClusterAction::ArchiveEvents { up_to, chain_head, segment, lost_up_to: None }).await;
     up_to
 }
 

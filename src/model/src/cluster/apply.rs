@@ -57,7 +57,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAct
             context.event(Subject::Cluster, EventKind::ClusterSealKeyExported);
             Ok(Subject::Cluster)
         }
-        ClusterAction::ArchiveEvents { up_to, chain_head, segment } => archive_events(context, *up_to, *chain_head, segment),
+        ClusterAction::ArchiveEvents { up_to, chain_head, segment, lost_up_to } => {
+            archive_events(context, *up_to, *chain_head, segment, *lost_up_to)
+        }
         ClusterAction::ConfirmTime => {
             let clock = context.cluster.clock;
             if !clock.is_steadily_ahead() && is_enforced(Check::ClockConfirmation) {
@@ -99,6 +101,7 @@ fn archive_events<T: Tables>(
     up_to: EventSeq,
     chain_head: Digest,
     segment: &SegmentSummary,
+    lost_up_to: Option<EventSeq>,
 ) -> Result<Subject, RuleError> {
     let (first, last) = (context.cluster.events_archived_to, context.cluster.last_event);
     if up_to <= first || up_to > last {
@@ -106,6 +109,9 @@ fn archive_events<T: Tables>(
     }
     if segment.kind != ArchiveKind::Events || segment.is_index {
         return Err(ArchiveRejection::SegmentKind(segment.kind).into());
+    }
+    if let Some(lost_up_to) = lost_up_to {
+        context.event(Subject::Cluster, EventKind::ClusterEventsLost).data(DataKey::After, first).data(DataKey::UpTo, lost_up_to);
     }
     context.cluster.events_archived_to = up_to;
     context.cluster.events_archived_head = chain_head;

@@ -175,7 +175,7 @@ async fn events_that_the_cluster_forgets_are_gone_and_the_rest_stays() {
         first_at: cut.at,
         last_at: cut.at,
     };
-    let action = ClusterAction::ArchiveEvents { up_to: cut.seq, chain_head: cut.chain_hash(), segment };
+    let action = ClusterAction::ArchiveEvents { up_to: cut.seq, chain_head: cut.chain_hash(), segment, lost_up_to: None };
     node.propose(Proposal::new(action, Principal::new(Role::System, "server-1"))).await.unwrap();
     eventually("the events are gone", || node.events().first_kept().unwrap() == Some(all[2].seq)).await;
     node.shutdown().await.unwrap();

@@ -310,13 +310,14 @@ fn events_are_forgotten_once_and_only_up_to_the_end_of_the_log() {
         up_to,
         chain_head,
         segment: segment(ArchiveKind::Events, 6),
+        lost_up_to: None,
     };
     assert_eq!(world.refused(forget(EventSeq { index: 9999, ordinal: 0 }, cut.chain_hash())), "invalid");
     let last = events.last().unwrap();
     world.clone().ok(forget(last.seq, last.chain_hash()));
     let index = SegmentSummary { is_index: true, ..segment(ArchiveKind::Events, 6) };
     for segment in [segment(ArchiveKind::Builds, 6), index] {
-        let other = ClusterAction::ArchiveEvents { up_to: cut.seq, chain_head: cut.chain_hash(), segment };
+        let other = ClusterAction::ArchiveEvents { up_to: cut.seq, chain_head: cut.chain_hash(), segment, lost_up_to: None };
         assert_eq!(world.refused(other), "invalid", "a segment of events has them");
     }
     world.ok(forget(cut.seq, cut.chain_hash()));
