@@ -6,7 +6,7 @@ use crate::{
     build::{Build, BuildByCommit, Cause},
     pipeline::{ConsideredRef, ConsideredRefByCommit, considered_key},
     repository::CommitId,
-    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    tables::{ReadTables, Scan, TablesError, key},
 };
 
 /// Where the ref of a build is when that ends.
@@ -52,19 +52,26 @@ pub(super) fn branches_served(tables: &impl ReadTables, build: &Build, own_ref: 
         refs.insert(build.git_ref.clone());
     }
     if !build.reuse.is_bound_to_ref {
-        refs.extend(refs_at_commit(tables, build, SCAN_RECORDS_MAX)?.into_iter().filter(|git_ref| *git_ref != build.git_ref));
+        refs.extend(other_refs_at_commit(tables, build)?);
     }
     Ok(refs.iter().filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect())
 }
 
-/// The refs that are at the commit of `build`, of which `limit` are read. Pushes that changed no path of the pipeline move no ref away.
-pub(crate) fn refs_at_commit(tables: &impl ReadTables, build: &Build, limit: usize) -> Result<BTreeSet<String>, TablesError> {
+/// The refs beside its own that are at the commit of `build`. Pushes that changed no path of the pipeline move no ref away.
+pub(crate) fn other_refs_at_commit(tables: &impl ReadTables, build: &Build) -> Result<BTreeSet<String>, TablesError> {
     let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
-    let here: Vec<ConsideredRefByCommit> = tables.scan(&of_commit, limit)?;
-    // The index does not have a ref under the commit of such a push, which can still be built by hand.
-    let own: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
-    let own = own.filter(|head| head.commit == build.commit).map(|head| head.git_ref);
-    Ok(here.into_iter().map(|here| here.git_ref).chain(own).collect())
+    let mut refs = BTreeSet::new();
+    tables.for_each(of_commit, |here: ConsideredRefByCommit| refs.extend([here.git_ref]))?;
+    refs.remove(&build.git_ref);
+    Ok(refs)
+}
+
+/// Whether the ref of `build` is at its commit. Reads two records.
+pub(crate) fn is_ref_at_commit(tables: &impl ReadTables, build: &Build) -> Result<bool, TablesError> {
+    let indexed = key(build.pipeline.as_str()).then(build.commit.as_str()).then(build.git_ref.as_str());
+    // The index does not have a ref under the commit of a push that changed no path, which can still be built by hand.
+    let head: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
+    Ok(head.is_some_and(|head| head.commit == build.commit) || tables.get::<ConsideredRefByCommit>(&indexed)?.is_some())
 }
 
 /// Whether the branch of a pushed `build` has lost its pipeline file or moved to a commit with an earlier build, so that no later build

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     apply::context::Context,
-    build::{Build, BuildState, Cause},
+    build::{Build, BuildState, Cause, is_fork_ref},
     command::StoredArtifact,
     digest::Digest,
     event::{DataKey, EventKind, Subject},
@@ -22,7 +22,8 @@ use crate::{
 /// Deploys the release of a commit that was built before, where `git_ref` is deployed automatically: after a fast-forward merge, say. An event
 /// says why where it does not, such as when a branch was reset to a commit before the one that is deployed.
 pub(super) fn deploy_known<T: Tables>(context: &mut Context<'_, T>, build: &Build, git_ref: &str) -> Result<(), RuleError> {
-    let Some(id) = &build.release else { return Ok(()) };
+    // The ref of a fork counts for nothing, and anybody can add many at one commit.
+    let Some(id) = build.release.as_ref().filter(|_| !is_fork_ref(git_ref)) else { return Ok(()) };
     let release = context.release(id)?;
     record_refs(context, build, &release)?;
     let Some(branch) = git_ref.strip_prefix("refs/heads/") else { return Ok(()) };

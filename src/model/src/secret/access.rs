@@ -8,7 +8,11 @@ use super::{
     state::{Content, Entry, ReleaseSecrets, SealedValue, Secret, Version},
 };
 use crate::{
-    build::{Build, Cause, branches::refs_at_commit, is_fork_ref},
+    build::{
+        Build, Cause,
+        branches::{is_ref_at_commit, other_refs_at_commit},
+        is_fork_ref,
+    },
     event::Subject,
     fleet::is_member,
     ids::{EnvironmentName, ReleaseId, SecretName},
@@ -20,9 +24,6 @@ use crate::{
     tables::{ReadTables, TablesError, key},
     token::{Grant, target_of},
 };
-
-/// The most refs at one commit that count for it.
-pub(super) const REFS_MAX: usize = 100;
 
 /// A version that may be given.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -130,22 +131,27 @@ fn no_entry(name: &SecretName) -> SecretRejection {
 /// Names all that are missing or not for this build.
 pub fn for_build<T: ReadTables>(tables: &T, build: &Build, names: &[SecretName]) -> Result<Vec<Granted>, RuleError> {
     let Some(attempt) = build.live_attempt().filter(|_| !build.is_of_fork()) else { return Ok(Vec::new()) };
-    let (wanted, mut refs) = (names.iter().map(|name| (name.as_str(), false)).collect(), proven_refs(tables, build)?);
+    let wanted = names.iter().map(|name| (name.as_str(), false)).collect();
     // It runs what the caches of its own ref hold, whichever others are at its commit.
-    refs.retain(|git_ref| *git_ref == build.git_ref);
+    let refs = proven_refs(tables, build, BTreeSet::new())?;
     let consumer = Consumer::Build { pipeline: &build.pipeline, refs: &refs };
     grant(tables, wanted, consumer, |_, version| version.created_at <= attempt.assigned_at)
 }
 
-/// The refs that the servers themselves saw at the build's commit. A request may claim any ref, and an import any commit too.
-pub(super) fn proven_refs<T: ReadTables>(tables: &T, build: &Build) -> Result<BTreeSet<String>, TablesError> {
+/// The refs that the release of `build` is from.
+pub(super) fn refs_of_release<T: ReadTables>(tables: &T, build: &Build) -> Result<BTreeSet<String>, TablesError> {
+    proven_refs(tables, build, if build.reuse.is_bound_to_ref { BTreeSet::new() } else { other_refs_at_commit(tables, build)? })
+}
+
+/// The build's ref if the servers themselves saw it at the commit, and `others` that they saw there. A request may claim any ref, and an
+/// import any commit too.
+fn proven_refs<T: ReadTables>(tables: &T, build: &Build, others: BTreeSet<String>) -> Result<BTreeSet<String>, TablesError> {
     let is_import = build.cause == Cause::Import;
     if is_import && build.by.role != Role::Admin {
         return Ok(BTreeSet::new());
     }
-    let own = (is_import || matches!(build.cause, Cause::Push | Cause::Schedule(_))).then(|| build.git_ref.clone());
-    let counts = |git_ref: &String| !is_fork_ref(git_ref) && (!build.reuse.is_bound_to_ref || *git_ref == build.git_ref);
-    Ok(refs_at_commit(tables, build, REFS_MAX)?.into_iter().chain(own).filter(counts).collect())
+    let is_proven = is_import || matches!(build.cause, Cause::Push | Cause::Schedule(_)) || is_ref_at_commit(tables, build)?;
+    Ok(others.into_iter().chain(is_proven.then(|| build.git_ref.clone())).filter(|git_ref| !is_fork_ref(git_ref)).collect())
 }
 
 /// The secrets of a release's services, each with whether it must be text, as the value of a variable.

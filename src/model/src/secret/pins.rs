@@ -2,7 +2,8 @@
 //! nothing.
 
 use super::{
-    access::{Granted, REFS_MAX, Replacement, named_by, proven_refs, replacements},
+    access::{Granted, Replacement, named_by, refs_of_release, replacements},
+    scope::REFS_MAX,
     state::ReleaseSecrets,
     versions::decide,
 };
@@ -18,14 +19,19 @@ use crate::{
     tables::Tables,
 };
 
-/// Adds the refs that are at the release's commit now.
+/// Adds the refs that are at the release's commit now. A refusal says so when some may be left out.
 pub(crate) fn record_refs<T: Tables>(context: &mut Context<'_, T>, build: &Build, release: &Release) -> Result<(), RuleError> {
     if named_by(release).is_empty() {
         return Ok(());
     }
     let mut record = ReleaseSecrets::load(context.tables, &release.id)?;
-    if record.refs.len() < REFS_MAX {
-        record.refs.extend(proven_refs(context.tables, build)?);
+    if record.refs.len() >= REFS_MAX {
+        return Ok(());
+    }
+    for git_ref in refs_of_release(context.tables, build)? {
+        if record.refs.len() < REFS_MAX || git_ref == build.git_ref {
+            record.refs.insert(git_ref);
+        }
     }
     Ok(context.tables.put(&record)?)
 }

@@ -26,6 +26,9 @@ pub(super) enum Consumer<'a> {
     Service { pipeline: &'a PipelineName, refs: &'a BTreeSet<String>, environment: &'a EnvironmentName },
 }
 
+/// The most refs that are stored with a release, beside the one that it was built for.
+pub(super) const REFS_MAX: usize = 100;
+
 /// The allowed uses of a value. By default there are none but those of administrators.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
@@ -59,7 +62,7 @@ impl Scope {
         if self.branches.is_empty() || refs.is_none_or(|refs| refs.iter().any(|git_ref| self.covers(git_ref))) {
             return Ok(());
         }
-        Err(Withheld::Branch)
+        Err(if refs.is_some_and(|refs| refs.len() >= REFS_MAX) { Withheld::TooManyRefs(REFS_MAX) } else { Withheld::Branch })
     }
 
     fn covers(&self, git_ref: &str) -> bool {

@@ -7,7 +7,7 @@ use crate::{
     command::{BuildAction, Command, EnvironmentAction, PipelineAction, RolloutAction},
     event::{EventKind, Subject},
     ids::ReleaseId,
-    pipeline::{PipelineEdit, SkipReason, Source},
+    pipeline::{ConsideredRefByCommit, PipelineEdit, SkipReason, Source},
     pipeline_file::PipelineFile,
     principal::{Principal, Role},
     rejection::RuleError,
@@ -197,6 +197,24 @@ fn commit_that_was_refused_is_built_again_when_merged_and_no_other_branch_borrow
         let end = AttemptEnd::Failed(BuildFailure { phase: Phase::Checkout, reason, hint, output });
         world.ok(BuildAction::EndAttempt { build, attempt: 1, end, log: None });
     }
+}
+
+#[test]
+fn refusal_names_the_limit_of_refs_for_which_forks_do_not_count() {
+    let deploy = |others: &str, count: usize, branch: &str| {
+        let (mut world, file) = fleet();
+        world.ok(set(None, Scope { branches: [branch.into()].into(), ..shop() }));
+        for git_ref in (0..count).map(|number| format!("{others}/{number}/head")).chain(["refs/tags/v1".into()]) {
+            world.put(&ConsideredRefByCommit { pipeline: name("shop"), commit: commit(1), git_ref });
+        }
+        let release = world.release(1, &file);
+        world.start(&release, Deploy).map(drop).map_err(|refusal| refusal.to_string())
+    };
+    assert_eq!(deploy("refs/heads/a", 98, "refs/tags/v1"), Ok(()));
+    assert!(deploy("refs/heads/a", 99, "refs/tags/v1").unwrap_err().contains("only the first 100 refs"));
+    assert!(deploy("refs/heads/a", 97, "other").unwrap_err().contains("pushed to certain branches"));
+    assert_eq!(deploy("refs/heads/a", 200, "main"), Ok(()), "the build's own ref always counts");
+    assert_eq!(deploy("refs/pull", 200, "refs/tags/v1"), Ok(()));
 }
 
 #[test]
