@@ -84,6 +84,9 @@ impl World {
         world.apply(verdict)?;
         // A snapshot moves records from memory to files, as it has in every cluster that ran for a while, however small.
         world.state.current().checkpoint(&world.folder.path().join("snapshot"))?;
+        // The cache of recent writes would hold all of the smallest cluster, which alone would then not read from RocksDB.
+        drop(world.state);
+        world.state = StateStore::open(world.folder.path())?;
         Ok(world)
     }
 
