@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::{Usage, steps};
 
 /// Optimized, with assertions and overflow checks as in tests.
-const TESTS: &str = "test --locked --package swell-model --features testing --profile simulation --lib";
+const TESTS: &str = "test --locked --package swell-model --features simulation --profile simulation --lib";
 
 /// Tests are chosen by this part of their path: the one that takes the seed.
 const FILTER: &str = "simulation::invariants";

@@ -65,15 +65,17 @@ pub(crate) enum Check {
 }
 
 /// Whether `check` is enforced. Always true, except in the simulation.
-#[cfg(not(test))]
+#[cfg(not(all(test, feature = "simulation")))]
 pub(crate) const fn is_enforced(_: Check) -> bool {
     true
 }
 
 #[cfg(test)]
+#[cfg(feature = "simulation")]
 pub(crate) use removal::{Removal, is_enforced};
 
 #[cfg(test)]
+#[cfg(feature = "simulation")]
 mod removal {
     use std::cell::Cell;
 

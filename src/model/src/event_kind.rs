@@ -340,6 +340,7 @@ impl EventKind {
 
     /// Whether a rollout changes its state with the event, whose `from` and `to` name the states.
     #[cfg(test)]
+    #[cfg(feature = "simulation")]
     pub(crate) fn is_rollout_transition(self) -> bool {
         self != Self::RolloutBlocked && RolloutState::ALL.iter().any(|state| Self::of_rollout_state(*state) == self)
     }

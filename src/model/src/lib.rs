@@ -61,4 +61,5 @@ pub mod units;
 pub mod wire;
 
 #[cfg(test)]
+#[cfg(feature = "simulation")]
 mod simulation;

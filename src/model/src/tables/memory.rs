@@ -28,6 +28,7 @@ impl MemoryTables {
 
     /// The record under `key`, without copying it.
     #[cfg(test)]
+    #[cfg(feature = "simulation")]
     pub(crate) fn find<R: Record>(&self, key: &Key) -> Option<&R> {
         self.table(R::TABLE).get(key)?.downcast_ref()
     }
