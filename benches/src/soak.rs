@@ -34,7 +34,11 @@ const COMPARED: usize = 10;
 const FLAT: f64 = 1.1;
 
 /// Reads of a list, back to back, as soon as a rollout has ended: they meet whatever it has left to do.
-const FIRST_READS: u32 = 20;
+const FIRST_READS: usize = 20;
+
+/// For how long reads go on back to back. The first ones alone take some 15 ms, and meet the work that follows a rollout in one round but
+/// not in the next; the mean over this time has that work in every round.
+const BACK_TO_BACK_FOR: Duration = Duration::from_secs(2);
 
 /// Reads after those, spread over half a round, so that they do not all meet the same few milliseconds of the server.
 const SPREAD_READS: u32 = 200;
@@ -44,6 +48,7 @@ const SPREAD_READS: u32 = 200;
 struct Round {
     rollout_ms: f64,
     first_list_ms: f64,
+    mean_list_ms: f64,
     spread_list_ms: f64,
     memory_mib: f64,
     descriptors: f64,
@@ -52,9 +57,10 @@ struct Round {
 /// A figure of a round: what it is called, where it is, its unit.
 type Figure = (&'static str, fn(&Round) -> f64, &'static str);
 
-const FIGURES: [Figure; 5] = [
+const FIGURES: [Figure; 6] = [
     ("a release to all targets", |round| round.rollout_ms, "ms"),
     ("list of targets right after a rollout, median", |round| round.first_list_ms, "ms"),
+    ("list of targets in the 2 s after a rollout, mean", |round| round.mean_list_ms, "ms"),
     ("list of targets between rollouts, median", |round| round.spread_list_ms, "ms"),
     ("memory", |round| round.memory_mib, "MiB"),
     ("descriptors beside those of agents", |round| round.descriptors, "open"),
@@ -77,7 +83,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         sleep_until(began + every * number as u32).await;
         let round = round(&server, &fleet, scale.agents, &releases[(number + 1) % 2], every / 2 / SPREAD_READS).await;
         let round = round.map_err(|error| error.context(server.condition()))?;
-        eprintln!("round {}: {round:.1?}, {:?}", number + 1, clients.totals());
+        eprintln!("round {}: {round:.2?}, {:?}", number + 1, clients.totals());
         rounds.push(round);
     }
     fleet.stop().await;
@@ -107,22 +113,25 @@ async fn round(server: &Server, fleet: &Fleet, agents: u32, release: &str, read_
     let state = server.ended(&rollout, PATIENCE).await?;
     ensure!(state == "deployed", "rollout {rollout} ended as {state}");
 
-    let first_list_ms = list_ms(server, FIRST_READS, None).await?;
+    let until = Instant::now() + BACK_TO_BACK_FOR;
+    let first = list_ms(server, None, |count| count >= FIRST_READS && Instant::now() >= until).await?;
     let usage = server.usage()?;
+    let spread = list_ms(server, Some(read_every), |count| count >= SPREAD_READS as usize).await?;
     Ok(Round {
         rollout_ms,
-        first_list_ms,
-        spread_list_ms: list_ms(server, SPREAD_READS, Some(read_every)).await?,
+        first_list_ms: median(&first[..FIRST_READS]).unwrap_or_default(),
+        mean_list_ms: first.iter().sum::<f64>() / first.len() as f64,
+        spread_list_ms: median(&spread).unwrap_or_default(),
         memory_mib: usage.anonymous / f64::from(1 << 20),
         descriptors: usage.descriptors - f64::from(agents),
     })
 }
 
-/// The median time of `count` reads of a list of targets.
-async fn list_ms(server: &Server, count: u32, pause: Option<Duration>) -> Result<f64> {
+/// The times of reads of a list of targets, until their number `is_enough`.
+async fn list_ms(server: &Server, pause: Option<Duration>, is_enough: impl Fn(usize) -> bool) -> Result<Vec<f64>> {
     let mut connection = server.api()?.connect().await?;
     let mut reads = Vec::new();
-    for _ in 0..count {
+    while !is_enough(reads.len()) {
         let began = Instant::now();
         let (status, _) = connection.send(Method::GET, "/v1/targets?limit=50", Default::default()).await?;
         ensure!(status == StatusCode::OK, "a list of targets was refused with {status}");
@@ -131,5 +140,5 @@ async fn list_ms(server: &Server, count: u32, pause: Option<Duration>) -> Result
             sleep(pause).await;
         }
     }
-    Ok(median(&reads).unwrap_or_default())
+    Ok(reads)
 }
