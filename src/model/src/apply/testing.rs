@@ -293,7 +293,9 @@ impl World {
 
     /// Lets the leader finish all cleanups.
     pub fn clean_up(&mut self) {
+        let first = self.index;
         while let Some(Cleanup { subject, .. }) = self.tables.scan(&Scan::all(), 1).unwrap().pop() {
+            assert!(self.index - first < 1000, "the cleanup does not end");
             self.ok(ClusterAction::CleanUp { subject });
         }
     }
@@ -323,7 +325,9 @@ impl World {
 
     /// Takes the rollout to its end, with every target healthy.
     pub fn complete(&mut self, id: RolloutId) {
+        let mut gates = 0..1000;
         while !self.rollout(id).state.is_end() {
+            assert!(gates.next().is_some(), "the rollout does not end");
             let rollout = self.rollout(id);
             if rollout.gate == Gate::Convergence {
                 self.change_wave(id);

@@ -27,6 +27,7 @@ pub(super) fn rolling_back() -> (World, RolloutId, ReleaseId) {
     let bad = world.release(2, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     while world.rollout(id).sets.changed.len() < 6 {
+        assert!(world.index < 5000, "the rollout does not get there");
         let RolloutAction::AssignTargets { targets, .. } = change(&world, id, 0).unwrap() else { panic!("no change") };
         world.ok(RolloutAction::AssignTargets { rollout: id, targets: targets.clone(), left_out: set([]) });
         targets.iter().for_each(|target| world.report(target, Some(&bad), Progress::Healthy, true));
@@ -48,6 +49,7 @@ fn in_place_rollback_takes_one_zone_after_the_other() {
     let (mut world, id, good) = rolling_back();
     let mut steps = Vec::new();
     while world.rollout(id).sets.reverted.len() < 6 {
+        assert!(world.index < 5000, "the rollout does not get there");
         let Some(RolloutAction::RevertTargets { targets, .. }) = change(&world, id, 0) else { panic!("no step") };
         world.ok(revert(id, targets.clone()));
         let waiting = decide(&world, id, &set(0..6), &set([]), 1);

@@ -166,6 +166,7 @@ fn of_two_environments_that_share_a_target_and_were_both_planned_only_the_first_
 /// allowed.
 fn carry_out(world: &mut World, id: RolloutId) {
     while !world.rollout(id).state.is_end() {
+        assert!(world.index < 5000, "the rollout does not get there");
         let members = world.members();
         let action = decide(world, id, &members, &set([]), 10).action.unwrap();
         let serving = ObservedSets::of(&world.tables, &name("shop"), &members).unwrap().serving;

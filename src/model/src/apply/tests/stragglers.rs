@@ -40,6 +40,7 @@ fn on(world: &World, release: &ReleaseId) -> RoaringBitmap {
 fn finish(world: &mut World, id: RolloutId) {
     let release = world.rollout(id).head.release;
     while world.rollout(id).state != RolloutState::Deployed {
+        assert!(world.index < 5000, "the rollout does not get there");
         let action = decide(world, id, &world.members(), &set([]), 0).action.unwrap();
         world.ok(action);
         world.rollout(id).sets.changed.iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
