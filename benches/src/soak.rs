@@ -114,8 +114,9 @@ async fn round(server: &Server, fleet: &Fleet, agents: u32, release: &str, read_
     ensure!(state == "deployed", "rollout {rollout} ended as {state}");
 
     let until = Instant::now() + BACK_TO_BACK_FOR;
-    let first = list_ms(server, None, |count| count >= FIRST_READS && Instant::now() >= until).await?;
+    let mut first = list_ms(server, None, |count| count >= FIRST_READS).await?;
     let usage = server.usage()?;
+    first.extend(list_ms(server, None, |_| Instant::now() >= until).await?);
     let spread = list_ms(server, Some(read_every), |count| count >= SPREAD_READS as usize).await?;
     Ok(Round {
         rollout_ms,
