@@ -223,6 +223,18 @@ fn rollback_fails_by_a_target_that_failed_before_it_was_lost() {
 }
 
 #[test]
+fn rollback_that_has_failed_takes_no_further_step_for_lost_targets() {
+    let (mut world, forward, _) = rollout(3, "");
+    let stable = world.rollout(forward).head.stable.unwrap();
+    let back = world.start(&stable, Purpose::Rollback).unwrap();
+    world.ok(RolloutAction::AssignTargets { rollout: back, targets: set([0, 1]), left_out: set([]) });
+    world.report(0, Some(&stable), Progress::Healthy, true);
+    world.report(1, Some(&stable), Progress::Failed, false);
+    let next = decide(&world, back, &set([0]), &set([1, 2]), 1);
+    assert!(matches!(verdict(&next), Some((Verdict::Fail, _))), "{next:?}");
+}
+
+#[test]
 fn rollback_that_left_a_target_out_fails_by_one_that_failed() {
     let (mut world, forward, _) = rollout(3, "");
     let stable = world.rollout(forward).head.stable.unwrap();
