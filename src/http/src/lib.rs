@@ -24,6 +24,7 @@
 //! - `secrets`, `vault`: sealing and opening secrets, and reading those that Vault keeps
 //! - `serve`, `tls`: the API on a socket, and its certificates
 //! - `server_list`: the addresses of the servers, which machines learn in their sessions
+//! - `session_socket`: the WebSocket of a session
 
 mod access;
 mod access_rules;
@@ -43,7 +44,6 @@ mod event_reads;
 mod event_stream;
 mod framing;
 mod input;
-mod link_sink;
 mod log_merge;
 mod log_relay;
 mod memo;
@@ -60,6 +60,7 @@ mod routes;
 mod secrets;
 mod serve;
 mod server_list;
+mod session_socket;
 mod shared_event_tail;
 mod tls;
 mod token_freshness;

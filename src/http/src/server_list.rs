@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use axum::extract::ws::Utf8Bytes;
+use bytes::Bytes;
 
 use swell_model::server::Servers;
 use swell_raft::Node;
@@ -16,7 +16,7 @@ const READ_EVERY: Duration = Duration::from_millis(100);
 /// The list as this server last read it.
 pub struct ServerList {
     node: Node,
-    last: Mutex<(Option<Instant>, Utf8Bytes)>,
+    last: Mutex<(Option<Instant>, Bytes)>,
 }
 
 impl ServerList {
@@ -26,7 +26,7 @@ impl ServerList {
     }
 
     /// Returns the addresses, a line for each, unless they are `sent` already; notes them there.
-    pub fn news(&self, sent: &mut Utf8Bytes) -> Option<Utf8Bytes> {
+    pub fn news(&self, sent: &mut Bytes) -> Option<Bytes> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let (read_at, list) = &mut *last;
         if read_at.is_none_or(|at| at.elapsed() >= READ_EVERY)
@@ -34,7 +34,7 @@ impl ServerList {
         {
             (*read_at, *list) = (Some(Instant::now()), servers.api_addresses().join("\n").into());
         }
-        (list.as_str() != sent.as_str()).then(|| {
+        (list != sent).then(|| {
             *sent = list.clone();
             list.clone()
         })
