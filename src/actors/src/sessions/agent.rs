@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{
-    SinkExt as _, StreamExt as _,
-    future::{Either, select},
-};
+use futures::{SinkExt as _, StreamExt as _};
 use tokio::time::timeout;
 
 use super::{
@@ -69,35 +66,49 @@ impl Drop for Session<'_> {
 }
 
 /// Serves an agent until its session ends.
-pub(super) async fn serve(shared: &Shared, Link { incoming, outgoing }: &mut Link<AgentToServer, ServerToAgent>) {
+///
+/// This future is part of a session at rest. What a step needs is on the heap, and only while the step lasts.
+pub(super) async fn serve(shared: &Shared, link: &mut Link<AgentToServer, ServerToAgent>) {
+    let Some((mut session, receiver, returning)) = Box::pin(begin(shared, link)).await else { return };
+    let reason = tokio::select! {
+        biased;
+        reason = receiver.run(returning, &mut link.incoming) => reason,
+        reason = session.send_changes(&mut link.outgoing) => reason,
+    };
+    tracing::info!(target = %session.name, ?reason, "agent disconnected");
+}
+
+/// Answers an agent's hello. Returns both halves of its session, unless it is refused or gone.
+async fn begin<'s>(
+    shared: &'s Shared,
+    Link { incoming, outgoing }: &mut Link<AgentToServer, ServerToAgent>,
+) -> Option<(Session<'s>, Receiver<'s>, Option<ReturningAgent>)> {
     let first = timeout(SILENCE_MAX.as_duration(), incoming.next()).await;
     let Ok(Some(AgentToServer::Hello(hello))) = first else {
         tracing::warn!("session did not begin with a hello, closing it");
-        return;
+        return None;
     };
-    let (name, agent, incarnation) = (hello.info.name.clone(), hello.agent.clone(), hello.incarnation);
-    let (session, welcome, returning) = match open(shared, hello).await {
+    let (name, incarnation) = (hello.info.name.clone(), hello.incarnation);
+    let (session, returning) = match open(shared, hello).await {
         Ok(opened) => opened,
         Err(answer) => {
             let is_ahead = matches!(answer, ServerToAgent::Refused(Refusal::AheadOfCluster { .. }));
             tracing::warn!(target = %name, ?answer, hint = is_ahead.then_some(restored_state::WAY_OUT), "agent refused");
             send(outgoing, vec![answer]).await;
-            return;
+            return None;
         }
     };
+    if !send(outgoing, vec![ServerToAgent::Welcome { reports_known: returning.is_none() }]).await {
+        tracing::info!(target = %name, "agent left before it was let in");
+        return None;
+    }
     tracing::info!(target = %name, "agent connected");
-    let (target, outbox) = (session.target, Arc::clone(&session.outbox));
-    let sending = session.send_changes(welcome, outgoing);
-    let receiver = Receiver::new(shared, target, outbox, agent, incarnation);
-    let receiving = receiver.run(returning, incoming);
-    let reason = match select(std::pin::pin!(receiving), std::pin::pin!(sending)).await {
-        Either::Left((reason, _)) | Either::Right((reason, _)) => reason,
-    };
-    tracing::info!(target = %name, ?reason, "agent disconnected");
+    let receiver = Receiver::new(shared, session.target, Arc::clone(&session.outbox), session.agent.clone(), incarnation);
+    Some((session, receiver, returning))
 }
 
 /// Lets an agent in; `Err` is the answer where it is refused. With a [`ReturningAgent`] its target does not count as connected yet.
-async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, ServerToAgent, Option<ReturningAgent>), ServerToAgent> {
+async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Option<ReturningAgent>), ServerToAgent> {
     let AgentHello { version, info, agent, following, desired_hash, assigned_by, reports_hash, reports_sequence, .. } = hello;
     if version != PROTOCOL_VERSION {
         return Err(ServerToAgent::Refused(Refusal::Version { server: PROTOCOL_VERSION }));
@@ -143,7 +154,7 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Server
         known: Vec::new(),
         is_behind: false,
     };
-    Ok((session, ServerToAgent::Welcome { reports_known }, returning))
+    Ok((session, returning))
 }
 
 /// Waits until sessions see state as of the lease. A server that is catching up would send releases that were rolled back long ago.
@@ -199,51 +210,56 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
 
 impl Session<'_> {
     /// Sends what its outbox is filled with, until the session ends. Says why it ended.
-    async fn send_changes(mut self, welcome: ServerToAgent, outgoing: &mut Outgoing<ServerToAgent>) -> DisconnectReason {
-        if !send(outgoing, vec![welcome]).await {
-            return DisconnectReason::NotReading;
-        }
+    async fn send_changes(&mut self, outgoing: &mut Outgoing<ServerToAgent>) -> DisconnectReason {
         loop {
-            let Pending { desired, acknowledged, routed, heartbeat, logs, end } = self.outbox.take().await;
-            let looks = desired || heartbeat && self.is_behind;
-            if looks && !self.is_of_target() {
-                return DisconnectReason::TargetGone;
+            let pending = self.outbox.take().await;
+            if let Err(reason) = Box::pin(self.send_pending(pending, outgoing)).await {
+                return reason;
             }
-            let desired = if looks { self.changed_desired() } else { None };
-            self.outbox.changes_seen();
-            // As it came, nobody could tell whether this server only lags.
-            if heartbeat
-                && self.is_behind
-                && let Some(refusal) = Box::pin(restored_state::refusal(&self.shared.node, self.following)).await
-            {
-                send(outgoing, vec![ServerToAgent::Refused(refusal)]).await;
-                return DisconnectReason::AheadOfCluster;
-            }
-            if heartbeat
-                && let Some(servers) = self.preceding_servers()
-                && let Some(by) = Box::pin(self.shared.others.other_agent(servers, self.target, &self.agent)).await
-            {
-                send(outgoing, vec![ServerToAgent::Refused(Refusal::NameInUse { by })]).await;
-                return DisconnectReason::NameInUse;
-            }
-            let acknowledged = acknowledged.map(|sequence| ServerToAgent::Acknowledged { sequence });
-            let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
-            let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
-            let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
-            let frames = [acknowledged, routed, desired, heartbeat].into_iter().flatten().chain(logs).collect();
-            if !send(outgoing, frames).await {
-                return DisconnectReason::NotReading;
-            }
-            let (last, reason) = match end {
-                None => continue,
-                Some(End::Replaced) => return DisconnectReason::Replaced,
-                Some(End::Silent) => return DisconnectReason::Silent,
-                Some(End::Busy { retry_after }) => (ServerToAgent::Busy { retry_after }, DisconnectReason::SentAway),
-                Some(End::Refused(refusal)) => (ServerToAgent::Refused(refusal), DisconnectReason::ReportsRejected),
-            };
-            send(outgoing, vec![last]).await;
-            return reason;
         }
+    }
+
+    /// `Err` ends the session.
+    async fn send_pending(&mut self, pending: Pending, outgoing: &mut Outgoing<ServerToAgent>) -> Result<(), DisconnectReason> {
+        let Pending { desired, acknowledged, routed, heartbeat, logs, end } = pending;
+        let looks = desired || heartbeat && self.is_behind;
+        if looks && !self.is_of_target() {
+            return Err(DisconnectReason::TargetGone);
+        }
+        let desired = if looks { self.changed_desired() } else { None };
+        self.outbox.changes_seen();
+        // As it came, nobody could tell whether this server only lags.
+        if heartbeat
+            && self.is_behind
+            && let Some(refusal) = Box::pin(restored_state::refusal(&self.shared.node, self.following)).await
+        {
+            send(outgoing, vec![ServerToAgent::Refused(refusal)]).await;
+            return Err(DisconnectReason::AheadOfCluster);
+        }
+        if heartbeat
+            && let Some(servers) = self.preceding_servers()
+            && let Some(by) = Box::pin(self.shared.others.other_agent(servers, self.target, &self.agent)).await
+        {
+            send(outgoing, vec![ServerToAgent::Refused(Refusal::NameInUse { by })]).await;
+            return Err(DisconnectReason::NameInUse);
+        }
+        let acknowledged = acknowledged.map(|sequence| ServerToAgent::Acknowledged { sequence });
+        let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
+        let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
+        let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
+        let frames = [acknowledged, routed, desired, heartbeat].into_iter().flatten().chain(logs).collect();
+        if !send(outgoing, frames).await {
+            return Err(DisconnectReason::NotReading);
+        }
+        let (last, reason) = match end {
+            None => return Ok(()),
+            Some(End::Replaced) => return Err(DisconnectReason::Replaced),
+            Some(End::Silent) => return Err(DisconnectReason::Silent),
+            Some(End::Busy { retry_after }) => (ServerToAgent::Busy { retry_after }, DisconnectReason::SentAway),
+            Some(End::Refused(refusal)) => (ServerToAgent::Refused(refusal), DisconnectReason::ReportsRejected),
+        };
+        send(outgoing, vec![last]).await;
+        Err(reason)
     }
 
     /// The servers with lower ids that have the target too, if any. Two agents may have got in at two servers at once, or while those were
@@ -287,7 +303,7 @@ impl Session<'_> {
     }
 }
 
-/// Sends frames together, and returns whether the agent took them. They are on the heap while they are sent, and a session at rest is small.
+/// Sends frames together, and returns whether the agent took them.
 async fn send(outgoing: &mut Outgoing<ServerToAgent>, frames: Vec<ServerToAgent>) -> bool {
     let sent = async {
         for frame in frames {

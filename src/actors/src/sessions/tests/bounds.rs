@@ -1,4 +1,4 @@
-//! Agents and gateways that were taken over, and try to fill a server.
+//! The memory of a server: what a session takes, and what agents and gateways that were taken over can fill.
 
 use super::*;
 use crate::session_bounds::REPORTED_PIPELINES_MAX;
@@ -32,4 +32,12 @@ async fn machine_fills_no_server_with_a_long_id_or_made_up_pipelines() {
     let mut gateway = server.connect_gateway(GatewayHello { gateway: GatewayId(long), ..server.outdated_gateway().await });
     let answer = timeout(PATIENCE, gateway.receiving.next()).await.unwrap();
     assert!(matches!(answer, Some(ServerToGateway::Refused(Refusal::Rejected { .. }))), "{answer:?}");
+}
+
+#[tokio::test]
+async fn session_at_rest_keeps_no_room_for_its_steps() {
+    let server = Server::start().await;
+    let mut link = link(mpsc::channel(1).1, mpsc::channel(1).0);
+    let bytes = size_of_val(&*server.sessions.agent(&mut link));
+    assert!(bytes <= 1536, "the future of a session has {bytes} bytes: box the step that made it grow");
 }
