@@ -1,6 +1,6 @@
 //! One server with 17,000 agents, whose sessions are real and whose instances are simulated in this process: memory, processor time,
 //! rollouts, going back, and a server that is killed. Then the same beside 33,000 more targets, 20 pipelines and 500 open rollouts, which
-//! must not make a step much slower.
+//! must not make a step much slower; and the first again over TLS.
 
 pub mod generator;
 mod measure;
@@ -45,6 +45,9 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         let pair = Paired { ours: with.value, peer: without.value };
         report.compared(&format!("{}, large", with.case), &[pair], with.unit, Some(Goal::MaxRatio(1.5)), &note)?;
         report.alone(&format!("{}, large", with.case), &[with.value], with.unit, Some(with.goal), "by itself")?;
+    }
+    for Figure { case, value, unit, goal } in figures(setup, Scale { is_encrypted: true, ..base }).await? {
+        report.alone(&format!("{case}, over TLS"), &[value], unit, Some(goal), &format!("{} agents that joined", base.agents))?;
     }
     Ok(())
 }

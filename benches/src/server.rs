@@ -119,6 +119,14 @@ impl Server {
         Ok(self.api()?.connect().await?.create_token(&request).await?)
     }
 
+    /// Creates a token with which so many simulated agents of one zone join. `arguments` are those of `swell cluster token`.
+    pub async fn join_token(&self, uses: u32, arguments: &[&str]) -> Result<String> {
+        let line = format!("cluster token --role agent --region simulated --zone zone-0 --uses {uses}");
+        let output = self.client()?.args(line.split(' ')).args(arguments).output().await?;
+        ensure!(output.status.success(), "swell cluster token failed: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
     pub fn admin_token(&self) -> Result<String> {
         let path = self.data().join("tokens/admin");
         Ok(fs::read_to_string(&path).with_context(|| format!("failed to read {}", path.display()))?.trim().to_owned())

@@ -36,11 +36,13 @@ pub struct Scale {
     pub groups: u32,
     /// Pipelines; all of them run on all agents, and have an open rollout in each group.
     pub pipelines: u32,
+    /// Whether the connected agents join with a key and use TLS, as those on other machines than the server's do.
+    pub is_encrypted: bool,
 }
 
 impl Scale {
     pub fn base(quick: bool) -> Self {
-        Self { agents: if quick { 300 } else { 17_000 }, others: 0, groups: 0, pipelines: 1 }
+        Self { agents: if quick { 300 } else { 17_000 }, others: 0, groups: 0, pipelines: 1, is_encrypted: false }
     }
 
     pub fn large(quick: bool) -> Self {
@@ -72,7 +74,12 @@ impl Scale {
         }
         let mut options = FleetOptions::new(server.listen, self.agents);
         options.labels = [(ROLE.to_owned(), ENVIRONMENT.to_owned())].into();
-        let fleet = Fleet::start(options.enrolled(&api).await?)?;
+        let fleet = Fleet::start(if self.is_encrypted {
+            let token = server.join_token(self.agents, &["--label", &format!("{ROLE}={ENVIRONMENT}")]).await?;
+            FleetOptions { zones: 1, ..options }.joined(&token.parse()?).await?
+        } else {
+            options.enrolled(&api).await?
+        })?;
         fleet.connected(PATIENCE).await?;
         for number in 0..self.pipelines {
             let pipeline = pipeline_name(number);

@@ -75,7 +75,7 @@ impl Bench<'_> {
     async fn grow(&mut self, shares: &[u32]) -> Result<ReleaseId> {
         for share in shares {
             let agents = if self.setup.quick { share / 200 } else { *share };
-            let join_token = if self.generators.is_empty() { Some(self.join_token(agents).await?) } else { None };
+            let join_token = if self.generators.is_empty() { Some(self.first().join_token(agents, &[]).await?) } else { None };
             let servers = self.cluster.servers.iter().map(|server| server.listen).collect();
             let share = Share { servers, first: self.agents(), agents, admin_token: self.first().admin_token()?, join_token };
             self.generators.push(Generator::start(share, Arc::clone(&self.counters)).await?);
@@ -87,13 +87,6 @@ impl Bench<'_> {
         ensure!(state == "deployed", "the rollout of {release} ended as {state}");
         settle(self.setup).await;
         Ok(release.parse()?)
-    }
-
-    async fn join_token(&self, uses: u32) -> Result<String> {
-        let arguments = format!("cluster token --role agent --region simulated --zone zone-0 --uses {uses}");
-        let output = self.first().client()?.args(arguments.split(' ')).output().await?;
-        ensure!(output.status.success(), "swell cluster token failed: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(String::from_utf8(output.stdout)?)
     }
 
     /// Kills the leader. It is started again at once if it `returns`, else when the figures are taken.
