@@ -75,7 +75,6 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["fuzz-api", arguments @ ..] => fuzz_api::run(arguments),
         [fuzz_api::ISOLATED, arguments @ ..] => fuzz_api::run_isolated(arguments),
         ["mutants", arguments @ ..] => mutants::run(arguments),
-        [mutants::RUNNER, program] => mutants::test(program.as_ref()),
         [] | ["help" | "-h" | "--help"] => {
             println!("{USAGE}");
             Ok(())
