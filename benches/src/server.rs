@@ -119,7 +119,7 @@ impl Server {
         Ok(self.api()?.connect().await?.create_token(&request).await?)
     }
 
-    /// Creates a token with which so many simulated agents of one zone join. `arguments` are those of `swell cluster token`.
+    /// Creates a token with which so many simulated agents join the first zone. `arguments` of `swell cluster token` grant more.
     pub async fn join_token(&self, uses: u32, arguments: &[&str]) -> Result<String> {
         let line = format!("cluster token --role agent --region simulated --zone zone-0 --uses {uses}");
         let output = self.client()?.args(line.split(' ')).args(arguments).output().await?;

@@ -47,6 +47,7 @@ const HOMES: &[(&str, &str)] = &[
     ("libcontainer", "sandbox"),
     ("axum", "http"),
     ("tokio-tungstenite", "session"),
+    ("tungstenite", "http"),
     ("utoipa", "http"),
     ("aws-sdk-s3", "artifacts"),
     ("oci-client", "artifacts"),

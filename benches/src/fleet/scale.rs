@@ -75,8 +75,8 @@ impl Scale {
         let mut options = FleetOptions::new(server.listen, self.agents);
         options.labels = [(ROLE.to_owned(), ENVIRONMENT.to_owned())].into();
         let fleet = Fleet::start(if self.is_encrypted {
-            let token = server.join_token(self.agents, &["--label", &format!("{ROLE}={ENVIRONMENT}")]).await?;
-            FleetOptions { zones: 1, ..options }.joined(&token.parse()?).await?
+            let token = server.join_token(self.agents, &["--zone", "*", "--label", &format!("{ROLE}={ENVIRONMENT}")]).await?;
+            options.joined(&token.parse()?).await?
         } else {
             options.enrolled(&api).await?
         })?;

@@ -140,8 +140,9 @@ impl<T> SessionSocket<T> {
         }
         self.received.advance(self.received.len() - cursor.remaining());
         let mut payload = self.received.split_to(bytes);
-        if self.received.is_empty() {
-            self.received = BytesMut::new();
+        // What follows a frame would keep its buffer. Copying that after each of many small frames would take quadratic time.
+        if self.received.is_empty() || bytes > READ_BYTES {
+            self.received = BytesMut::from(&self.received[..]);
         }
         unmask(&mut payload, mask);
         Ok(Some((opcode, payload.freeze())))

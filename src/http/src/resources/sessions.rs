@@ -37,7 +37,7 @@ pub async fn agent(
     Extension(peer): Extension<Arc<Peer>>,
     upgrade: SessionUpgrade,
 ) -> Result<Response, Problem> {
-    let admission = Box::new(Admission::of(&app, caller)?);
+    let admission = Admission::of(&app, caller)?;
     Ok(upgrade.accept(move |socket| {
         let mut link = link(socket, servers_for(&app, &peer), FRAME_BYTES_MAX);
         async move {

@@ -15,7 +15,7 @@ async fn connected(capacity: usize) -> (WebSocketStream<DuplexStream>, SessionSo
 
 /// A socket that has these bytes to read, and its client, which says nothing more.
 async fn having_received(bytes: &[u8]) -> (DuplexStream, SessionSocket<DuplexStream>) {
-    let (mut client, server) = duplex(1024);
+    let (mut client, server) = duplex(bytes.len());
     client.write_all(bytes).await.unwrap();
     (client, SessionSocket::new(server))
 }
@@ -64,6 +64,23 @@ async fn socket_at_rest_keeps_no_buffer_after_the_largest_frames() {
     assert_eq!(received.unwrap().unwrap().len(), FRAME_BYTES_MAX);
     assert!(server.next().now_or_never().is_none());
     assert_eq!((server.received.capacity(), server.unsent.get_ref().capacity()), (0, 0));
+}
+
+#[tokio::test]
+async fn beginning_of_the_next_frame_does_not_keep_the_buffer_of_a_large_one() {
+    let (_client, mut server) = having_received(&[&[0x82, 0xfe, 0xff, 0xff][..], &[0; 4 + 0xffff], &[0x82]].concat()).await;
+    assert!(server.next().await.unwrap().unwrap().is_unique(), "the socket shares its buffer");
+    assert_eq!((&server.received[..], server.received.capacity()), (&[0x82][..], 1));
+}
+
+#[tokio::test]
+async fn frame_whose_sending_was_given_up_leaves_whole_before_the_close_and_none_after_it() {
+    let (client, mut server) = connected(10).await;
+    assert!(server.send(Frame::Binary(vec![1; 100])).now_or_never().is_none());
+    let (closed, received) = tokio::join!(server.close(), client.take(2).map(Result::unwrap).collect::<Vec<_>>());
+    closed.unwrap();
+    assert!(received[0] == Message::binary(vec![1; 100]) && received[1].is_close(), "{received:?}");
+    assert!(server.feed(Frame::Binary(vec![2])).await.is_err());
 }
 
 #[tokio::test]
