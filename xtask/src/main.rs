@@ -40,7 +40,7 @@ Development commands of Groundswell
   cargo xtask torture [--seed 1] [--minutes 20]
                                        build and deploy on three servers under kills, partitions, bad disks and clocks, and check it all
   cargo xtask fuzz-api [--cases 10000] send a server requests made from its OpenAPI document, and check the answers (schemathesis)
-  cargo xtask mutants [ARGUMENT]...    plant faults in the rules and list those that no test notices (cargo-mutants)
+  cargo xtask mutants [FILTER]...      plant faults in the rules and list those that no test notices (cargo-mutants)
 
 CARGO_TARGET_DIR says where to build; unset: ${XDG_CACHE_HOME:-~/.cache}/groundswell/target";
 

@@ -3,6 +3,7 @@
 use std::{
     env,
     ffi::OsString,
+    fs::File,
     path::{Path, PathBuf},
     process::Command,
     time::Instant,
@@ -120,6 +121,12 @@ pub fn command_in(folder: &Path, line: &str) -> Command {
 pub fn empty_folder(folder: &Path) -> Result<()> {
     let removed = if folder.exists() { std::fs::remove_dir_all(folder) } else { Ok(()) };
     removed.and_then(|()| std::fs::create_dir_all(folder)).with_context(|| format!("failed to create {}", folder.display()))
+}
+
+/// Creates `folder` if it is missing, and waits until no other process holds its lock. Dropping the file releases it.
+pub fn lock(folder: &Path) -> Result<File> {
+    let file = std::fs::create_dir_all(folder).and_then(|()| File::create(folder.join("lock")));
+    file.and_then(|file| file.lock().map(|()| file)).with_context(|| format!("failed to lock {}", folder.display()))
 }
 
 fn show(command: &Command) -> String {

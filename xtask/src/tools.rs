@@ -57,10 +57,8 @@ fn names_version(printed: &str, version: &str) -> bool {
 /// Installs those that are missing into a folder of their own, and checks their versions.
 pub fn install(tools: &[&Tool]) -> Result<()> {
     let home = steps::tools_dir()?;
-    fs::create_dir_all(&home).with_context(|| format!("failed to create {}", home.display()))?;
     // Two checkouts may be tested at once, and share the folder.
-    let lock = fs::File::create(home.join("lock")).with_context(|| format!("failed to write in {}", home.display()))?;
-    lock.lock().with_context(|| format!("failed to lock {}", home.display()))?;
+    let _lock = steps::lock(&home)?;
 
     let mut missing = lacking(tools)?;
     let (prebuilt, _): (Vec<&Tool>, Vec<&Tool>) = missing.iter().partition(|tool| tool.wheel.is_some());

@@ -9,7 +9,7 @@ mod test_program;
 
 use std::{
     collections::BTreeSet,
-    fs,
+    env, fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -18,34 +18,42 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use self::{
-    switches::{Mutant, SourceFile},
+    switches::{Mutant, SourceFile, Switched},
     test_program::TestProgram,
 };
 use crate::{Usage, steps, tools};
 
 /// Without the simulation, which would take longer than all other tests.
-const SELECTION: &str = "--package swell-model --features testing";
+const PACKAGE: &str = "--package swell-model --features testing";
 
 /// Folder of the crate, in the checkout.
 const CRATE: &str = "src/model";
 
-/// Nobody reads a backtrace or the smallest failing case, and one mutant's failing case is not kept for the next.
-const ENVIRONMENT: [(&str, &str); 4] = [
+/// The arguments of cargo-mutants that only select mutants. Others would make the two passes differ.
+const FILTERS: [&str; 5] = ["--file", "--exclude", "--re", "--exclude-re", "--in-diff"];
+
+/// Nobody reads a backtrace or the smallest failing case. Generated cases are the same for each mutant and in each run.
+const ENVIRONMENT: [(&str, &str); 5] = [
     ("CARGO_PROFILE_DEV_DEBUG", "false"),
     ("RUST_BACKTRACE", "0"),
     ("PROPTEST_MAX_SHRINK_ITERS", "0"),
     ("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1"),
+    ("PROPTEST_RNG_SEED", "1"),
 ];
 
-/// Tries the mutants that `filters` select, which are arguments of cargo-mutants. Fails if one survives.
+/// Tries the mutants that `filters` select, each a flag of [`FILTERS`] and its value. Fails if one survives or keeps a test from ending.
 pub fn run(filters: &[&str]) -> Result<()> {
-    if let Some(refused) = filters.iter().find(|word| ["-j", "--jobs", "--shard"].iter().any(|flag| word.starts_with(flag))) {
-        return Err(Usage(format!("mutants does not take `{refused}`: select with --file, --re or --in-diff")).into());
+    if let Some(wrong) = filters.chunks(2).find(|filter| filter.len() < 2 || !FILTERS.contains(&filter[0])) {
+        return Err(
+            Usage(format!("mutants does not know `{}`: it takes {}, each with a value", wrong[0], FILTERS.join(", "))).into()
+        );
     }
     tools::install(&[&tools::MUTANTS])?;
     // Apart from the other builds, since the rules are compiled from other paths.
     let target = steps::target_dir()?.join("mutants");
-    let cargo_mutants = || cargo(&format!("mutants {SELECTION}"), &target);
+    // Two runs would test each other's programs.
+    let _lock = steps::lock(&target)?;
+    let cargo_mutants = || cargo(&format!("mutants {PACKAGE}"), &target);
     let listed = steps::output(cargo_mutants()?.args(["--list", "--json"]).args(filters))?;
     let listed: Vec<Value> = if listed.is_empty() { Vec::new() } else { serde_json::from_str(&listed)? };
     ensure!(!listed.is_empty(), "the arguments select no mutant: nothing was tried");
@@ -96,7 +104,7 @@ fn compile(files: &[SourceFile], copy: &Path, target: &Path) -> Result<Compiled>
     for (path, switched) in &switched {
         write(&copy.join(path), &switched.text)?;
     }
-    let mut command = cargo(&format!("test --locked --quiet {SELECTION} --lib --no-run --message-format json"), target)?;
+    let mut command = cargo(&format!("test --locked --quiet {PACKAGE} --lib --no-run --message-format json"), target)?;
     // The compiler keeps nothing of a run that failed.
     command.current_dir(copy).env("CARGO_INCREMENTAL", "0").stderr(Stdio::piped());
     let output = command.output().context("failed to start cargo")?;
@@ -107,22 +115,26 @@ fn compile(files: &[SourceFile], copy: &Path, target: &Path) -> Result<Compiled>
     }
     let errors: Vec<&Value> =
         messages.iter().map(|line| &line["message"]).filter(|message| message["level"] == "error").collect();
-    let mutant_at = |span: &Value| {
-        let (_, switched) = switched.iter().find(|(path, _)| span["file_name"] == *path)?;
-        switched.mutant_at(usize::try_from(span["byte_start"].as_u64()?).ok()?)
+    faulty_mutants(&errors, &switched).map(Compiled::Failed).with_context(|| {
+        let errors: String = errors.iter().filter_map(|error| error["rendered"].as_str()).collect();
+        format!("the rules do not compile even without mutants:\n{errors}{}", String::from_utf8_lossy(&output.stderr))
+    })
+}
+
+/// The mutants in whose arms the compiler's `errors` lie. `None` if there is none, or if an original body has an error: then its switch is
+/// the cause, in the other arms too.
+fn faulty_mutants(errors: &[&Value], files: &[(&str, Switched)]) -> Option<BTreeSet<usize>> {
+    let arm_at = |span: &Value| {
+        let (_, file) = files.iter().find(|(path, _)| span["file_name"] == *path)?;
+        file.arm_at(usize::try_from(span["byte_start"].as_u64()?).ok()?)
     };
-    let faulty: BTreeSet<usize> = errors.iter().filter_map(|error| places(error).find_map(mutant_at)).collect();
-    ensure!(
-        !faulty.is_empty(),
-        "the rules do not compile, and no mutant is the cause:\n{}{}",
-        errors.iter().filter_map(|error| error["rendered"].as_str()).collect::<String>(),
-        String::from_utf8_lossy(&output.stderr)
-    );
-    Ok(Compiled::Failed(faulty))
+    let arms = errors.iter().filter_map(|error| spans(error).find_map(arm_at));
+    let faulty: Option<BTreeSet<usize>> = arms.map(|arm| arm.mutant).collect();
+    faulty.filter(|faulty| !faulty.is_empty())
 }
 
 /// The primary span of a compiler's error, then the calls of the macros that it lies in.
-fn places(error: &Value) -> impl Iterator<Item = &Value> {
+fn spans(error: &Value) -> impl Iterator<Item = &Value> {
     let primary = error["spans"].as_array().and_then(|spans| spans.iter().find(|span| span["is_primary"] == true));
     std::iter::successors(primary, |span| span["expansion"].get("span"))
 }
@@ -130,6 +142,9 @@ fn places(error: &Value) -> impl Iterator<Item = &Value> {
 fn cargo(line: &str, target: &Path) -> Result<Command> {
     let mut command = steps::cargo(line)?;
     command.env("CARGO_TARGET_DIR", target).envs(ENVIRONMENT);
+    for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CARGO_MUTANTS_")) {
+        command.env_remove(name);
+    }
     Ok(command)
 }
 
@@ -152,4 +167,25 @@ fn read(path: &Path) -> Result<String> {
 
 fn write(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
     fs::write(path, text).with_context(|| format!("failed to write {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{switches::Arm, *};
+
+    #[test]
+    fn error_counts_against_a_mutant_only_while_the_original_body_has_none() {
+        let arms = vec![Arm { bytes: 10..20, mutant: Some(7) }, Arm { bytes: 20..30, mutant: None }];
+        let files = [("a.rs", Switched { text: String::new(), arms })];
+        let at = |file, byte| json!({ "file_name": file, "byte_start": byte, "is_primary": true });
+        let [mutated, original, outside] = [19, 20, 9].map(|byte| json!({ "spans": [at("a.rs", byte)] }));
+        let mut in_macro = json!({ "spans": [at("b.rs", 25)] });
+        in_macro["spans"][0]["expansion"] = json!({ "span": at("a.rs", 10) });
+        assert_eq!(faulty_mutants(&[&mutated, &outside], &files), Some([7].into()));
+        assert_eq!(faulty_mutants(&[&in_macro], &files), Some([7].into()));
+        assert_eq!(faulty_mutants(&[&mutated, &original], &files), None);
+        assert_eq!(faulty_mutants(&[&outside], &files), None);
+    }
 }

@@ -2,7 +2,7 @@
 //! of compilers and tests.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     ops::Range,
 };
 
@@ -49,14 +49,20 @@ pub struct SourceFile {
 /// The text of a file with switches.
 pub struct Switched {
     pub text: String,
-    /// The bytes of each arm, with the number of its mutant.
-    arms: Vec<(Range<usize>, usize)>,
+    pub arms: Vec<Arm>,
+}
+
+/// One body of a function with a switch.
+pub struct Arm {
+    pub bytes: Range<usize>,
+    /// The number of its mutant; `None` for the original body.
+    pub mutant: Option<usize>,
 }
 
 impl Switched {
-    /// The number of the mutant whose arm has this byte.
-    pub fn mutant_at(&self, byte: usize) -> Option<usize> {
-        self.arms.iter().find(|(bytes, _)| bytes.contains(&byte)).map(|(_, mutant)| *mutant)
+    /// The arm that has this byte.
+    pub fn arm_at(&self, byte: usize) -> Option<&Arm> {
+        self.arms.iter().find(|arm| arm.bytes.contains(&byte))
     }
 }
 
@@ -64,7 +70,7 @@ impl Switched {
 pub fn switch(mutants: usize) -> String {
     format!(
         r#"
-fn switched_on(function: usize) -> usize {{
+fn active_mutant(function: usize) -> usize {{
     use std::sync::{{LazyLock, atomic::{{AtomicBool, Ordering}}}};
     static MUTANT: LazyLock<usize> = LazyLock::new(|| std::env::var("{SELECTOR}").map_or(usize::MAX, |text| text.parse().unwrap()));
     static IS_ENTERED: [AtomicBool; {mutants}] = [const {{ AtomicBool::new(false) }}; {mutants}];
@@ -82,10 +88,11 @@ pub fn source_files(listed: &[Value], read: impl Fn(&str) -> Result<String>) -> 
     let mut files = BTreeMap::new();
     for (number, mutant) in listed.iter().enumerate() {
         let path = mutant["file"].as_str().context("cargo-mutants lists a mutant without a file")?;
-        if !files.contains_key(path) {
-            files.insert(path, SourceFile { path: path.to_owned(), text: read(path)?, functions: BTreeMap::new() });
-        }
-        files.get_mut(path).and_then(|file| file.add(number, mutant));
+        let file = match files.entry(path) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(SourceFile { path: path.to_owned(), text: read(path)?, functions: BTreeMap::new() }),
+        };
+        file.add(number, mutant);
     }
     Ok(files.into_values().collect())
 }
@@ -149,13 +156,18 @@ impl SourceFile {
     pub fn switched(&self) -> Switched {
         let (mut text, mut arms, mut copied) = (String::new(), Vec::new(), 0);
         for Function { number, mutants, body } in self.functions() {
-            text += &format!("{}match crate::switched_on({number}) {{\n", &self.text[copied..body.start]);
+            text += &format!("{}match crate::active_mutant({number}) {{\n", &self.text[copied..body.start]);
+            let mut add_arm = |pattern: String, body: &str, mutant| {
+                let start = text.len();
+                text += &format!("{pattern} => {{\n{body}}}\n");
+                arms.push(Arm { bytes: start..text.len(), mutant });
+            };
             for Mutant { number, span, replacement, .. } in mutants {
-                let (arm, before, after) = (text.len(), &self.text[body.start..span.start], &self.text[span.end..body.end]);
-                text += &format!("{number} => {{\n{before}{replacement} {after}}}\n");
-                arms.push((arm..text.len(), *number));
+                let (before, after) = (&self.text[body.start..span.start], &self.text[span.end..body.end]);
+                add_arm(number.to_string(), &format!("{before}{replacement} {after}"), Some(*number));
             }
-            text += &format!("_ => {{\n{}}}\n}}\n", &self.text[body.clone()]);
+            add_arm("_".to_owned(), &self.text[body.clone()], None);
+            text += "}\n";
             copied = body.end;
         }
         Switched { text: text + &self.text[copied..], arms }
@@ -188,11 +200,11 @@ mod tests {
     fn each_mutant_is_an_arm_until_it_is_removed() {
         let mut file = file(&[listed([1, 4], "-> u8", (3, 15), "-"), listed([1, 4], "-> u8", (3, 15), "*")]);
         let switched = file.switched();
-        let arm_of = |text| switched.mutant_at(switched.text.find(text).unwrap());
+        let arm_of = |text| switched.arm_at(switched.text.find(text).unwrap()).unwrap().mutant;
         assert_eq!([arm_of(".len() -"), arm_of(".len() *"), arm_of(".len() +")], [Some(0), Some(1), None]);
 
         assert_eq!(file.remove(&[0].into()).len(), 1);
-        let body = "match crate::switched_on(0) {\n1 => {\n    \"ä\".len() *  a\n}\n_ => {\n    \"ä\".len() + a\n}\n}\n";
+        let body = "match crate::active_mutant(0) {\n1 => {\n    \"ä\".len() *  a\n}\n_ => {\n    \"ä\".len() + a\n}\n}\n";
         assert_eq!(file.switched().text, SOURCE.replace("    \"ä\".len() + a\n", body));
         file.remove(&[1].into());
         assert_eq!(file.switched().text, SOURCE);

@@ -74,13 +74,13 @@ impl TestProgram {
             let mut tests: Vec<&Test> = self.tests.iter().filter(|test| test.entered.contains(&function.number)).collect();
             let mut caught = Vec::new();
             for mutant in &function.mutants {
-                let Some(place) = self.first_failure(&tests, mutant)? else {
+                let Some(index) = self.first_failure(&tests, mutant)? else {
                     println!("   not caught yet: {}", mutant.name);
                     continue;
                 };
-                caught.push((mutant, tests[place].name.as_str()));
+                caught.push((mutant, tests[index].name.as_str()));
                 // Neighboring mutants mostly fail the same test.
-                tests[..=place].rotate_right(1);
+                tests[..=index].rotate_right(1);
             }
             Ok(caught)
         })?;
@@ -90,10 +90,10 @@ impl TestProgram {
     /// Only a panic counts: a program that is killed, or ends in another way, proves nothing.
     fn first_failure(&self, tests: &[&Test], mutant: &Mutant) -> Result<Option<usize>> {
         let mut timeouts = 0;
-        for (place, test) in tests.iter().enumerate() {
-            let patience = Duration::from_secs(3) + test.took * 10;
-            match self.run(&["--exact", &test.name], Some(mutant), patience)?.status.code() {
-                Some(FAILED) => return Ok(Some(place)),
+        for (index, test) in tests.iter().enumerate() {
+            let timeout = Duration::from_secs(3) + test.took * 10;
+            match self.run(&["--exact", &test.name], Some(mutant), timeout)?.status.code() {
+                Some(FAILED) => return Ok(Some(index)),
                 Some(TIMED_OUT) => timeouts += 1,
                 _ => {}
             }
@@ -104,11 +104,14 @@ impl TestProgram {
         Ok(None)
     }
 
-    fn run(&self, arguments: &[&str], mutant: Option<&Mutant>, patience: Duration) -> Result<Output> {
+    fn run(&self, arguments: &[&str], mutant: Option<&Mutant>, timeout: Duration) -> Result<Output> {
         let mut command = Command::new("timeout");
-        command.arg(patience.as_secs().to_string()).arg(&self.path).args(arguments).current_dir(&self.folder);
+        command.arg(timeout.as_secs().to_string()).arg(&self.path).args(arguments).current_dir(&self.folder);
         command.envs(self.environment.iter().copied()).env("RUST_MIN_STACK", STACK_BYTES.to_string());
-        command.env_remove(SELECTOR).envs(mutant.map(|mutant| (SELECTOR, mutant.number.to_string())));
+        command
+            .env("CARGO_MANIFEST_DIR", &self.folder)
+            .env_remove(SELECTOR)
+            .envs(mutant.map(|mutant| (SELECTOR, mutant.number.to_string())));
         command.output().with_context(|| format!("failed to start {} with `timeout`", self.path.display()))
     }
 }
