@@ -74,7 +74,7 @@ impl SessionUpgrade {
         let Self { connection, accept_key } = self;
         tokio::spawn(async move {
             match connection.await {
-                // Another task, since this one would keep the room for `serve` and the connection beside that for the session.
+                // Another task, since this one is as large as `serve`, the connection and the session together.
                 Ok(connection) => drop(tokio::spawn(serve(SessionSocket::new(TokioIo::new(connection))))),
                 Err(error) => tracing::debug!(%error, "session ended before it began"),
             }

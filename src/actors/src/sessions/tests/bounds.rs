@@ -35,7 +35,7 @@ async fn machine_fills_no_server_with_a_long_id_or_made_up_pipelines() {
 }
 
 #[tokio::test]
-async fn session_at_rest_keeps_no_room_for_its_steps() {
+async fn future_of_a_session_stays_small() {
     let server = Server::start().await;
     let mut link = link(mpsc::channel(1).1, mpsc::channel(1).0);
     let bytes = size_of_val(&*server.sessions.agent(&mut link));
