@@ -318,6 +318,29 @@ async fn agent_from_a_server_that_was_ahead_is_sent_its_desired_state_once_this_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn heartbeat_is_sent_alone_and_takes_the_place_of_nothing_that_waits_with_it() {
+    let server = Server::start().await;
+    let ((mut sending, incoming), (outgoing, mut receiving)) = (mpsc::channel(8), mpsc::channel(8));
+    sending.try_send(AgentToServer::Hello(hello("a", 1))).unwrap();
+    let mut link = link(incoming, outgoing);
+    // In one task with the agent, so that the session does not run between two changes of its outbox.
+    let session = agent::serve(&server.sessions.agents, &mut link);
+    let agent = async {
+        while !matches!(receiving.next().await, Some(ServerToAgent::Desired(_))) {}
+        let outbox = server.sessions.agents.sessions.outbox(0).unwrap();
+        outbox.heartbeat();
+        assert_eq!(receiving.next().await, Some(ServerToAgent::Heartbeat));
+        outbox.heartbeat();
+        outbox.applied(7, 0, false);
+        while receiving.next().await != Some(ServerToAgent::Acknowledged { sequence: 7 }) {}
+        assert_eq!(receiving.next().await, Some(ServerToAgent::Heartbeat));
+        outbox.heartbeat();
+        outbox.end(outbox::End::Replaced);
+    };
+    timeout(PATIENCE, futures::future::join(session, agent)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn presence_follows_sessions() {
     let server = Server::start().await;
     let mut agent = server.connect(hello("a", 1));
@@ -379,16 +402,6 @@ async fn desired_state_is_sent_only_to_targets_that_it_concerns() {
     agent.report(1, Progress::Healthy).await;
     let next = agent.receive().await;
     assert_eq!(next, Some(ServerToAgent::Acknowledged { sequence: 1 }), "it joined an environment in which nothing runs");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn session_at_rest_costs_little_beside_its_connection() {
-    let server = Server::start().await;
-    let ((_says, incoming), (outgoing, _hears)) = (mpsc::channel(3), mpsc::channel(3));
-    let future = size_of_val(&agent::serve(&server.sessions.agents, &mut link(incoming, outgoing)));
-    let outbox = size_of::<outbox::Outbox>();
-    // The connection has 4 KiB of buffer each way; all in all a session may have 16 kB.
-    assert!(future + outbox <= 4096, "{future} B of future, {outbox} B of outbox");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

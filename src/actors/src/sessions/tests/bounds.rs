@@ -1,7 +1,7 @@
 //! The memory of a server: what a session takes, and what agents and gateways that were taken over can fill.
 
 use super::*;
-use crate::session_bounds::REPORTED_PIPELINES_MAX;
+use crate::{session_bounds::REPORTED_PIPELINES_MAX, sessions::outbox::Outbox};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn machine_fills_no_server_with_a_long_id_or_made_up_pipelines() {
@@ -40,4 +40,5 @@ async fn future_of_a_session_stays_small() {
     let mut link = link(mpsc::channel(1).1, mpsc::channel(1).0);
     let bytes = size_of_val(&*server.sessions.agent(&mut link));
     assert!(bytes <= 1536, "the future of a session has {bytes} bytes: box the step that made it grow");
+    assert!(size_of::<Outbox>() <= 512, "its outbox has {} bytes", size_of::<Outbox>());
 }
