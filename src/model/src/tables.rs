@@ -470,9 +470,11 @@ pub trait ReadTables {
     fn for_each<R: Record>(&self, mut scan: Scan, mut each: impl FnMut(R)) -> Result<(), TablesError> {
         loop {
             let page: Vec<R> = self.read_first(&scan, PAGE_RECORDS)?;
-            let Some(last) = page.last() else { return Ok(()) };
-            scan.after = Some(last.key());
+            scan.after = page.get(PAGE_RECORDS - 1).map(Record::key);
             page.into_iter().for_each(&mut each);
+            if scan.after.is_none() {
+                return Ok(());
+            }
         }
     }
 }
@@ -507,5 +509,16 @@ mod tests {
         let mut count = 0;
         tables.for_each(Scan::all(), |_: OpenBuild| count += 1).unwrap();
         assert_eq!(count, SCAN_RECORDS_MAX + 1);
+    }
+
+    #[test]
+    fn for_each_reads_each_record_once_wherever_the_last_page_ends() {
+        for count in [0, 1, PAGE_RECORDS - 1, PAGE_RECORDS, PAGE_RECORDS + 1, 2 * PAGE_RECORDS] {
+            let (mut tables, mut read) = (MemoryTables::new(), Vec::new());
+            let builds: Vec<BuildId> = (0..count as u64).map(BuildId).collect();
+            builds.iter().for_each(|&build| tables.put(&OpenBuild { build, pipeline: "shop".parse().unwrap() }).unwrap());
+            tables.for_each(Scan::all(), |open: OpenBuild| read.push(open.build)).unwrap();
+            assert_eq!(read, builds);
+        }
     }
 }
