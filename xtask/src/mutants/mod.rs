@@ -43,10 +43,8 @@ const ENVIRONMENT: [(&str, &str); 5] = [
 
 /// Tries the mutants that `filters` select, each a flag of [`FILTERS`] and its value. Fails if one survives or keeps a test from ending.
 pub fn run(filters: &[&str]) -> Result<()> {
-    if let Some(wrong) = filters.chunks(2).find(|filter| filter.len() < 2 || !FILTERS.contains(&filter[0])) {
-        return Err(
-            Usage(format!("mutants does not know `{}`: it takes {}, each with a value", wrong[0], FILTERS.join(", "))).into()
-        );
+    if let Some(wrong) = first_wrong(filters) {
+        return Err(Usage(format!("mutants does not know `{wrong}`: it takes {}, each with a value", FILTERS.join(", "))).into());
     }
     tools::install(&[&tools::MUTANTS])?;
     // Apart from the other builds, since the rules are compiled from other paths.
@@ -64,6 +62,18 @@ pub fn run(filters: &[&str]) -> Result<()> {
     steps::empty_folder(&results)?;
     write(&results.join("previously_caught.txt"), settled.join("\n"))?;
     steps::run(cargo_mutants()?.env("CARGO_INCREMENTAL", "1").args(["--iterate", "--output"]).arg(&target).args(filters))
+}
+
+/// The first argument that is not one of [`FILTERS`] with its value, as `--file X` or `--file=X`.
+fn first_wrong<'a>(arguments: &[&'a str]) -> Option<&'a str> {
+    let mut arguments = arguments.iter().copied();
+    while let Some(argument) = arguments.next() {
+        let filter = argument.split_once('=').or_else(|| Some((argument, arguments.next()?)));
+        if !filter.is_some_and(|(flag, _)| FILTERS.contains(&flag)) {
+            return Some(argument);
+        }
+    }
+    None
 }
 
 /// Returns the names of the mutants that do not compile or are caught. Writes the reason for each to `first-pass.txt` in `target`.
@@ -174,6 +184,13 @@ mod tests {
     use serde_json::json;
 
     use super::{switches::Arm, *};
+
+    #[test]
+    fn only_filters_with_a_value_are_taken() {
+        assert_eq!(first_wrong(&["--file=a.rs", "--re", "replace == with !=", "--exclude-re=a=b"]), None);
+        assert_eq!(first_wrong(&["--file", "a.rs", "--jobs=2"]), Some("--jobs=2"));
+        assert_eq!(first_wrong(&["--file=a.rs", "--re"]), Some("--re"));
+    }
 
     #[test]
     fn error_counts_against_a_mutant_only_while_the_original_body_has_none() {
