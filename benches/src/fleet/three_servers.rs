@@ -131,7 +131,7 @@ impl Bench<'_> {
         let (each_plain, each_encrypted) =
             ((with_plain - without) / plain, (self.settled_memory().await? - with_plain) / encrypted);
         self.figure("memory a session without TLS", each_plain / 1024.0, "KiB", Some(16.0))?;
-        self.figure("memory a session with TLS", each_encrypted / 1024.0, "KiB", None)?;
+        self.figure("memory a session with TLS", each_encrypted / 1024.0, "KiB", Some(16.0))?;
         let extrapolated = largest + (each_encrypted - each_plain) * plain / 3.0;
         self.figure("memory of the largest server, extrapolated to TLS for all", extrapolated / MIB, "MiB", Some(1_024.0))
     }
