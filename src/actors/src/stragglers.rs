@@ -57,6 +57,7 @@ impl Stragglers {
                 continue;
             }
             next.is_more_expected |= deployment.rollout_under_way().is_none()
+                && deployment.quarantine_of_stable().is_none()
                 && !connected_of(tables, &(&deployment.stragglers | &deployment.catching_up))?.is_empty();
             let mut clock = self.steps.remove(&there.environment).unwrap_or_default();
             next.actions.extend(stragglers::next(tables, &deployment, clock.elapsed(&deployment.catching_up, now))?);

@@ -472,7 +472,7 @@ pub enum RolloutAction {
     /// more targets would be unavailable than allowed.
     RevertTargets { rollout: RolloutId, targets: RoaringBitmap },
     /// Ends a rollout that rolls back: as rolled back, or as failed if targets are connected and not restored. Rejected before every
-    /// touched target was reverted.
+    /// touched target was reverted, and where it would fail before its deadline.
     FinishRollback {
         rollout: RolloutId,
         /// Targets whose agents are not connected; they converge when they return.

@@ -85,7 +85,7 @@ fn of_build(view: &View, waits: &Waits, newest: NewestEvents, build: Build) -> R
 fn of_rollout(view: &View, waits: &Waits, newest: NewestEvents, rollout: &Rollout) -> Result<WhyView, Problem> {
     let id = rollout.id;
     let shown = rollouts::full(view, waits, rollout)?;
-    let failing = shown.verdicts.iter().rev().find(|verdict| verdict.verdict == "fail").map(|verdict| &verdict.evidence);
+    let failing = shown.why.as_ref().filter(|_| rollout.has_failed_a_gate());
     let because = failing.or(shown.waits_for.as_ref()).or(shown.why.as_ref());
     let now = shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));
     Ok(WhyView {

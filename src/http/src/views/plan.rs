@@ -113,7 +113,7 @@ impl PlanView {
                 0 => format!("convergence: healthy within {deadline}"),
                 most => format!("convergence: healthy within {deadline}, all but {most} of those changed by then"),
             }];
-            if place + 1 < plan.waves.len() && settings.bake.0 > 0 {
+            if settings.bakes(place, plan.waves.len()) {
                 gates.push(format!("bake: healthy for {}", settings.bake));
             }
             connected += wave.targets.intersection_len(&planned.connected);

@@ -12,8 +12,9 @@ use crate::{
     fleet::chunk::{TargetChunk, chunk_numbers, chunks_of},
     ids::RolloutId,
     rollout::{
-        FailedTarget, PreviousAssignments, RolloutByPipeline, RolloutCounts, RolloutEvidence, RolloutHead, RolloutPlan,
-        RolloutPlanTargets, RolloutPlanWave, RolloutState, RolloutTargets, TargetSets, Verdict, VerdictRecord, WaveStatus,
+        EndReason, FailedTarget, PreviousAssignments, RollbackReason, RolloutByPipeline, RolloutCounts, RolloutEvidence,
+        RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutPlanWave, RolloutState, RolloutTargets, TargetSets, Verdict,
+        VerdictRecord, WaveStatus,
         plan::{Plan, PlannedWave},
         record::{PlacedChunks, put_targets},
     },
@@ -99,10 +100,21 @@ impl Rollout {
     /// The targets that missed the rollback's deadline and are still not back on the stable release.
     pub fn given_up(&self) -> RoaringBitmap {
         let mut given_up = self.sets.given_up.clone();
-        if self.state == RolloutState::RollingBack && self.elapsed > self.settings.rollback_deadline {
+        if self.is_rollback_late() {
             given_up |= &self.sets.reverted;
         }
         given_up - &self.sets.restored
+    }
+
+    /// Whether it rolls back, and its last step has missed its deadline by the time that state records.
+    pub(crate) fn is_rollback_late(&self) -> bool {
+        self.state == RolloutState::RollingBack && self.elapsed > self.settings.rollback_deadline
+    }
+
+    /// Whether a failing verdict is the reason why it goes back or has ended. One that a person overrode is not.
+    pub fn has_failed_a_gate(&self) -> bool {
+        matches!(self.rollback_reason, Some(RollbackReason::Verdict { .. }))
+            || matches!(self.end_reason, Some(EndReason::Verdict { .. }))
     }
 
     /// Progress of the wave `number`, counted from 0.

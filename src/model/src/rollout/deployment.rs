@@ -85,6 +85,11 @@ impl Deployment {
     pub fn is_quarantined(&self, release: &ReleaseId) -> bool {
         self.quarantined.iter().any(|quarantined| quarantined.release == *release)
     }
+
+    /// The quarantine of the stable release, which a rollback is leaving or has failed to leave. Stragglers do not follow that release.
+    pub fn quarantine_of_stable(&self) -> Option<&Quarantined> {
+        self.quarantined.iter().find(|quarantined| Some(&quarantined.release) == self.stable.as_ref())
+    }
 }
 
 /// The rollback of `deployment` that waits for its plan or moves targets. None once it was aborted.

@@ -155,6 +155,13 @@ pub struct Settings {
     pub irreversible: bool,
 }
 
+impl Settings {
+    /// Whether the wave `number`, counted from 0, of a plan with `waves` is baked after it has converged.
+    pub fn bakes(&self, number: usize, waves: usize) -> bool {
+        self.bake > Millis(0) && number + 1 < waves
+    }
+}
+
 /// What must hold before the next wave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

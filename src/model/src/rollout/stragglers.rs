@@ -1,6 +1,7 @@
 //! Stragglers: targets that missed a rollout in place, since they joined during it, were lost or were cordoned. They would all stop at once if
 //! they followed the new stable release when the rollout ends, or when they are uncordoned. So they keep their release and follow in steps,
-//! within the limit on unavailable targets. A rollout that begins before they have followed changes them with the others.
+//! within the limit on unavailable targets. A rollout that begins before they have followed changes them with the others. While the
+//! stable release is quarantined, they take no step.
 
 use roaring::RoaringBitmap;
 
@@ -102,7 +103,7 @@ pub fn next<T: ReadTables>(
     deployment: &Deployment,
     waited: Millis,
 ) -> Result<Option<EnvironmentAction>, TablesError> {
-    if !deployment.is_catching_up() || is_taken_along(tables, deployment)? {
+    if !deployment.is_catching_up() || deployment.quarantine_of_stable().is_some() || is_taken_along(tables, deployment)? {
         return Ok(None);
     }
     let Some(pace) = Pace::of(tables, deployment)? else { return Ok(None) };

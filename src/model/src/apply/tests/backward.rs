@@ -3,7 +3,7 @@
 use crate::{
     apply::{
         testing::*,
-        tests::waits::{LATE, decide, decide_at, set, verdict, waits},
+        tests::waits::{LATE, begun, decide, decide_at, miss_deadline, set, verdict, waits},
     },
     command::*,
     fleet::observation::{AssignedBy, Progress, Report},
@@ -154,7 +154,9 @@ fn aborted_rollback_waits_for_a_connected_target_that_its_plan_left_out() {
     let step = |world: &World, elapsed| decide_at(world, back, elapsed);
     let waiting = step(&world, Millis(0));
     assert!(matches!(waits(&waiting), WaitReason::Restoration { .. }), "{waiting:?}");
-    let late = step(&world, Millis::from_secs(LATE)).action;
+    let mut overdue = world.clone();
+    miss_deadline(&mut overdue, back);
+    let late = step(&overdue, Millis::from_secs(LATE)).action;
     assert_eq!(late, Some(RolloutAction::FinishRollback { rollout: back, unreachable: set([]) }), "it is connected");
     world.report(canary, Some(&second), Progress::Healthy, true);
     world.ok(step(&world, Millis(0)).action.unwrap());
@@ -353,4 +355,27 @@ fn report_from_before_a_step_does_not_answer_it() {
     world.report(canary, Some(&good), Progress::Healthy, true);
     world.ok(change(&world, id, 0).unwrap());
     assert_eq!(world.rollout(id).state, RolloutState::RolledBack);
+}
+
+#[test]
+fn rollback_does_not_fail_before_its_deadline_for_a_report_that_overtook_its_end() {
+    let (mut world, id, canary, _) = begun();
+    world.change_wave(id);
+    world.ok(RolloutAction::Abort { rollout: id, why: None });
+    world.ok(revert(id, [canary]));
+    let stable = world.rollout(id).head.stable;
+    world.report(canary, stable.as_ref(), Progress::Healthy, true);
+    let finish = decide_at(&world, id, Millis(0)).action.unwrap();
+    world.report(canary, stable.as_ref(), Progress::Starting, false);
+    assert_eq!(world.refused(finish.clone()), "illegal_transition");
+
+    let deadline = world.rollout(id).settings.rollback_deadline;
+    let (wave, gate, targets_assigned) = (0, Gate::Convergence, world.rollout(id).targets_assigned());
+    world.ok(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned, elapsed: deadline });
+    assert_eq!(world.refused(finish.clone()), "illegal_transition");
+    let late = Millis(deadline.0 + 1);
+    world.ok(decide_at(&world, id, late).action.unwrap());
+    assert_eq!(decide_at(&world, id, late).action, Some(finish.clone()));
+    world.ok(finish);
+    assert_eq!(world.rollout(id).state, RolloutState::Failed);
 }

@@ -154,6 +154,7 @@ fn irreversible_release_that_fails_in_the_middle_of_a_wave_goes_on_when_promoted
         }
         step(&mut world, id, 0);
         assert_eq!(world.rollout(id).state, RolloutState::Deployed);
+        assert!(!world.rollout(id).has_failed_a_gate(), "a person overrode the verdict");
     }
 }
 

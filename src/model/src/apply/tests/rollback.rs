@@ -3,7 +3,10 @@
 use roaring::RoaringBitmap;
 
 use crate::{
-    apply::{testing::*, tests::waits::begun},
+    apply::{
+        testing::*,
+        tests::waits::{begun, miss_deadline},
+    },
     cluster::Cluster,
     command::*,
     event::DataKey,
@@ -46,7 +49,7 @@ fn failing_verdict_reverts_targets_and_quarantines_the_release() {
     world.report(moved, Some(&bad), Progress::Failed, true);
     assert_eq!(world.rollout(id).sets.failed.len(), 1);
     world.judge(id, Verdict::Fail).unwrap();
-    assert_eq!(world.rollout(id).state, RolloutState::RollingBack);
+    assert_eq!((world.rollout(id).state, world.rollout(id).has_failed_a_gate()), (RolloutState::RollingBack, true));
     assert_eq!(world.refused(RolloutAction::Pause { rollout: id, why: Some("wait".into()) }), "illegal_transition");
     assert_eq!(world.refused(finish(id, &[])), "illegal_transition", "it was not reverted");
     let stranger = RoaringBitmap::from_iter([(moved + 1) % 4]);
@@ -117,6 +120,9 @@ fn target_that_cannot_go_back_is_unreachable_or_fails_the_rollout() {
         world.report(moved, Some(&bad), Progress::Failed, false);
         world.ok(abort(id));
         revert_all(&mut world, id);
+        if unreachable.is_empty() {
+            miss_deadline(&mut world, id);
+        }
         world.ok(finish(id, &unreachable));
         let rollout = world.rollout(id);
         assert_eq!(rollout.state, expected);
@@ -291,6 +297,7 @@ fn failed_rollback_stays_and_aborted_rollback_goes_back() {
     other.ok(abort(back));
     revert_all(&mut other, back);
     other.report(0, Some(&second), Progress::Failed, false);
+    miss_deadline(&mut other, back);
     other.ok(finish(back, &[]));
     assert_eq!((other.rollout(back).state, other.assigned(0)), (RolloutState::Failed, Some(second)));
 }

@@ -267,6 +267,7 @@ fn blocked_rollout_is_canceled_when_its_release_is_quarantined() {
     world.ok(RolloutAction::Abort { rollout: first, why: Some("no".into()) });
     let targets = world.rollout(first).touched();
     world.ok(RolloutAction::RevertTargets { rollout: first, targets });
+    super::waits::miss_deadline(&mut world, first);
     world.ok(RolloutAction::FinishRollback { rollout: first, unreachable: RoaringBitmap::new() });
     world.begin(second);
     assert_eq!(world.rollout(second).state, RolloutState::Canceled, "the release is quarantined meanwhile");

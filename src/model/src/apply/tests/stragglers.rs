@@ -16,7 +16,7 @@ use crate::{
     fleet::{TargetInfo, observation::Progress},
     ids::{ReleaseId, RolloutId},
     rollout::{
-        EndReason, Purpose, RolloutState,
+        EndReason, Purpose, RolloutState, Verdict,
         stragglers::{Pace, StepClock, next},
     },
     units::Millis,
@@ -274,7 +274,7 @@ fn stragglers_go_with_the_next_rollout() {
         world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) });
         world.report(target, Some(&new), Progress::Healthy, true);
     }
-    world.judge(id, crate::rollout::Verdict::Pass).unwrap();
+    world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.deployment().stragglers, set([2]));
     let third = world.release(3, &file);
     let id = world.start(&third, Purpose::Deploy).unwrap();
@@ -318,4 +318,57 @@ fn targets_that_were_lost_while_others_went_back_in_place_follow_step_by_step() 
     world.report(0, Some(&good), Progress::Healthy, true);
     world.ok(step(&world, 0).unwrap());
     assert_eq!(on(&world, &good), set(0..4));
+}
+
+#[test]
+fn rollback_leaves_stragglers_where_the_preempted_rollout_took_them() {
+    let (mut world, _, new) = cordoned_meanwhile();
+    (1..4).for_each(|number| drop(world.ok(uncordon(number))));
+    let third = world.release(3, &in_place("strategy = \"rolling\"\nmax_unavailable = 1\n"));
+    let id = world.start(&third, Purpose::Deploy).unwrap();
+    for target in 1..4 {
+        world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) });
+        world.report(target, Some(&third), Progress::Healthy, true);
+    }
+    let mut reverting = world.clone();
+    world.start(&new, Purpose::Rollback).unwrap();
+    assert_eq!(on(&world, &third), set(1..4), "they would all stop at once");
+
+    reverting.ok(RolloutAction::Abort { rollout: id, why: None });
+    reverting.ok(RolloutAction::RevertTargets { rollout: id, targets: set([1]) });
+    reverting.start(&new, Purpose::Rollback).unwrap();
+    assert_eq!((on(&reverting, &new), on(&reverting, &third)), (set([0, 1]), set([2, 3])));
+}
+
+#[test]
+fn straggler_does_not_follow_the_release_that_a_failed_rollback_was_to_leave() {
+    let (mut world, old, new) = joined_late(4..5, QUARTER);
+    let id = world.start(&old, Purpose::Rollback).unwrap();
+    world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([0]), left_out: set([]) });
+    world.judge(id, Verdict::Fail).unwrap();
+    assert_eq!((world.rollout(id).state, on(&world, &old)), (RolloutState::Failed, set([0, 4])));
+    assert!(world.rollout(id).has_failed_a_gate());
+    assert_eq!((step(&world, 0), world.refused(catch_up([4], []))), (None, "quarantined"));
+    world.ok(EnvironmentAction::ClearQuarantine { name: name("production"), release: new });
+    assert_eq!(step(&world, 0), Some(catch_up([4], [])));
+}
+
+#[test]
+fn uncordoned_target_does_not_follow_the_release_that_a_rollback_is_leaving() {
+    let (mut world, file) = World::with_fleet(3, FILE);
+    let old = world.deployed(1, &file);
+    world.ok(FleetAction::Cordon { name: name("web-2"), why: "maintenance".into() });
+    let new = world.deployed(2, &file);
+    let mut unplanned = world.clone();
+    let (environment, release, purpose) = (name("production"), old.clone(), Purpose::Rollback);
+    unplanned.ok(RolloutAction::Create { environment, release, purpose, why: None, if_plan: None });
+    unplanned.ok(uncordon(2));
+    assert_eq!(unplanned.assigned(2), Some(old.clone()));
+
+    let id = world.start(&old, Purpose::Rollback).unwrap();
+    world.ok(uncordon(2));
+    assert_eq!(world.assigned(2), Some(old));
+    world.ok(RolloutAction::Abort { rollout: id, why: None });
+    world.ok(step(&world, 0).expect("after an abort the stable release stays"));
+    assert_eq!(world.assigned(2), Some(new));
 }

@@ -63,6 +63,13 @@ pub(super) fn begun() -> (World, RolloutId, u32, crate::ids::ReleaseId) {
     (world, id, canary, release)
 }
 
+/// Records that the last step of a rollout is [`LATE`].
+pub(super) fn miss_deadline(world: &mut World, id: RolloutId) {
+    let (rollout, elapsed) = (world.rollout(id), Millis::from_secs(LATE));
+    let (wave, gate, targets_assigned) = (rollout.wave, rollout.gate, rollout.targets_assigned());
+    world.ok(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned, elapsed });
+}
+
 #[test]
 fn wave_is_changed_then_waited_for_by_name() {
     let (mut world, id, canary, release) = begun();
@@ -221,6 +228,7 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
         world.ok(decide(&world, id, &all, &none, LATE).action.unwrap());
     }
     world.report(touched[3], Some(&good), Progress::Healthy, true);
+    miss_deadline(&mut world, id);
     let end = decide(&world, id, &all, &none, LATE).action.unwrap();
     assert!(matches!(end, RolloutAction::FinishRollback { .. }), "{end:?}");
 }

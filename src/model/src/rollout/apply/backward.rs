@@ -114,7 +114,7 @@ pub(crate) fn revert_targets<T: Tables>(
     save(context, rollout)
 }
 
-/// Ends a rollback: as rolled back where every touched target is restored or unreachable, as failed otherwise.
+/// Ends a rollback: as rolled back where every touched target is restored or unreachable, as failed otherwise once the deadline has passed.
 pub(crate) fn finish_rollback<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -135,6 +135,10 @@ pub(crate) fn finish_rollback<T: Tables>(
     if stuck.is_empty() {
         let reason = EndReason::Restored { unreachable: absent.len() };
         return end(context, rollout, RolloutState::RolledBack, Some(reason));
+    }
+    // The leader may have decided just before a restored target reported that it restarts.
+    if !rollout.is_rollback_late() {
+        return Err(illegal(&rollout, RefusedStep::FinishRollbackEarly));
     }
     let reason = EndReason::NotRestored { targets: stuck.len() };
     rollout.sets.restore_failed = stuck;

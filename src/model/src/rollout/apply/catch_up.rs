@@ -10,7 +10,7 @@ use crate::{
     ids::{EnvironmentName, PipelineName, ReleaseId},
     rejection::{AvailabilityViolation, Rejection, RuleError},
     rollout::{
-        Deployment, Rollout,
+        Deployment, Quarantined, Rollout,
         assignment::assigned_release,
         stragglers::{Pace, is_straggler},
     },
@@ -30,6 +30,9 @@ pub(crate) fn catch_up<T: Tables>(
     let mut deployment = context.deployment(name, pipeline)?;
     if let Some(holder) = deployment.rollout_under_way() {
         return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
+    }
+    if let Some(Quarantined { release, rollout, .. }) = deployment.quarantine_of_stable().cloned() {
+        return Err(Rejection::Quarantined { release, environment: subject, rollout }.into());
     }
     let Some(pace) = Pace::of(context.tables, &deployment)? else {
         return Err(Rejection::NotFound(subject).into());
@@ -91,8 +94,8 @@ pub(super) fn follow_stable(
     }
 }
 
-/// Lets `target`, which was uncordoned, follow the stable release: at once, or as a straggler where that stops what it serves. Returns whether
-/// it had kept a release.
+/// Lets `target`, which was uncordoned, follow the stable release: at once, or as a straggler where that stops what it serves or a
+/// rollback is to leave that release. Returns whether it had kept a release.
 pub(crate) fn follow_again<T: Tables>(
     context: &Context<'_, T>,
     deployment: &mut Deployment,
@@ -106,7 +109,10 @@ pub(crate) fn follow_again<T: Tables>(
         in_place |= context.release(id)?.file.starts_in_place();
     }
     let observed = ObservedSets::of(context.tables, &deployment.pipeline, &[target].into())?;
-    if in_place && release != deployment.stable && is_straggler(&observed, target, release.as_ref()) {
+    // A rollback quarantines the stable release only when it starts.
+    let is_suspect = deployment.rollback.is_some() || deployment.quarantine_of_stable().is_some();
+    let must_wait = is_suspect || in_place && is_straggler(&observed, target, release.as_ref());
+    if must_wait && release != deployment.stable {
         deployment.stragglers.insert(target);
     } else {
         deployment.stop_retaining(target);

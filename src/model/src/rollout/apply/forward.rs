@@ -227,7 +227,7 @@ pub(crate) fn promote<T: Tables>(
 fn pass<T: Tables>(context: &mut Context<'_, T>, mut rollout: Rollout) -> Result<Subject, RuleError> {
     rollout.elapsed = Millis(0);
     let last = rollout.is_last_wave();
-    let bakes = rollout.settings.bake > Millis(0) && !last;
+    let bakes = rollout.settings.bakes(rollout.wave as usize, rollout.plan.waves.len());
     if rollout.gate == Gate::Convergence && bakes {
         rollout.gate = Gate::Bake;
         if rollout.settings.canary && rollout.wave == 0 {

@@ -108,7 +108,10 @@ pub(super) fn end<T: Tables>(
         // They were changed with the others, or held the rollout up until its deadline. One that was canceled leaves them as they are.
         deployment.catching_up.clear();
     }
-    if was_back && end != RolloutState::Preempted {
+    if end == RolloutState::Preempted {
+        // The rollback finds them where this rollout took them, not on a release that they had kept before it.
+        (&rollout.sets.changed | &rollout.sets.reverted).iter().for_each(|index| _ = deployment.stop_retaining(index));
+    } else if was_back {
         settle_reverted(context, &mut deployment, &rollout)?;
     }
     if end == RolloutState::Deployed {

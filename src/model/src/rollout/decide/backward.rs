@@ -25,33 +25,34 @@ pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditio
     let missing = &(&touched - &unreverted) - &sets.restored;
     let late = seen.elapsed > rollout.settings.rollback_deadline;
     if unreverted.is_empty() {
-        if missing.is_subset(&seen.lost) || late {
-            let unreachable = &missing & &(&seen.lost | &(&missing - &seen.connected));
-            return Ok(Next::act(RolloutAction::FinishRollback { rollout: rollout.id, unreachable }));
+        let unreachable = &missing & &(&seen.lost | &(&missing - &seen.connected));
+        if !late && !missing.is_subset(&seen.lost) {
+            return Ok(Next::wait(WaitReason::Restoration { targets: TargetSample::of(tables, &(&missing - &seen.lost))? }));
         }
-        return Ok(Next::wait(WaitReason::Restoration { targets: TargetSample::of(tables, &(&missing - &seen.lost))? }));
+        if missing != unreachable && !rollout.is_rollback_late() {
+            return Ok(record_elapsed(rollout, seen));
+        }
+        return Ok(Next::act(RolloutAction::FinishRollback { rollout: rollout.id, unreachable }));
     }
     let targets = step(tables, rollout, seen, &members, &unreverted)?;
     if !targets.is_empty() {
         return Ok(Next::act(RolloutAction::RevertTargets { rollout: rollout.id, targets }));
     }
-    if late && rollout.elapsed <= rollout.settings.rollback_deadline {
-        // Targets that missed the deadline no longer hold up the others. `apply` knows of the deadline by the time recorded in state.
-        let (wave, gate, targets) = (rollout.wave, rollout.gate, rollout.targets_assigned());
-        let elapsed = seen.elapsed;
-        return Ok(Next::act(RolloutAction::RecordElapsed {
-            rollout: rollout.id,
-            wave,
-            gate,
-            targets_assigned: targets,
-            elapsed,
-        }));
+    if late && !rollout.is_rollback_late() {
+        // Targets that missed the deadline no longer hold up the others.
+        return Ok(record_elapsed(rollout, seen));
     }
     let on_the_way = at_risk(rollout, &members, &seen.lost);
     if on_the_way.is_empty() {
         return Ok(Next::wait(WaitReason::Connection { targets: TargetSample::of(tables, &unreverted)? }));
     }
     Ok(Next::wait(WaitReason::Restoration { targets: TargetSample::of(tables, &on_the_way)? }))
+}
+
+/// `apply` knows of a deadline by the time recorded in state.
+fn record_elapsed(rollout: &Rollout, seen: &Conditions) -> Next {
+    let (wave, gate, targets_assigned) = (rollout.wave, rollout.gate, rollout.targets_assigned());
+    Next::act(RolloutAction::RecordElapsed { rollout: rollout.id, wave, gate, targets_assigned, elapsed: seen.elapsed })
 }
 
 /// The `lost` targets that are not reverted while they are lost. In place they would all stop at once when they return: they follow the

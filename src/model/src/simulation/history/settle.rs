@@ -10,7 +10,7 @@ use crate::simulation::{
 use crate::{
     command::{EnvironmentAction, FleetAction, RolloutAction},
     ids::ReleaseId,
-    rollout::{RolloutState, WaitReason},
+    rollout::{Deployment, RolloutState, WaitReason},
 };
 
 impl History {
@@ -44,7 +44,8 @@ impl History {
             self.time()?;
             self.world.now.0 += 10_000;
             let open = self.open_rollouts();
-            let has_stragglers = state::deployments(&self.world.tables).iter().any(|there| !there.stragglers.is_empty());
+            let may_follow = |there: &Deployment| !there.stragglers.is_empty() && there.quarantine_of_stable().is_none();
+            let has_stragglers = state::deployments(&self.world.tables).iter().any(may_follow);
             if open.is_empty() && state::open_builds(&self.world.tables).is_empty() && !has_stragglers {
                 break;
             }

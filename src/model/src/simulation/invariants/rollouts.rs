@@ -21,6 +21,11 @@ impl Checks {
         }
         if let Action::Environment(EnvironmentAction::CatchUp { name, pipeline, targets, given_up }) = &command.action {
             self.catching_up(history, &(name.clone(), pipeline.clone()), targets, given_up)?;
+            let deployment = state::deployment(&history.world.tables, name, pipeline).unwrap();
+            if !targets.is_empty() && deployment.quarantined.iter().any(|kept| Some(&kept.release) == deployment.stable.as_ref())
+            {
+                return Err(format!("8: {targets:?} follow {:?}, which is quarantined", deployment.stable));
+            }
         }
         if let Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) = &command.action {
             self.caught_up.remove(&(name.clone(), pipeline.clone()));
@@ -37,6 +42,8 @@ impl Checks {
         }
         match &command.action {
             Action::Rollout(RolloutAction::Start { rollout, .. }) if history.rollout(*rollout).started_at.is_some() => {
+                let preempted = changed.iter().map(|id| history.rollout(*id)).find(|open| open.preempted_by == Some(*rollout));
+                preempted.map_or(Ok(()), |preempted| stays_as_it_was(history, &preempted, &history.rollout(*rollout)))?;
                 self.take_over(history, &history.rollout(*rollout));
             }
             Action::Rollout(RolloutAction::AssignTargets { rollout, .. }) => {
@@ -211,12 +218,28 @@ fn runs(history: &History, rollout: &Rollout, target: u32) -> Option<ReleaseId> 
     agent.workloads.get(&rollout.pipeline)?.assigned.clone()
 }
 
-/// 6: an open rollout does not change targets that are in none of its waves.
+/// 4: the start of a `rollback` moves none of the targets that the `preempted` rollout had moved.
+fn stays_as_it_was(history: &History, preempted: &Rollout, rollback: &Rollout) -> Check {
+    let deployment = state::deployment(&history.world.tables, &rollback.environment, &rollback.pipeline).unwrap();
+    for target in (&preempted.sets.changed | &preempted.sets.reverted) & history.members(&rollback.environment) {
+        let [before, now] = [preempted, rollback].map(|rollout| assigned_release(&deployment, Some(rollout), target));
+        if before != now {
+            return Err(format!("4: the start of {} moves target {target} from {before:?} to {now:?}", rollback.id));
+        }
+    }
+    Ok(())
+}
+
+/// 6: an open rollout does not change targets that are in none of its waves, and only members are retained.
 fn assigned_by_waves(history: &History) -> Check {
     for (deployment, rollout) in state::deployments_at_work(&history.world.tables) {
+        let members = history.members(&deployment.environment);
+        if let Some(retained) = deployment.retained.iter().find(|(_, targets)| !targets.is_subset(&members)) {
+            return Err(format!("6: {} retains {retained:?}, of which some have left", deployment.environment));
+        }
         let Some(rollout) = rollout else { continue };
         let planned = rollout.plan.waves.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
-        for index in history.members(&deployment.environment) - planned {
+        for index in members - planned {
             let assigned = assigned_release(deployment, Some(&rollout), index);
             let elsewhere = deployment.retained.iter().chain(&rollout.before);
             let is_known = elsewhere.filter(|(_, targets)| targets.contains(index)).any(|(kept, _)| *kept == assigned);
