@@ -165,8 +165,9 @@ fn drain<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, why: Option
 
 fn leave_environments<T: Tables>(context: &mut Context<'_, T>, target: &Target) -> Result<(), RuleError> {
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
-        stop_retaining(context, &environment.name, target.index)?;
-        set_member(context, &mut environment, target.index, false)?;
+        if set_member(context, &mut environment, target.index, false)? {
+            stop_retaining(context, &environment.name, target.index)?;
+        }
     }
     Ok(())
 }
@@ -191,27 +192,18 @@ fn cordon<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, why: Optio
         enter_environments(context, &target, false)?;
     }
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
-        let is_member = is_member(context.tables, &environment.name, target.index)?;
-        if is_member {
+        if is_member(context.tables, &environment.name, target.index)? {
             touch(context, &mut environment)?;
-        }
-        if freed {
-            follow_again(context, &environment, &target, is_member)?;
+            if freed {
+                follow_again(context, &environment, &target)?;
+            }
         }
     }
     Ok(subject)
 }
 
 /// Lets a target that was uncordoned follow the stable releases again, with their ports. Where that stops what it serves, it waits for its turn.
-fn follow_again<T: Tables>(
-    context: &mut Context<'_, T>,
-    environment: &Environment,
-    target: &Target,
-    is_member: bool,
-) -> Result<(), RuleError> {
-    if !is_member {
-        return stop_retaining(context, &environment.name, target.index);
-    }
+fn follow_again<T: Tables>(context: &mut Context<'_, T>, environment: &Environment, target: &Target) -> Result<(), RuleError> {
     for mut deployment in context.tables.scan::<Deployment>(&Scan::prefix(key(environment.name.as_str())), SCAN_RECORDS_MAX)? {
         if rollout_apply::follow_again(context, &mut deployment, target.index)? {
             context.put_deployment(&mut deployment)?;

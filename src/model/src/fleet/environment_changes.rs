@@ -28,13 +28,12 @@ pub(super) fn set_members<T: Tables>(
     let (coming, leaving) = (after - &before, &before - after);
     environment.target_count = after.len();
     change_set::<EnvironmentMembers, _>(context.tables, &environment.name, &coming, &leaving)?;
+    let mut releases = Vec::new();
     for mut deployment in deployments_in(context.tables, &environment.name)? {
         if let Some(stable) = deployment.stable.as_ref().filter(|_| before != *after) {
             check_not_frozen(environment)?;
             check_not_shared(context.tables, environment, &coming, &deployment.pipeline)?;
-            let stable = context.release(stable)?;
-            let without_ports = port_leases::lease(context.tables, &coming, &stable)?;
-            port_leases::refuse(context.tables, &without_ports, &stable)?;
+            releases.push(context.release(stable)?);
         }
         let retained: RoaringBitmap = deployment.retained.iter().flat_map(|(_, targets)| targets & &leaving).collect();
         if !retained.is_empty() {
@@ -42,7 +41,7 @@ pub(super) fn set_members<T: Tables>(
             context.put_deployment(&mut deployment)?;
         }
     }
-    Ok(())
+    port_leases::lease_all(context.tables, &coming, &releases)
 }
 
 fn check_not_frozen(environment: &Environment) -> Result<(), Rejection> {

@@ -31,14 +31,15 @@ pub(crate) fn lease<T: Tables>(tables: &mut T, targets: &RoaringBitmap, release:
     Ok(without)
 }
 
-/// Leases `target` the ports of all `releases`. Rejects the first that it cannot run. Reads the leases of its chunk once.
-pub(crate) fn lease_all<T: Tables>(tables: &mut T, target: u32, releases: &[Release]) -> Result<(), RuleError> {
-    let chunk = chunk_of(target);
-    let mut places = Places::new(chunk, TargetChunk::of(&[target].into(), chunk));
-    for release in releases {
-        let leased = ChunkLeases::of(tables, &mut places, release)?;
-        refuse(tables, &leased.without.bitmap(chunk), release)?;
-        leased.changed.iter().try_for_each(|leases| tables.put(leases))?;
+/// Leases `targets` the ports of all `releases`. Rejects the first that one of them cannot run. Reads the leases of each chunk once.
+pub(crate) fn lease_all<T: Tables>(tables: &mut T, targets: &RoaringBitmap, releases: &[Release]) -> Result<(), RuleError> {
+    for (chunk, wanted) in chunks_of(targets) {
+        let mut places = Places::new(chunk, wanted);
+        for release in releases {
+            let leased = ChunkLeases::of(tables, &mut places, release)?;
+            refuse(tables, &leased.without.bitmap(chunk), release)?;
+            leased.changed.iter().try_for_each(|leases| tables.put(leases))?;
+        }
     }
     Ok(())
 }

@@ -118,7 +118,7 @@ pub(super) fn lease_ports<T: Tables>(
             }
         }
     }
-    port_leases::lease_all(context.tables, target.index, &releases)
+    port_leases::lease_all(context.tables, &[target.index].into(), &releases)
 }
 
 pub(super) fn by_address(target: &Target) -> TargetByAddress {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use roaring::RoaringBitmap;
 
 use crate::{
-    apply::testing::*,
+    apply::{testing::*, tests::lifecycle::select},
     change::Change,
     command::*,
     event::Subject,
@@ -446,4 +446,46 @@ fn label_that_no_environment_selects_by_changes_neither_environment_nor_retained
     world.ok(FleetAction::Join { info: labeled(1, "cache") });
     assert_eq!(world.get::<Environment>(key("production")), before);
     assert_eq!(world.assigned(1), Some(first));
+}
+
+#[test]
+fn drain_and_return_of_a_target_read_no_deployment_of_other_environments() {
+    let reads = |pipelines: u32| {
+        let (mut world, _) = World::with_fleet(2, FILE);
+        let selector = [("role".to_owned(), "other".to_owned())].into();
+        world.ok(EnvironmentAction::Create { name: name("other"), selector, policy: Default::default() });
+        (0..pipelines).for_each(|number| world.put(&Deployment::new(name("other"), name(&format!("p{number}")))));
+        [FleetAction::Drain { name: name("web-1"), why: None }, FleetAction::Uncordon { name: name("web-1") }].map(|action| {
+            world.ok(action);
+            world.reads
+        })
+    };
+    assert_eq!(reads(1), reads(100));
+}
+
+#[test]
+fn new_selector_reads_the_leases_of_a_chunk_once_for_all_pipelines() {
+    let leases_read = |pipelines: u32| {
+        let reads = |foreign: u32| {
+            let (mut world, file) = World::with_fleet(2, FILE);
+            let stable = world.deployed(1, &file);
+            let release: Release = world.get(release_key(&stable));
+            for number in 1..pipelines {
+                let id = ReleaseId { pipeline: name(&format!("p{number}")), ..stable.clone() };
+                world.put(&Release { id: id.clone(), ..release.clone() });
+                world.put(&Deployment { stable: Some(id.clone()), ..Deployment::new(name("production"), id.pipeline) });
+            }
+            for number in 0..foreign {
+                let (pipeline, service, port) = (name(&format!("foreign-{number}")), name("web"), name("http"));
+                world.put(&PortLeases { chunk: 0, pipeline, service, port, first_ports: Default::default() });
+            }
+            world.ok(select([("role".to_owned(), "none".to_owned())].into()));
+            world.ok(FleetAction::Join { info: info(2) });
+            world.ok(select(BTreeMap::new()));
+            assert_eq!(world.members().len(), 3);
+            world.reads
+        };
+        reads(50) - reads(0)
+    };
+    assert_eq!([1, 5].map(leases_read), [50, 50]);
 }

@@ -48,7 +48,7 @@ fn gold() -> BTreeMap<String, String> {
     [("tier".into(), "gold".into())].into()
 }
 
-fn select(selector: BTreeMap<String, String>) -> EnvironmentAction {
+pub(super) fn select(selector: BTreeMap<String, String>) -> EnvironmentAction {
     let edit = EnvironmentEdit { selector: Some(selector), ..EnvironmentEdit::default() };
     EnvironmentAction::Edit { name: name("production"), edit }
 }
