@@ -2,12 +2,12 @@
 //! of them.
 
 use crate::{
-    fleet::chunk::CHUNK_TARGETS,
+    fleet::chunk::chunk_numbers,
     rollout::{Rollout, RolloutCounts, RolloutHead},
     units::Millis,
 };
 
-/// Least time between two decisions for each chunk of the rollout's targets, so that a rollout costs the same a second however large it is.
+/// Least time between two decisions for each chunk that has targets of the rollout, so that it costs the same a second however many they are.
 const PER_CHUNK: Millis = Millis(20);
 
 /// The longest time between two decisions.
@@ -25,7 +25,7 @@ impl Cooldown {
     /// Begins at `now`, when `rollout` was found to wait, by time alone for `wait` at most. Without a plan it is over at once: there are no
     /// targets to read.
     pub fn new(rollout: &Rollout, now: Millis, wait: Option<Millis>) -> Self {
-        let chunks = u64::from(rollout.plan.total.div_ceil(CHUNK_TARGETS));
+        let chunks = chunk_numbers(&rollout.plan.targets()).count() as u64;
         let length = Millis(chunks * PER_CHUNK.0).min(COOLDOWN_MAX).min(wait.unwrap_or(COOLDOWN_MAX));
         Self { decided_on: rollout.head.clone(), until: Millis(now.0 + length.0) }
     }
@@ -54,6 +54,8 @@ fn have_answered(counts: &RolloutCounts) -> bool {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use roaring::RoaringBitmap;
+
     use super::*;
     use crate::{
         apply::testing::{FILE, World},
@@ -106,13 +108,14 @@ mod tests {
     fn cooldown_grows_with_the_targets_up_to_a_second_and_ends_with_the_wait() {
         let (world, id, _) = waiting();
         let mut rollout = world.rollout(id);
-        let mut of = |total, wait| {
-            rollout.plan.total = total;
+        let mut of = |targets: RoaringBitmap, wait| {
+            rollout.plan.waves[0].targets = targets;
             Cooldown::new(&rollout, Millis(0), wait).left(&rollout, Millis(0))
         };
-        let lengths = [0, 1024, 5000, 1 << 20].map(|total| of(total, None));
+        let lengths = [0, 1024, 5000, 1 << 20].map(|total| of((0..total).collect(), None));
         assert_eq!(lengths, [None, Some(Millis(20)), Some(Millis(100)), Some(Millis(1000))]);
-        assert_eq!(of(5000, Some(Millis(30))), Some(Millis(30)), "a bake ends in time");
+        assert_eq!(of([0, 1024, 5000].into(), None), Some(Millis(60)), "few targets in many chunks take as many reads");
+        assert_eq!(of((0..5000).collect(), Some(Millis(30))), Some(Millis(30)), "a bake ends in time");
     }
 
     #[test]
