@@ -282,7 +282,9 @@ impl Routes {
         for (pipeline, instances) in &self.instances {
             for service in instances.services_on(targets) {
                 for environment in self.deployments.get(pipeline).into_iter().flat_map(BTreeMap::keys) {
-                    touched.services.insert(service_key(pipeline, environment, service));
+                    if self.members.get(environment).is_some_and(|members| !members.is_disjoint(targets)) {
+                        touched.services.insert(service_key(pipeline, environment, service));
+                    }
                 }
             }
         }

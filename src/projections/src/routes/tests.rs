@@ -435,3 +435,20 @@ fn lost_target_is_left_out_while_another_serves() {
     assert_eq!(targets(&routes).len(), 3);
     assert!(routes.set_lost_targets(&RoaringBitmap::new()).is_empty());
 }
+
+#[test]
+fn target_changes_no_service_of_an_environment_that_it_is_not_in() {
+    let (templates, mut routes) = large(3);
+    let mut tables = MemoryTables::new();
+    let mut update = |index, write: &dyn Fn(&mut RecordingTables<'_, MemoryTables>)| {
+        let mut recording = RecordingTables::new(&mut tables);
+        write(&mut recording);
+        let batch = AppliedBatch { index, changes: recording.into_changes(), events: Vec::new() };
+        routes.update(&batch, &tables).unwrap().iter().map(ToString::to_string).collect::<Vec<_>>()
+    };
+    let stable = Some(templates.release.id.clone());
+    let staging = Deployment { environment: name("staging"), stable, rollout: None, ..templates.deployment.clone() };
+    assert_eq!(update(102, &|tables| tables.put(&staging).unwrap()), ["shop/staging/web"]);
+    let cordoned = Target { cordoned: Some("disk".into()), ..templates.target.clone() };
+    assert_eq!(update(103, &|tables| tables.put(&cordoned).unwrap()), ["shop/production/web"]);
+}
