@@ -135,6 +135,11 @@ impl Client {
         self.tries(TRIES_MAX, |server| Ok(request(server).header("content-type", "application/octet-stream").body(body()?))).await
     }
 
+    /// All items of a list.
+    pub async fn list_all(&self, path: &[&str], query: &[(&str, String)]) -> Result<Vec<Value>> {
+        self.list(path, query, usize::MAX).await
+    }
+
     /// The first `limit` items of a list, over as many pages as needed.
     pub async fn list(&self, path: &[&str], query: &[(&str, String)], limit: usize) -> Result<Vec<Value>> {
         let mut items = Vec::new();

@@ -80,7 +80,7 @@ pub struct MemberArgs {
     /// Address at which others reach the API [default: that of --listen; for 0.0.0.0, the host name]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     pub advertise: Option<String>,
-    /// Address on which other servers are heard [default: that of --listen, with port 7401]
+    /// Address to listen on for other servers [default: that of --listen, with port 7401]
     #[arg(long, value_name = "ADDR")]
     pub peer_listen: Option<SocketAddr>,
     /// Address at which other servers reach this one [default: that of --peer-listen; for 0.0.0.0, the host of --advertise]

@@ -28,9 +28,6 @@ use swell_model::{
 /// The shortest accepted prefix of a digest, in digits.
 const PREFIX_MIN: usize = 4;
 
-/// The most artifacts of a pipeline that are listed.
-const ARTIFACTS_MAX: usize = 10_000;
-
 /// How many digests an ambiguous prefix is explained with.
 const NAMED_MAX: usize = 2;
 
@@ -95,7 +92,7 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
         ArtifactCommand::Verify(args) => provenance::verify(context, args).await,
         ArtifactCommand::Ls(args) => {
             // The server lists them by digest, so all are read to find the newest.
-            let items = context.client()?.list(&["v1", "artifacts"], &[("pipeline", args.pipeline)], ARTIFACTS_MAX).await?;
+            let items = context.client()?.list_all(&["v1", "artifacts"], &[("pipeline", args.pipeline)]).await?;
             let mut artifacts: Vec<Artifact> = views::read_all(&items)?;
             artifacts.sort_by_key(|artifact| std::cmp::Reverse(artifact.created_at));
             let now = context.now_ms();

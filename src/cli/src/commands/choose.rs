@@ -4,7 +4,6 @@ use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
 use serde_json::Value;
 
-use super::LIST_MAX;
 use crate::{
     client::Client,
     context::Context,
@@ -13,15 +12,12 @@ use crate::{
 };
 use swell_model::ids::ReleaseId;
 
-/// The most deployments that are read at once, over all environments.
-const DEPLOYMENTS_MAX: usize = 10_000;
-
 /// The environment to use: `--env`, else the setting, else the only one that exists.
 pub async fn environment(context: &Context, client: &Client, given: Option<String>) -> Result<String> {
     if let Some(name) = given.or_else(|| context.settings.value("environment").map(str::to_owned)) {
         return Ok(name);
     }
-    let all: Vec<Environment> = views::read_all(&client.list(&["v1", "environments"], &[], LIST_MAX).await?)?;
+    let all: Vec<Environment> = views::read_all(&client.list_all(&["v1", "environments"], &[]).await?)?;
     let names: Vec<String> = all.into_iter().map(|environment| environment.name).collect();
     match names.as_slice() {
         [only] => Ok(only.clone()),
@@ -98,6 +94,6 @@ pub fn release(pipeline: &str, text: &str) -> Result<String> {
 /// The deployments of one pipeline or all, by environment.
 pub async fn deployments(client: &Client, pipeline: Option<&str>) -> Result<Vec<(Deployment, Value)>> {
     let wanted: Vec<(&str, String)> = pipeline.map(|pipeline| ("pipeline", pipeline.to_owned())).into_iter().collect();
-    let values = client.list(&["v1", "deployments"], &wanted, DEPLOYMENTS_MAX).await?;
+    let values = client.list_all(&["v1", "deployments"], &wanted).await?;
     values.into_iter().map(|value| Ok((views::read::<Deployment>(&value)?, value))).collect()
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{
-    LIST_MAX, body,
+    body,
     change::{Change, ChangeArgs, Kind},
     health, labels, or_dash,
 };
@@ -160,7 +160,7 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
 }
 
 async fn list(context: &Context, client: &Client) -> Result<Exit> {
-    let items = client.list(&["v1", "environments"], &[], LIST_MAX).await?;
+    let items = client.list_all(&["v1", "environments"], &[]).await?;
     let environments: Vec<Environment> = views::read_all(&items)?;
     let row = |environment: Environment| {
         let frozen = environment.frozen.as_ref().map(Pause::sentence);
@@ -176,7 +176,7 @@ async fn list(context: &Context, client: &Client) -> Result<Exit> {
 async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
     let mut value = client.get(&["v1", "environments", name], &[]).await?;
     let environment: Environment = views::read(&value)?;
-    let items = client.list(&["v1", "environments", name, "deployments"], &[], LIST_MAX).await?;
+    let items = client.list_all(&["v1", "environments", name, "deployments"], &[]).await?;
     let deployments: Vec<Deployment> = views::read_all(&items)?;
     if let Value::Object(fields) = &mut value {
         fields.insert("deployments".to_owned(), Value::Array(items));

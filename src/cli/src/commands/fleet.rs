@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{
     LIST_MAX,
     change::{Change, ChangeArgs, Kind},
-    labels, or_dash,
+    first_items, labels, or_dash,
 };
 use crate::{
     client::Client,
@@ -113,7 +113,7 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
     query.extend(args.region.map(|name| ("region", name)));
     query.extend(args.zone.map(|name| ("zone", name)));
     query.extend(args.connected.map(|connected| ("connected", connected.to_string())));
-    let items = client.list(&["v1", "targets"], &query, args.limit).await?;
+    let items = first_items(context, client, &["v1", "targets"], &query, args.limit).await?;
     let targets: Vec<Target> = views::read_all(&items)?;
     let row = |target: Target| {
         let state = state(context, &target);

@@ -4,7 +4,6 @@ use clap::builder::PossibleValuesParser;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::LIST_MAX;
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -71,7 +70,7 @@ pub async fn run(context: &Context, command: ForgeCommand) -> Result<Exit> {
             }
         }
         ForgeCommand::Ls => {
-            let forges = client.list(&["v1", "forges"], &[], LIST_MAX).await?;
+            let forges = client.list_all(&["v1", "forges"], &[]).await?;
             context.output.result(&json!({ "items": forges }), || text(&forges))?;
         }
         ForgeCommand::Rm { name } => {

@@ -14,9 +14,6 @@ use crate::{
 };
 use swell_model::image::ImageName;
 
-/// The most images that are listed.
-const IMAGES_MAX: usize = 10_000;
-
 /// Subcommands of `swell image`
 #[derive(Debug, clap::Subcommand)]
 pub enum ImageCommand {
@@ -81,7 +78,7 @@ pub async fn run(context: &Context, command: ImageCommand) -> Result<Exit> {
             show(context, &image, vec![views::read(&image)?])?;
         }
         ImageCommand::Ls => {
-            let items = client.list(&["v1", "images"], &[], IMAGES_MAX).await?;
+            let items = client.list_all(&["v1", "images"], &[]).await?;
             show(context, &json!({ "items": items }), views::read_all(&items)?)?;
         }
         ImageCommand::Rm { image } => {

@@ -177,8 +177,7 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
                     read = reader.read(client, &args.id, Some(number), true) => read,
                     () = context.interrupt.pressed() => break,
                 };
-                let nothing_yet =
-                    matches!(&read, Err(failure) if matches!(failure.code(), "no_log" | "no_attempt" | "not_found"));
+                let nothing_yet = matches!(&read, Err(failure) if matches!(failure.code(), "no_log" | "not_found"));
                 if nothing_yet || read.is_ok() {
                     if attempt_ended && args.attempt.is_none() && build.attempt_count > number {
                         attempt = Some(number + 1);

@@ -64,8 +64,28 @@ mod log_stream;
 mod overview;
 mod scheduling;
 
-/// How many items a list shows by default.
+use serde_json::Value;
+
+use crate::{client::Client, context::Context, failure::Result};
+
+/// How many items a list with `--limit` shows by default.
 pub const LIST_MAX: usize = 1000;
+
+/// The first `limit` items of a list. Warns if it has more.
+async fn first_items(
+    context: &Context,
+    client: &Client,
+    path: &[&str],
+    query: &[(&str, String)],
+    limit: usize,
+) -> Result<Vec<Value>> {
+    let mut items = client.list(path, query, limit.saturating_add(1)).await?;
+    if items.len() > limit {
+        items.truncate(limit);
+        context.output.error_line(format!("warning: only the first {limit} are listed; raise --limit to see more"));
+    }
+    Ok(items)
+}
 
 /// The text, or a dash if there is none.
 fn or_dash(text: Option<String>) -> String {
@@ -79,6 +99,6 @@ fn labels(labels: &std::collections::BTreeMap<String, String>) -> String {
 }
 
 /// A request body of the fields that have a value.
-fn body<const N: usize>(fields: [(&str, Option<serde_json::Value>); N]) -> serde_json::Value {
+fn body<const N: usize>(fields: [(&str, Option<Value>); N]) -> Value {
     fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect::<serde_json::Map<_, _>>().into()
 }

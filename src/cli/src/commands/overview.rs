@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{LIST_MAX, choose, health, or_dash};
+use super::{choose, health, or_dash};
 use crate::{
     client::Client,
     context::Context,
@@ -75,7 +75,7 @@ pub async fn overview(client: &Client, pipeline: Option<&str>) -> Result<Value> 
     let rollouts = client.list(&["v1", "rollouts"], &open, OPEN_MAX).await?;
     let builds = client.list(&["v1", "builds"], &open, OPEN_MAX).await?;
     let deployments: Vec<Value> = choose::deployments(client, pipeline).await?.into_iter().map(|(_, value)| value).collect();
-    let mut frozen = client.list(&["v1", "environments"], &[], LIST_MAX).await?;
+    let mut frozen = client.list_all(&["v1", "environments"], &[]).await?;
     frozen.retain(|environment| environment["frozen"].is_object());
     Ok(json!({ "deployments": deployments, "frozen": frozen, "rollouts": rollouts, "builds": builds }))
 }
@@ -127,6 +127,7 @@ pub fn text(context: &Context, value: &Value) -> String {
         out.extend(frozen.map(|freeze| format!("\n{name} is frozen {}\n", freeze.sentence())));
     }
     let builds: Vec<Build> = part(value, "builds");
+    let may_have_more = builds.len() >= OPEN_MAX;
     if !builds.is_empty() {
         let row = |build: Build| {
             let age = human::ago(build.created_at, now);
@@ -141,6 +142,9 @@ pub fn text(context: &Context, value: &Value) -> String {
         };
         out += "\n";
         out += &table(["BUILD", "PIPELINE", "COMMIT", "STATE", "WAITING FOR", "REQUESTED"], builds.into_iter().map(row), "");
+    }
+    if may_have_more {
+        out += &format!("at most {OPEN_MAX} open builds are listed; `swell status PIPELINE` lists those of one pipeline\n");
     }
     out
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
-    LIST_MAX, body,
+    body,
     change::{Change, ChangeArgs, Kind},
     labels, or_dash,
     scheduling::{SchedulingArgs, cron_text},
@@ -175,7 +175,7 @@ async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
 }
 
 async fn list(context: &Context) -> Result<Exit> {
-    let items = context.client()?.list(&["v1", "pipelines"], &[], LIST_MAX).await?;
+    let items = context.client()?.list_all(&["v1", "pipelines"], &[]).await?;
     let pipelines: Vec<Pipeline> = views::read_all(&items)?;
     let row = |pipeline: Pipeline| {
         let source = source(&pipeline.source);

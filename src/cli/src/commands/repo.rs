@@ -2,10 +2,7 @@
 
 use serde_json::json;
 
-use super::{
-    LIST_MAX,
-    change::{Change, ChangeArgs, Kind},
-};
+use super::change::{Change, ChangeArgs, Kind};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -114,7 +111,7 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
         RepoCommand::Protect(args) => change_protection(context, "protect", args).await?,
         RepoCommand::Unprotect(args) => change_protection(context, "unprotect", args).await?,
         RepoCommand::Ls => {
-            let items = client.list(&["v1", "repositories"], &[], LIST_MAX).await?;
+            let items = client.list_all(&["v1", "repositories"], &[]).await?;
             let repositories: Vec<Repository> = views::read_all(&items)?;
             let row = |repository: Repository| {
                 let address = format!("{}{}", client.addr(), repository.path);

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::{LIST_MAX, labels, or_dash};
+use super::{labels, or_dash};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -22,7 +22,7 @@ const DRAINED_EVERY: Duration = Duration::from_secs(1);
 pub async fn run(context: &Context, command: RunnerCommand) -> Result<Exit> {
     match command {
         RunnerCommand::Ls => {
-            let items = context.client()?.list(&["v1", "runners"], &[], LIST_MAX).await?;
+            let items = context.client()?.list_all(&["v1", "runners"], &[]).await?;
             let runners = views::read_all(&items)?;
             context.output.result(&json!({ "items": items }), || text(runners))?;
         }

@@ -10,7 +10,7 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use super::LIST_MAX;
+use super::{LIST_MAX, first_items};
 use crate::{
     client::Client,
     context::Context,
@@ -155,7 +155,7 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
             show(context, &answer, |secret| overview(context, std::slice::from_ref(secret)))?;
         }
         SecretCommand::Ls { limit } => {
-            let items = client.list(&["v1", "secrets"], &[], limit).await?;
+            let items = first_items(context, &client, &["v1", "secrets"], &[], limit).await?;
             let secrets: Vec<Secret> = views::read_all(&items)?;
             output.result(&json!({ "items": items }), || overview(context, &secrets))?;
         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use serde_json::{Value, json};
 
-use super::{LIST_MAX, labels};
+use super::{LIST_MAX, first_items, labels};
 use crate::{
     client::Client,
     context::Context,
@@ -107,11 +107,11 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
     let client = context.client()?;
     let items = match command {
         TokenCommand::Create(args) => return create(context, &client, args).await,
-        TokenCommand::Ls { selection, limit } => select(&client, selection, limit).await?,
+        TokenCommand::Ls { selection, limit } => select(context, &client, selection, limit).await?,
         TokenCommand::Renew { change: args, lifetime } => {
-            change(&client, args, "renew", json!({ "lifetime_ms": lifetime.map(|lifetime| lifetime.0) })).await?
+            change(context, &client, args, "renew", json!({ "lifetime_ms": lifetime.map(|lifetime| lifetime.0) })).await?
         }
-        TokenCommand::Revoke(args) => change(&client, args, "revoke", json!({})).await?,
+        TokenCommand::Revoke(args) => change(context, &client, args, "revoke", json!({})).await?,
     };
     let tokens: Vec<Token> = views::read_all(&items)?;
     // A server lets its own expire only once it has replaced them.
@@ -143,21 +143,26 @@ async fn create(context: &Context, client: &Client, args: CreateArgs) -> Result<
     Ok(Exit::Done)
 }
 
-async fn select(client: &Client, Selection { token, role, state }: Selection, limit: usize) -> Result<Vec<Value>> {
+async fn select(
+    context: &Context,
+    client: &Client,
+    Selection { token, role, state }: Selection,
+    limit: usize,
+) -> Result<Vec<Value>> {
     if let Some(id) = token.as_ref().and_then(|token| token.parse().ok().or_else(|| TokenId::of_serial(token))) {
         return Ok(vec![client.get(&["v1", "tokens", &id.to_string()], &[]).await?]);
     }
     let filters = [("holder", token), ("role", role.map(|role| role.to_string())), ("state", state)];
     let query: Vec<_> = filters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    client.list(&["v1", "tokens"], &query, limit).await
+    first_items(context, client, &["v1", "tokens"], &query, limit).await
 }
 
 /// Posts `verb` to each selected token that is not revoked, and returns them as they are then.
-async fn change(client: &Client, args: ChangeArgs, verb: &str, mut body: Value) -> Result<Vec<Value>> {
+async fn change(context: &Context, client: &Client, args: ChangeArgs, verb: &str, mut body: Value) -> Result<Vec<Value>> {
     if args.selection.token.is_none() && args.selection.role.is_none() {
         return Err(Failure::usage(format!("no token to {verb} is named")).hint("give its id, the name of its holder, or --role"));
     }
-    let mut tokens: Vec<Token> = views::read_all(&select(client, args.selection, usize::MAX).await?)?;
+    let mut tokens: Vec<Token> = views::read_all(&select(context, client, args.selection, usize::MAX).await?)?;
     tokens.retain(|token| token.state.get() != Some(TokenState::Revoked));
     if tokens.is_empty() {
         let failure = Failure::new(Exit::Failed, "not_found", "there is no such token, or it is revoked already");

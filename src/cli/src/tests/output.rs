@@ -297,6 +297,31 @@ async fn digest_prefix_must_be_unique() {
 }
 
 #[tokio::test]
+async fn list_is_whole_or_says_that_it_is_not() {
+    let server = Fake::start(|seen| {
+        let number = |name: &str| seen.query.split('&').find_map(|pair| pair.strip_prefix(name)?.parse::<usize>().ok());
+        let first = number("cursor=").unwrap_or(0);
+        let end = (first + number("limit=").unwrap()).min(2000);
+        let items: Vec<_> = (first..end).map(|index| json!({ "name": format!("n{index}") })).collect();
+        Reply::Json(200, json!({ "items": items, "next": (end < 2000).then(|| end.to_string()) }))
+    })
+    .await;
+    let lists: [(&[&str], usize); 6] = [
+        (&["pipeline", "ls"], 2000),
+        (&["repo", "ls"], 2000),
+        (&["fleet", "ls"], 1000),
+        (&["fleet", "ls", "-n", "2000"], 2000),
+        (&["secret", "ls", "-n", "1999"], 1999),
+        (&["token", "ls", "-n", "3"], 3),
+    ];
+    for (words, listed) in lists {
+        let said = typed(&server.addr, &[words, &["--json"]].concat()).run().await;
+        assert_eq!(said.json()["items"].as_array().map(Vec::len), Some(listed), "{words:?}: {}", said.err);
+        assert_eq!(said.err.contains(&format!("only the first {listed} are listed")), listed < 2000, "{words:?}: {}", said.err);
+    }
+}
+
+#[tokio::test]
 async fn events_beyond_one_page_are_listed_once_and_up_to_the_newest() {
     let server = Fake::start(|seen| {
         if seen.path == "/v1/cluster" {
