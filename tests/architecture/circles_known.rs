@@ -4,7 +4,6 @@
 pub const KNOWN: &[(&str, &str)] = &[
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/disk.rs"),
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/inspect.rs"),
-    ("src/model/src/change.rs", "src/model/src/actor_failure.rs"),
     ("src/model/src/change.rs", "src/model/src/build/state.rs"),
     ("src/model/src/change.rs", "src/model/src/cluster.rs"),
     ("src/model/src/change.rs", "src/model/src/fleet/observation.rs"),

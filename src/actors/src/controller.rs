@@ -55,8 +55,11 @@ impl Controller {
     /// Where a failure of the actor is recorded.
     pub fn subject(&self) -> Subject {
         match self {
-            Controller::Scheduler | Controller::Membership | Controller::Chains => Subject::Cluster,
+            // Queued builds show this one as what they wait for.
+            Controller::Scheduler => Subject::Cluster,
             Controller::Archiver
+            | Controller::Membership
+            | Controller::Chains
             | Controller::Retention
             | Controller::WaterMarks
             | Controller::Cleanup

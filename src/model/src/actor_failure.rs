@@ -1,11 +1,9 @@
 //! Records of actors that fail again and again, so that people see why a build or rollout makes no progress.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::change::Change;
 use crate::{
     event::Subject,
     tables::{Key, Record, Table, key},
@@ -15,7 +13,7 @@ use crate::{
 /// An actor that keeps failing. The record is removed when it works again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActorFailure {
-    /// Subject of the actor. The cluster's is the scheduler.
+    /// Subject of the actor. The cluster's is the scheduler; the leader's other actors without a subject of their own have the archive.
     pub subject: Subject,
     /// The actor's last error.
     pub why: String,
@@ -39,14 +37,9 @@ pub fn actor_failure_key(subject: &Subject) -> Key {
 
 impl Record for ActorFailure {
     const TABLE: Table = Table::ActorFailures;
-    const IS_FOLLOWED: bool = true;
 
     fn key(&self) -> Key {
         actor_failure_key(&self.subject)
-    }
-
-    fn change(record: Arc<Self>) -> Option<Change> {
-        Some(Change::ActorFailure(record))
     }
 }
 

@@ -4,7 +4,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    actor_failure::ActorFailure,
     build::{Build, OpenBuild, Runner},
     cluster::Cluster,
     event::Event,
@@ -48,7 +47,6 @@ pub enum Change {
     PortLeases(Arc<PortLeases>),
     Runner(Arc<Runner>),
     Gateway(Arc<RegisteredGateway>),
-    ActorFailure(Arc<ActorFailure>),
     /// The record under this key was removed.
     Removed(Table, Key),
 }
