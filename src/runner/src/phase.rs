@@ -14,11 +14,11 @@ use super::{
     disk::reserve_reached,
     folder::Running,
     log::last_output,
-    phase_outcome::{EndedBy, OUTPUT_BYTES_MAX, PhaseInput, ended_well, exit_code, in_a_sentence, no_time_left, phase_outcome},
+    phase_outcome::{EndedBy, PhaseInput, ended_well, exit_code, in_a_sentence, no_time_left, phase_outcome},
     run::{Run, Stop, lost},
 };
 use swell_model::{
-    build::{Phase, PhaseRecord, Resources, caps::BuildLimits, secrets::secrets_of_phase},
+    build::{OUTPUT_BYTES_MAX, Phase, PhaseRecord, Resources, caps::BuildLimits, secrets::secrets_of_phase},
     pipeline_file::PipelineFile,
     units::{ByteSize, Millis},
 };

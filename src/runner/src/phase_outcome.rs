@@ -1,13 +1,10 @@
 //! What the end of a phase means: whose fault it was, in words, and what to do about it. Pure; must not know how phases run.
 
 use swell_model::{
-    build::{AttemptEnd, BuildFailure, LossReason, Phase, caps::BuildLimits},
+    build::{AttemptEnd, BuildFailure, LossReason, OUTPUT_BYTES_MAX, Phase, caps::BuildLimits},
     units::{ByteSize, Millis},
 };
 use swell_sandbox::shim::{ExitRecord, Outcome};
-
-/// The most of a phase's output that is kept with its failure, in bytes.
-pub(super) const OUTPUT_BYTES_MAX: usize = 4096;
 
 /// The longest part of a script that is named in a sentence.
 const SCRIPT_CHARS_MAX: usize = 60;

@@ -35,7 +35,7 @@ pub(crate) const OPEN_BUILDS_MAX: u32 = 1000;
 const DEFAULT_BRANCH_RESERVE: u32 = 100;
 
 /// The longest output of a failed phase that state keeps. The log has all of it.
-const OUTPUT_BYTES_MAX: usize = 4096;
+pub const OUTPUT_BYTES_MAX: usize = 4096;
 
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &BuildAction) -> Result<Subject, RuleError> {
     match action {

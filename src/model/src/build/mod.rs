@@ -26,6 +26,7 @@ mod state;
 pub mod test_results;
 mod transition;
 
+pub use self::apply::OUTPUT_BYTES_MAX;
 pub use self::cause::{Cause, Verification};
 pub use self::index::{
     BuildByPipeline, BuildCount, LiveAttempt, OpenBuild, PipelineLoad, QueuedBuild, QueuedByRef, RunnerLoad, queued_by_ref_prefix,

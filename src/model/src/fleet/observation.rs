@@ -156,7 +156,7 @@ pub struct Report {
 const FAILURE_TEXT_BYTES_MAX: usize = 1 << 10;
 
 /// The longest output of a failure that state keeps, in bytes.
-const FAILURE_OUTPUT_BYTES_MAX: usize = 4 << 10;
+pub const FAILURE_OUTPUT_BYTES_MAX: usize = 4 << 10;
 
 /// The most instances of one pipeline on a target.
 const INSTANCES_MAX: usize = 256;
