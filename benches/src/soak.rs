@@ -81,7 +81,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let scale = Scale::base(setup.quick);
     let mut server = Server::start(setup).await?;
     let fleet = scale.set_up(&server).await?;
-    let mut control = Server::start(setup).await?;
+    let control = Server::start(setup).await?;
     let control_fleet = Scale { agents: CONTROL_AGENTS, ..scale }.set_up(&control).await?;
     let pipeline = pipeline_name(0);
     let mut clients = clients(&server).await?;

@@ -43,7 +43,7 @@ pub(super) async fn run(context: Arc<LeaderContext>, server: u64, sessions: Sess
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if let Err(error) = check.check().await {
-            tracing::warn!(%error, "failed to look for lost targets and at the clock, trying again");
+            tracing::warn!(%error, "failed to check lost targets and the clock, trying again");
         }
     }
 }

@@ -238,7 +238,7 @@ async fn follow(context: Arc<LeaderContext>, inbox: Arc<Inbox>, leader: ActorRef
             FeedItem::StartOver(view) => match start_over(&context, view).await {
                 Ok(()) => leader.send_message(LeaderMessage::CompareAll),
                 Err(error) => {
-                    tracing::error!(%error, "failed to read state, leading no more");
+                    tracing::error!(%error, "failed to read state, stopping the leader's actors");
                     leader.stop(Some(error.to_string()));
                     return;
                 }

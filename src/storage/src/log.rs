@@ -143,7 +143,7 @@ impl RaftLog {
     /// Keeps the vote; returns once it is on disk.
     ///
     /// # Errors
-    /// When it is not.
+    /// When the write or its sync fails.
     pub async fn save_vote(&self, vote: Vec<u8>) -> Result<(), StorageError> {
         self.on_disk(|_| Some(Change::Vote(vote))).await
     }
@@ -187,7 +187,7 @@ impl RaftLog {
     /// Removes every entry from `from` on; returns once that is on disk.
     ///
     /// # Errors
-    /// When it is not.
+    /// When the write or its sync fails.
     pub async fn truncate(&self, from: u64) -> Result<(), StorageError> {
         let change = |state: &mut State| {
             let removed = from.max(state.first)..state.next;
@@ -204,7 +204,7 @@ impl RaftLog {
     /// Removes every entry up to `last`, whose encoded id is `id`; returns once that is on disk.
     ///
     /// # Errors
-    /// When it is not.
+    /// When the write or its sync fails.
     pub async fn purge(&self, last: u64, id: Vec<u8>) -> Result<(), StorageError> {
         let change = |state: &mut State| {
             let removed = state.first..last + 1;

@@ -46,7 +46,7 @@ use swell_model::{
     units::{ByteSize, Millis, Timestamp},
 };
 
-/// One line a table: its name, a key, a value. Add lines for new formats (`print_golden` prints them); never change one.
+/// One line a table: its name, a key, a value. Add lines for new formats (`print_golden` prints them); after the first release, never change one.
 const GOLDEN: &str = include_str!("golden.txt");
 
 /// Decodes as the table's record and encodes again.
