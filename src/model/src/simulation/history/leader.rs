@@ -125,7 +125,9 @@ impl History {
             (3, true) if rollout.settings.in_place && rollout.sets.healthy.len() > 2 => {
                 RolloutAction::Abort { rollout: id, why: Some("it is in the way".into()) }
             }
-            (2 | 3, false) => RolloutAction::FinishRollback { rollout: id, unreachable: RoaringBitmap::new() },
+            (2, false) => RolloutAction::FinishRollback { rollout: id, unreachable: RoaringBitmap::new() },
+            // This one needs no deadline to have passed.
+            (3, false) => RolloutAction::FinishRollback { rollout: id, unreachable: rollout.touched() },
             (4, false) => {
                 RolloutAction::AssignTargets { rollout: id, targets: &unchanged & &wave, left_out: RoaringBitmap::new() }
             }
