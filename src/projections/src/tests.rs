@@ -21,6 +21,7 @@ use swell_model::{
         assignment::{DesiredReader, DesiredTarget},
     },
     tables::{MemoryTables, ReadTables, SCAN_RECORDS_MAX, Scan, Table, Tables, key},
+    units::Millis,
 };
 
 use crate::{
@@ -130,6 +131,10 @@ impl History {
                 if let Some(rollout) = rollout.filter(|rollout| rollout.state == RolloutState::RollingBack) {
                     let targets = self.random.some_of(&rollout.touched());
                     self.attempt(RolloutAction::RevertTargets { rollout: rollout.id, targets });
+                    let late = self.world.rollout(rollout.id);
+                    let (wave, gate, targets_assigned) = (late.wave, late.gate, late.targets_assigned());
+                    let elapsed = Millis(late.settings.rollback_deadline.0 + 1);
+                    self.attempt(RolloutAction::RecordElapsed { rollout: rollout.id, wave, gate, targets_assigned, elapsed });
                     let unreachable = RoaringBitmap::new();
                     self.attempt(RolloutAction::FinishRollback { rollout: rollout.id, unreachable });
                 }
