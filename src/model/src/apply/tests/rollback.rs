@@ -52,6 +52,7 @@ fn failing_verdict_reverts_targets_and_quarantines_the_release() {
     assert_eq!((world.rollout(id).state, world.rollout(id).has_failed_a_gate()), (RolloutState::RollingBack, true));
     assert_eq!(world.refused(RolloutAction::Pause { rollout: id, why: Some("wait".into()) }), "illegal_transition");
     assert_eq!(world.refused(finish(id, &[])), "illegal_transition", "it was not reverted");
+    assert_eq!(world.refused(finish(id, &[moved])), "illegal_transition", "nor is it lost");
     let stranger = RoaringBitmap::from_iter([(moved + 1) % 4]);
     assert_eq!(world.refused(RolloutAction::RevertTargets { rollout: id, targets: stranger }), "illegal_transition");
     assert_eq!(world.assigned(moved), Some(bad.clone()));
