@@ -1,6 +1,6 @@
 //! One agent's session: lets it in, and sends what changes. `receiver` takes what it reports; the two do not wait for each other.
 
-use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{SinkExt as _, StreamExt as _};
 use tokio::time::timeout;
@@ -94,11 +94,11 @@ async fn begin<'s>(
         Err(answer) => {
             let is_ahead = matches!(answer, ServerToAgent::Refused(Refusal::AheadOfCluster { .. }));
             tracing::warn!(target = %name, ?answer, hint = is_ahead.then_some(restored_state::WAY_OUT), "agent refused");
-            send(outgoing, [answer]).await;
+            send(outgoing, vec![answer]).await;
             return None;
         }
     };
-    if !send(outgoing, [ServerToAgent::Welcome { reports_known: returning.is_none() }]).await {
+    if !send(outgoing, vec![ServerToAgent::Welcome { reports_known: returning.is_none() }]).await {
         tracing::info!(target = %name, "agent left before it was let in");
         return None;
     }
@@ -213,12 +213,7 @@ impl Session<'_> {
     async fn send_changes(&mut self, outgoing: &mut Outgoing<ServerToAgent>) -> DisconnectReason {
         loop {
             let pending = self.outbox.take().await;
-            // Nearly all that an idle server does, so without a step on the heap.
-            if pending.is_heartbeat_alone() && !self.is_behind && self.preceding_servers().is_none() {
-                if !send(outgoing, iter::once_with(|| ServerToAgent::Heartbeat)).await {
-                    return DisconnectReason::NotReading;
-                }
-            } else if let Err(reason) = Box::pin(self.send_pending(pending, outgoing)).await {
+            if let Err(reason) = Box::pin(self.send_pending(pending, outgoing)).await {
                 return reason;
             }
         }
@@ -238,21 +233,21 @@ impl Session<'_> {
             && self.is_behind
             && let Some(refusal) = Box::pin(restored_state::refusal(&self.shared.node, self.following)).await
         {
-            send(outgoing, [ServerToAgent::Refused(refusal)]).await;
+            send(outgoing, vec![ServerToAgent::Refused(refusal)]).await;
             return Err(DisconnectReason::AheadOfCluster);
         }
         if heartbeat
             && let Some(servers) = self.preceding_servers()
             && let Some(by) = Box::pin(self.shared.others.other_agent(servers, self.target, &self.agent)).await
         {
-            send(outgoing, [ServerToAgent::Refused(Refusal::NameInUse { by })]).await;
+            send(outgoing, vec![ServerToAgent::Refused(Refusal::NameInUse { by })]).await;
             return Err(DisconnectReason::NameInUse);
         }
         let acknowledged = acknowledged.map(|sequence| ServerToAgent::Acknowledged { sequence });
         let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
         let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
         let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
-        let frames: Vec<_> = [acknowledged, routed, desired, heartbeat].into_iter().flatten().chain(logs).collect();
+        let frames = [acknowledged, routed, desired, heartbeat].into_iter().flatten().chain(logs).collect();
         if !send(outgoing, frames).await {
             return Err(DisconnectReason::NotReading);
         }
@@ -263,7 +258,7 @@ impl Session<'_> {
             Some(End::Busy { retry_after }) => (ServerToAgent::Busy { retry_after }, DisconnectReason::SentAway),
             Some(End::Refused(refusal)) => (ServerToAgent::Refused(refusal), DisconnectReason::ReportsRejected),
         };
-        send(outgoing, [last]).await;
+        send(outgoing, vec![last]).await;
         Err(reason)
     }
 
@@ -309,7 +304,7 @@ impl Session<'_> {
 }
 
 /// Sends frames together, and returns whether the agent took them.
-async fn send(outgoing: &mut Outgoing<ServerToAgent>, frames: impl IntoIterator<Item = ServerToAgent>) -> bool {
+async fn send(outgoing: &mut Outgoing<ServerToAgent>, frames: Vec<ServerToAgent>) -> bool {
     let sent = async {
         for frame in frames {
             outgoing.feed(frame).await?;

@@ -39,12 +39,6 @@ pub(super) struct Pending {
     pub end: Option<End>,
 }
 
-impl Pending {
-    pub fn is_heartbeat_alone(&self) -> bool {
-        *self == Self { heartbeat: true, ..Self::default() }
-    }
-}
-
 /// A message that is applied and that gateways do not obey yet.
 #[derive(Debug, Clone, Copy)]
 struct Unrouted {

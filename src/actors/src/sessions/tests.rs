@@ -318,7 +318,7 @@ async fn agent_from_a_server_that_was_ahead_is_sent_its_desired_state_once_this_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn heartbeat_is_sent_alone_and_takes_the_place_of_nothing_that_waits_with_it() {
+async fn heartbeat_takes_the_place_of_nothing_that_waits_with_it() {
     let server = Server::start().await;
     let ((mut sending, incoming), (outgoing, mut receiving)) = (mpsc::channel(8), mpsc::channel(8));
     sending.try_send(AgentToServer::Hello(hello("a", 1))).unwrap();
