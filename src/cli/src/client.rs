@@ -37,6 +37,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The page size that lists request.
 pub const PAGE_ITEMS: usize = 500;
+/// The most pages of one list: ten times those of the largest fleet.
+const PAGES_MAX: usize = 1000;
 
 /// A client for the servers of one cluster, with one token. It stays with a server for as long as that one answers.
 #[derive(Debug, Clone)]
@@ -140,13 +142,13 @@ impl Client {
         self.list(path, query, usize::MAX).await
     }
 
-    /// The first `limit` items of a list, over as many pages as needed.
+    /// The first `limit` items of a list, over as many pages as needed. Fails if the list goes on after [`PAGES_MAX`].
     pub async fn list(&self, path: &[&str], query: &[(&str, String)], limit: usize) -> Result<Vec<Value>> {
         let mut items = Vec::new();
         let mut cursor: Option<String> = None;
-        while items.len() < limit {
+        for _ in 0..PAGES_MAX {
             let mut query = query.to_vec();
-            query.push(("limit", (limit - items.len()).min(PAGE_ITEMS).to_string()));
+            query.push(("limit", (limit - items.len()).clamp(1, PAGE_ITEMS).to_string()));
             if let Some(cursor) = cursor.take() {
                 // Later pages of the event log continue from the cursor, no longer from `after`.
                 query.retain(|(name, _)| *name != "after");
@@ -155,12 +157,15 @@ impl Client {
             let page = self.get(path, &query).await?;
             items.extend(page.get("items").and_then(Value::as_array).into_iter().flatten().cloned());
             match page.get("next").and_then(Value::as_str) {
-                Some(next) => cursor = Some(next.to_owned()),
-                None => break,
+                Some(next) if items.len() < limit => cursor = Some(next.to_owned()),
+                _ => {
+                    items.truncate(limit);
+                    return Ok(items);
+                }
             }
         }
-        items.truncate(limit);
-        Ok(items)
+        let detail = format!("the list /{} does not end after {PAGES_MAX} pages", path.join("/"));
+        Err(Failure::new(Exit::Failed, "list_too_long", detail).hint("ask for fewer items, with a filter or a lower --limit"))
     }
 
     /// Sends a GET whose answer is a stream. The time limit is for its head; the caller bounds the body.

@@ -73,11 +73,13 @@ pub async fn overview(client: &Client, pipeline: Option<&str>) -> Result<Value> 
     let mut open = vec![("state", "open".to_owned())];
     open.extend(pipeline.map(|name| ("pipeline", name.to_owned())));
     let rollouts = client.list(&["v1", "rollouts"], &open, OPEN_MAX).await?;
-    let builds = client.list(&["v1", "builds"], &open, OPEN_MAX).await?;
+    let mut builds = client.list(&["v1", "builds"], &open, OPEN_MAX + 1).await?;
+    let more_builds = builds.len() > OPEN_MAX;
+    builds.truncate(OPEN_MAX);
     let deployments: Vec<Value> = choose::deployments(client, pipeline).await?.into_iter().map(|(_, value)| value).collect();
     let mut frozen = client.list_all(&["v1", "environments"], &[]).await?;
     frozen.retain(|environment| environment["frozen"].is_object());
-    Ok(json!({ "deployments": deployments, "frozen": frozen, "rollouts": rollouts, "builds": builds }))
+    Ok(json!({ "deployments": deployments, "frozen": frozen, "rollouts": rollouts, "builds": builds, "more_builds": more_builds }))
 }
 
 fn part<T: serde::de::DeserializeOwned>(value: &Value, name: &str) -> Vec<T> {
@@ -127,7 +129,6 @@ pub fn text(context: &Context, value: &Value) -> String {
         out.extend(frozen.map(|freeze| format!("\n{name} is frozen {}\n", freeze.sentence())));
     }
     let builds: Vec<Build> = part(value, "builds");
-    let may_have_more = builds.len() >= OPEN_MAX;
     if !builds.is_empty() {
         let row = |build: Build| {
             let age = human::ago(build.created_at, now);
@@ -143,8 +144,8 @@ pub fn text(context: &Context, value: &Value) -> String {
         out += "\n";
         out += &table(["BUILD", "PIPELINE", "COMMIT", "STATE", "WAITING FOR", "REQUESTED"], builds.into_iter().map(row), "");
     }
-    if may_have_more {
-        out += &format!("at most {OPEN_MAX} open builds are listed; `swell status PIPELINE` lists those of one pipeline\n");
+    if value["more_builds"] == true {
+        out += &format!("only {OPEN_MAX} of the open builds are listed; `swell history --limit N` lists more\n");
     }
     out
 }

@@ -322,6 +322,13 @@ async fn list_is_whole_or_says_that_it_is_not() {
 }
 
 #[tokio::test]
+async fn list_that_never_ends_fails() {
+    let server = Fake::start(|_| Reply::Json(200, json!({ "items": [], "next": "again" }))).await;
+    let said = typed(&server.addr, &["pipeline", "ls"]).run().await;
+    assert!(said.err.contains("the list /v1/pipelines does not end after 1000 pages"), "{}", said.err);
+}
+
+#[tokio::test]
 async fn events_beyond_one_page_are_listed_once_and_up_to_the_newest() {
     let server = Fake::start(|seen| {
         if seen.path == "/v1/cluster" {
