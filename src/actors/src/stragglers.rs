@@ -29,8 +29,8 @@ pub(super) struct Stragglers {
 pub(super) struct NextSteps {
     /// At most two for each environment.
     pub actions: Vec<EnvironmentAction>,
-    /// Whether time alone may make a further step due: some of them or of the last step are connected, and no rollout is under way. The end of
-    /// one changes the deployment, which wakes the pipeline.
+    /// Whether time alone may make a further step due: some of them or of the last step are connected, and nothing holds them. The end of
+    /// that changes the deployment, which wakes the pipeline.
     pub is_more_expected: bool,
 }
 
@@ -56,8 +56,7 @@ impl Stragglers {
             if !deployment.is_catching_up() {
                 continue;
             }
-            next.is_more_expected |= deployment.rollout_under_way().is_none()
-                && deployment.quarantine_of_stable().is_none()
+            next.is_more_expected |= !deployment.holds_stragglers()
                 && !connected_of(tables, &(&deployment.stragglers | &deployment.catching_up))?.is_empty();
             let mut clock = self.steps.remove(&there.environment).unwrap_or_default();
             next.actions.extend(stragglers::next(tables, &deployment, clock.elapsed(&deployment.catching_up, now))?);

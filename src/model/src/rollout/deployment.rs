@@ -150,6 +150,11 @@ impl Deployment {
         self.rollout.or(self.rollback)
     }
 
+    /// Whether stragglers must stay as they are: a rollout takes them along, or the release that they would follow is quarantined.
+    pub fn holds_stragglers(&self) -> bool {
+        self.rollout_under_way().is_some() || self.quarantine_of_stable().is_some()
+    }
+
     /// The restart that is under way. Deploys wait for its present batch; a rollback ends it at once.
     pub fn open_restart(&self) -> Option<&Restart> {
         self.restart.as_ref().filter(|restart| restart.state == RestartState::Restarting)

@@ -103,7 +103,7 @@ pub fn next<T: ReadTables>(
     deployment: &Deployment,
     waited: Millis,
 ) -> Result<Option<EnvironmentAction>, TablesError> {
-    if !deployment.is_catching_up() || deployment.quarantine_of_stable().is_some() || is_taken_along(tables, deployment)? {
+    if !deployment.is_catching_up() || deployment.holds_stragglers() || is_taken_along(tables, deployment)? {
         return Ok(None);
     }
     let Some(pace) = Pace::of(tables, deployment)? else { return Ok(None) };
