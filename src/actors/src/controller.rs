@@ -55,17 +55,16 @@ impl Controller {
     /// Where a failure of the actor is recorded.
     pub fn subject(&self) -> Subject {
         match self {
-            // Queued builds show this one as what they wait for.
-            Controller::Scheduler => Subject::Cluster,
-            Controller::Archiver
-            | Controller::Membership
+            Controller::Scheduler => Subject::Scheduler,
+            Controller::Archiver => Subject::Archive,
+            Controller::Membership
             | Controller::Chains
             | Controller::Retention
             | Controller::WaterMarks
             | Controller::Cleanup
             | Controller::Sweep
             | Controller::Bundles
-            | Controller::Notifier(_) => Subject::Archive,
+            | Controller::Notifier(_) => Subject::Cluster,
             Controller::Cron(name) | Controller::Pipeline(name) | Controller::Trigger(name) | Controller::Statuses(name) => {
                 Subject::Pipeline(name.clone())
             }

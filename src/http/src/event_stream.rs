@@ -36,7 +36,8 @@ impl SubjectFilter {
     pub fn parse(text: Option<&str>) -> Result<Self, Problem> {
         let wanted: Vec<String> = text.into_iter().flat_map(|text| text.split(',')).map(str::to_owned).collect();
         let is_valid = |subject: &String| {
-            matches!(subject.as_str(), "cluster" | "archive") || subject.split_once('/').is_some_and(|(kind, _)| !kind.is_empty())
+            matches!(subject.as_str(), "cluster" | "archive" | "scheduler")
+                || subject.split_once('/').is_some_and(|(kind, _)| !kind.is_empty())
         };
         if wanted.len() > SUBJECTS_MAX || !wanted.iter().all(is_valid) {
             let hint = format!("write up to {SUBJECTS_MAX} of `rollout/r7`, `build/`, `cluster`, separated by commas");

@@ -34,6 +34,8 @@ pub enum Subject {
     Target(TargetName),
     Runner(RunnerName),
     Rollout(RolloutId),
+    /// What gives queued builds to runners.
+    Scheduler,
 }
 
 impl fmt::Display for Subject {
@@ -41,6 +43,7 @@ impl fmt::Display for Subject {
         match self {
             Subject::Cluster => f.write_str("cluster"),
             Subject::Archive => f.write_str("archive"),
+            Subject::Scheduler => f.write_str("scheduler"),
             Subject::Token(id) => write!(f, "token/{id}"),
             Subject::Secret(name) => write!(f, "secret/{name}"),
             Subject::Repository(name) => write!(f, "repository/{name}"),

@@ -79,7 +79,9 @@ pub async fn overview(client: &Client, pipeline: Option<&str>) -> Result<Value> 
     let deployments: Vec<Value> = choose::deployments(client, pipeline).await?.into_iter().map(|(_, value)| value).collect();
     let mut frozen = client.list_all(&["v1", "environments"], &[]).await?;
     frozen.retain(|environment| environment["frozen"].is_object());
-    Ok(json!({ "deployments": deployments, "frozen": frozen, "rollouts": rollouts, "builds": builds, "more_builds": more_builds }))
+    Ok(
+        json!({ "deployments": deployments, "frozen": frozen, "rollouts": rollouts, "builds": builds, "more_builds": more_builds }),
+    )
 }
 
 fn part<T: serde::de::DeserializeOwned>(value: &Value, name: &str) -> Vec<T> {

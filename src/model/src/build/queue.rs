@@ -78,7 +78,7 @@ pub fn queue_status<T: ReadTables>(tables: &T, connected: &BTreeSet<RunnerName>)
         let waits = found.queue.iter().map(|queued| (queued.build, BuildWait::ContentFull)).collect();
         return Ok(QueueStatus { waits, demand: Vec::new(), runners: found.runners });
     }
-    let scheduler: Option<ActorFailure> = tables.get(&actor_failure_key(&Subject::Cluster))?;
+    let scheduler: Option<ActorFailure> = tables.get(&actor_failure_key(&Subject::Scheduler))?;
     let decided = found.schedule();
     let assigned = decided.assign.into_iter().map(|(build, runner)| (build, BuildWait::Assignment { runner }));
     let mut waits: BTreeMap<BuildId, BuildWait> = decided.waits.into_iter().chain(assigned).collect();
@@ -168,16 +168,16 @@ mod tests {
             subject: subject.clone(),
             why: why.map(str::to_owned),
         };
-        for subject in [Subject::Cluster, Subject::Build(build)] {
+        for subject in [Subject::Scheduler, Subject::Build(build)] {
             world.ok(failing(&subject, Some("it panics")));
             let wait = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits.remove(&build);
             let Some(BuildWait::ActorFailing { failure }) = wait else { panic!("{wait:?}") };
             assert_eq!((&failure.subject, failure.why.as_str()), (&subject, "it panics"));
             world.ok(failing(&subject, None));
         }
-        world.ok(failing(&Subject::Archive, Some("its disk is full")));
+        world.ok(failing(&Subject::Cluster, Some("its disk is full")));
         let waits = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits;
-        assert!(matches!(waits[&build], BuildWait::Assignment { .. }), "builds do not wait for the archiver: {waits:?}");
+        assert!(matches!(waits[&build], BuildWait::Assignment { .. }), "builds do not wait for other actors: {waits:?}");
     }
 
     #[test]
