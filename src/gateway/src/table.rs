@@ -396,6 +396,19 @@ mod tests {
     }
 
     #[test]
+    fn dots_in_the_name_of_a_service_take_no_host_from_another() {
+        let (owner, other) = ("v2.shop/prod/api", "shop/prod/api.v2");
+        for tables in [[&[owner][..], &[owner, other], &[owner]], [&[other], &[other, owner], &[owner]]] {
+            let handle = TableHandle::new("a".into(), Hosts { all_environments: true, ..Hosts::default() }, Arc::default());
+            for (index, services) in (1..).zip(tables) {
+                handle.apply(&table(index, services.iter().map(|service| route(service, vec![])).collect())).unwrap();
+                let found = handle.load().key_for_host("api.v2.shop.prod").map(ServiceKey::to_string);
+                assert_eq!(found.as_deref(), Some(if services.contains(&owner) { owner } else { other }), "{services:?}");
+            }
+        }
+    }
+
+    #[test]
     fn changes_to_save_lead_from_the_saved_routes_to_those_in_force() {
         let handle = handle();
         let at = |port| instance(([127, 0, 0, 1], port).into(), "a");

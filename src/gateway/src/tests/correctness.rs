@@ -31,6 +31,15 @@ async fn mirror() -> Upstream {
 }
 
 #[tokio::test]
+async fn get_keeps_a_body_of_unknown_length() {
+    let upstream = mirror().await;
+    let gateway = Running::start(to(1, &[upstream.address])).await;
+    let head = format!("GET / HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\ntransfer-encoding: chunked");
+    let answer = gateway.raw(format!("{head}\r\n\r\n6\r\nfilter\r\n0\r\n\r\n")).await;
+    assert!(answer.ends_with("\nfilter"), "{answer}");
+}
+
+#[tokio::test]
 async fn request_is_routed_by_host() {
     let (shop, blog) = (Upstream::named("shop").await, Upstream::named("blog").await);
     let mut config = config();

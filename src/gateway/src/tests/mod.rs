@@ -1,6 +1,7 @@
 //! A gateway as clients and operators meet it: real sockets on loopback, real hyper servers behind it.
 #![allow(clippy::unwrap_used)]
 
+mod clients;
 mod correctness;
 mod resilience;
 mod state;

@@ -1,6 +1,6 @@
 //! Derives a whole route table from state, for tests and the simulation, which compare it with what servers keep up to date: the healthy
-//! instances of every service that has a port. Instances of cordoned and lost targets are left out while targets of a better
-//! [`Standing`] serve.
+//! instances of every service that has a port. Instances of cordoned and lost targets are left out as
+//! [`RoutedStandings`] says.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,9 @@ use crate::{
     pipeline_file::Service,
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, assignment::StateVersion},
-    routing::table::{Instance, InstanceState as Routed, RouteTable, ServiceKey, ServiceRoute, Standing, Weights},
+    routing::table::{
+        Instance, InstanceState as Routed, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing, Weights,
+    },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
@@ -110,13 +112,14 @@ fn route(instance: &InstanceObserved, target: &Target, release: Option<&Release>
     Some(Instance { target: target.info.name.clone(), zone: target.info.zone.clone(), address, state })
 }
 
-/// Leaves out the instances of cordoned and lost targets while other instances of the service serve.
+/// Leaves out the instances of cordoned and lost targets, by [`RoutedStandings`].
 fn reachable(by_release: ByRelease) -> BTreeMap<ReleaseId, Vec<Instance>> {
     let serving = by_release.values().flatten().filter(|(instance, _)| instance.state == Routed::Serving);
-    let best = serving.map(|(_, standing)| *standing).min().unwrap_or(Standing::Lost);
-    let best = if is_enforced(Check::LastInstancesStay) { best } else { Standing::InService };
+    let routed = RoutedStandings::of(serving.map(|(_, standing)| *standing));
+    let routed = if is_enforced(Check::LastInstancesStay) { routed } else { RoutedStandings::of([Standing::InService]) };
     let kept = |(release, candidates): (ReleaseId, Vec<Candidate>)| {
-        let kept = candidates.into_iter().filter(|(_, standing)| *standing <= best || !is_enforced(Check::LostInstancesLeave));
+        let kept =
+            candidates.into_iter().filter(|(_, standing)| routed.contains(*standing) || !is_enforced(Check::LostInstancesLeave));
         let instances: Vec<Instance> = kept.map(|(instance, _)| instance).collect();
         (!instances.is_empty()).then_some((release, instances))
     };

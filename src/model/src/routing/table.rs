@@ -197,23 +197,51 @@ pub struct Instance {
     pub state: InstanceState,
 }
 
-/// How fit a target is for traffic, the best first. A service is routed to the best standing that serves it, so that neither cordons nor
-/// a failed network between servers and agents take it away.
+/// How fit a target is for traffic, the best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     InService,
     Cordoned,
     Lost,
+    CordonedAndLost,
 }
 
 impl Standing {
     /// The standing of a target.
     pub const fn of(is_cordoned: bool, is_lost: bool) -> Self {
         match (is_cordoned, is_lost) {
-            (_, true) => Self::Lost,
-            (true, false) => Self::Cordoned,
             (false, false) => Self::InService,
+            (true, false) => Self::Cordoned,
+            (false, true) => Self::Lost,
+            (true, true) => Self::CordonedAndLost,
         }
+    }
+}
+
+/// The standings that a service is routed to. The best that serves it, so that cordons do not take it away. Lost targets too while they have
+/// more than half of its instances: then the network between servers and agents has likely failed, and the rest could not bear the load.
+/// Gateways eject those that are really gone. This is Envoy's panic threshold.
+#[derive(Debug, Clone, Copy)]
+pub struct RoutedStandings {
+    best: Standing,
+    are_most_lost: bool,
+}
+
+impl RoutedStandings {
+    /// `serving` has the standing of each instance that serves.
+    pub fn of(serving: impl IntoIterator<Item = Standing>) -> Self {
+        let (mut best, mut lost, mut all) = (Standing::CordonedAndLost, 0_usize, 0_usize);
+        for standing in serving {
+            best = best.min(standing);
+            lost += usize::from(standing >= Standing::Lost);
+            all += 1;
+        }
+        Self { best, are_most_lost: 2 * lost > all }
+    }
+
+    /// Whether instances of this standing are routed to.
+    pub fn contains(self, standing: Standing) -> bool {
+        standing <= self.best || standing == Standing::Lost && self.are_most_lost
     }
 }
 
@@ -237,6 +265,25 @@ pub fn host_candidates(host: &str) -> impl Iterator<Item = &str> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn service_is_routed_to_its_best_standing_and_to_lost_targets_that_are_the_most() {
+        use Standing::*;
+        let all =
+            [(false, false), (true, false), (false, true), (true, true)].map(|(cordoned, lost)| Standing::of(cordoned, lost));
+        for (serving, expected) in [
+            (&[InService, Cordoned, Lost, CordonedAndLost][..], &[InService][..]),
+            (&[InService, InService, InService, Lost, Lost, Lost], &[InService]),
+            (&[InService, Lost, CordonedAndLost], &[InService, Lost]),
+            (&[Cordoned, Lost], &[InService, Cordoned]),
+            (&[Cordoned, Lost, Lost], &[InService, Cordoned, Lost]),
+            (&[Lost, CordonedAndLost], &[InService, Cordoned, Lost]),
+            (&[CordonedAndLost], &[InService, Cordoned, Lost, CordonedAndLost]),
+        ] {
+            let routed = RoutedStandings::of(serving.iter().copied());
+            assert_eq!(Vec::from_iter(all.into_iter().filter(|standing| routed.contains(*standing))), expected, "{serving:?}");
+        }
+    }
 
     fn table(index: u64) -> RouteTable {
         let instance = Instance {

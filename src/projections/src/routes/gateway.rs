@@ -18,8 +18,9 @@ use swell_model::{
 
 use super::projection::{Candidate, Routes};
 
-/// The most instances of one release of a service that one gateway is sent. Each gateway gets others, so together they use all.
-pub const INSTANCES_PER_RELEASE_MAX: usize = 200;
+/// The most instances of a service that one gateway is sent, of all releases together: so a wave gets the share of the requests that it
+/// has of the targets. Each gateway gets others.
+pub const INSTANCES_MAX: usize = 200;
 
 /// Of these, how many of other zones than the gateway's there are at most while its own has enough: they take over when it fails.
 const OTHER_ZONES_MAX: usize = 50;
@@ -233,7 +234,7 @@ impl GatewayRoutes {
     }
 }
 
-/// Which instances of a large release a gateway is sent: the same ones while they are there (rendezvous hashing), others than its
+/// Which instances of a large service a gateway is sent: the same ones while they are there (rendezvous hashing), others than its
 /// neighbors.
 #[derive(Debug)]
 struct Subset {
@@ -252,17 +253,17 @@ impl Subset {
     }
 
     fn choose(&self, instances: &mut Vec<Candidate<'_>>) {
-        if instances.len() <= INSTANCES_PER_RELEASE_MAX {
+        if instances.len() <= INSTANCES_MAX {
             return;
         }
         instances.retain(|instance| instance.state == InstanceState::Serving);
         let is_near = |instance: &Candidate<'_>| !self.zone.is_empty() && instance.zone() == self.zone;
         let (mut near, mut far): (Vec<_>, Vec<_>) = instances.drain(..).partition(is_near);
-        let far_count = far.len().min(OTHER_ZONES_MAX.max(INSTANCES_PER_RELEASE_MAX.saturating_sub(near.len())));
-        self.keep_first(&mut near, INSTANCES_PER_RELEASE_MAX - far_count);
+        let far_count = far.len().min(OTHER_ZONES_MAX.max(INSTANCES_MAX.saturating_sub(near.len())));
+        self.keep_first(&mut near, INSTANCES_MAX - far_count);
         self.keep_first(&mut far, far_count);
         instances.extend(near.into_iter().chain(far));
-        instances.sort_by_key(|instance| instance.target);
+        instances.sort_by_key(|instance| (instance.release, instance.target));
     }
 
     /// Keeps the `count` instances with the lowest scores, without sorting all the others.

@@ -17,7 +17,7 @@ use swell_model::{
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
     release::{Release, release_key},
     rollout::{Deployment, OpenRollout, RolloutHead, assignment::StateVersion},
-    routing::table::{Instance, InstanceState, RouteTable, ServiceKey, ServiceRoute, Standing, Weights},
+    routing::table::{Instance, InstanceState, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing, Weights},
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
 
@@ -60,6 +60,7 @@ struct TargetAddress {
 pub struct Candidate<'r> {
     /// Number of its target.
     pub target: u32,
+    pub release: &'r ReleaseId,
     place: &'r TargetAddress,
     pub address: SocketAddr,
     pub state: InstanceState,
@@ -198,7 +199,7 @@ impl Routes {
     }
 
     /// The route of a service with those of its instances that `choose` keeps; `None` when it is not routed. `choose` is given the
-    /// instances of one release, by target.
+    /// instances by release and target, and leaves them in that order.
     pub fn route(&self, service: &ServiceKey, choose: impl Fn(&mut Vec<Candidate<'_>>)) -> Option<ServiceRoute> {
         let version = *self.versions.get(service)?;
         let mut route = ServiceRoute { version, weights: Weights { version, ..Weights::default() }, ..ServiceRoute::default() };
@@ -206,28 +207,25 @@ impl Routes {
         else {
             return Some(route);
         };
-        let mut releases = Vec::new();
+        let mut list = Vec::new();
         for (release, by_target) in instances.of(&service.service, members) {
             let port = self.releases.get(release).and_then(|ports| ports.get(&service.service)?.as_ref());
             let candidate = |(target, observed): (u32, &Observed)| {
                 let place = self.targets.get(target as usize)?.as_ref()?;
                 let address = SocketAddr::new(place.address, observed.port(port)?);
-                Some(Candidate { target, place, address, state: observed.state })
+                Some(Candidate { target, release, place, address, state: observed.state })
             };
             let is_own = |(_, observed): &(u32, &Observed)| *observed.environment() == service.environment;
-            let list: Vec<_> = by_target.filter(is_own).filter_map(candidate).collect();
-            releases.push((release, list));
+            list.extend(by_target.filter(is_own).filter_map(candidate));
         }
         let standing =
             |candidate: &Candidate<'_>| Standing::of(candidate.place.is_cordoned, self.lost.contains(candidate.target));
-        let serving = releases.iter().flat_map(|(_, list)| list).filter(|candidate| candidate.state == InstanceState::Serving);
-        let best = serving.map(standing).min().unwrap_or(Standing::Lost);
-        for (release, mut list) in releases {
-            list.retain(|candidate| standing(candidate) <= best);
-            choose(&mut list);
-            if !list.is_empty() {
-                route.releases.insert(release.clone(), list.iter().map(Candidate::instance).collect());
-            }
+        let serving = list.iter().filter(|candidate| candidate.state == InstanceState::Serving);
+        let routed = RoutedStandings::of(serving.map(standing));
+        list.retain(|candidate| routed.contains(standing(candidate)));
+        choose(&mut list);
+        for of_release in list.chunk_by(|one, next| one.release == next.release) {
+            route.releases.insert(of_release[0].release.clone(), of_release.iter().map(Candidate::instance).collect());
         }
         Some(route)
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use roaring::RoaringBitmap;
 
-use super::{gateway::INSTANCES_PER_RELEASE_MAX, *};
+use super::{gateway::INSTANCES_MAX, *};
 use swell_model::{
     apply::testing::{CountedReads, FILE, World, info, name},
     change::{AppliedBatch, RecordingTables},
@@ -331,10 +331,26 @@ fn large_release_is_split_among_gateways_by_zone() {
     let table = first_table(&routes, "edge-1", "a");
     assert_eq!((names(&table, "a").len(), names(&table, "b").len()), (150, 50));
     let far = first_table(&routes, "edge-1", "nowhere");
-    assert_eq!(names(&far, "a").len() + names(&far, "b").len(), INSTANCES_PER_RELEASE_MAX);
+    assert_eq!(names(&far, "a").len() + names(&far, "b").len(), INSTANCES_MAX);
     let gateways = (0..40).map(|number| first_table(&routes, &format!("edge-{number}"), "nowhere"));
     let used: BTreeSet<TargetName> = gateways.flat_map(|table| names(&table, "a")).collect();
     assert!(used.len() > 740, "together the gateways use only {} of 750", used.len());
+}
+
+#[test]
+fn wave_gets_the_share_of_a_gateways_instances_that_it_has_of_the_fleet() {
+    let (templates, mut routes) = large(4000);
+    let mut tables = MemoryTables::new();
+    let mut recording = RecordingTables::new(&mut tables);
+    for target in 0..400 {
+        templates.write(&mut recording, &Operation::Observe { target, instances: vec![(true, 1, false, false, 0)] });
+    }
+    routes.update(&AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
+    for zone in ["a", "nowhere"] {
+        let table = first_table(&routes, "edge-1", zone);
+        let counts: Vec<usize> = table.services().values().flat_map(|route| route.releases.values().map(Vec::len)).collect();
+        assert!(matches!(counts[..], [old, new @ 10..=30] if old + new == 200), "a tenth is new, and the gateway has {counts:?}");
+    }
 }
 
 #[test]
@@ -434,6 +450,16 @@ fn lost_target_is_left_out_while_another_serves() {
     routes.set_lost_targets(&RoaringBitmap::new());
     assert_eq!(targets(&routes).len(), 3);
     assert!(routes.set_lost_targets(&RoaringBitmap::new()).is_empty());
+}
+
+#[test]
+fn lost_targets_stay_while_they_are_more_than_half() {
+    let (_, mut routes) = large(10);
+    for (lost, routed) in [(5, 5), (6, 10), (9, 10), (4, 6)] {
+        routes.set_lost_targets(&(0..lost).collect());
+        let route = routes.route(&"shop/production/web".parse().unwrap(), |_| {}).unwrap();
+        assert_eq!(route.releases.values().flatten().count(), routed, "{lost} are lost");
+    }
 }
 
 #[test]

@@ -153,7 +153,8 @@ impl Checks {
         Ok(())
     }
 
-    /// 12: a service that is served has an instance in the routes, and those of cordoned or lost targets only if there is no other.
+    /// 12: a service that is served has an instance in the routes, and those of cordoned or lost targets only if there is no other, or
+    /// if most are lost.
     pub fn route_table(&self, history: &History, table: &RouteTable) -> Check {
         for deployment in state::deployments_in_use(&history.world.tables) {
             self.routes(history, deployment, table)?;
@@ -163,11 +164,13 @@ impl Checks {
 
     fn routes(&self, history: &History, deployment: &Deployment, table: &RouteTable) -> Check {
         let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
-        let serves = |target: &u32| {
-            let mut instances = self.said(&pipeline, *target).into_iter().flat_map(|said| &said.instances);
-            instances.any(|instance| instance.state == InstanceState::Serving && instance.environment == environment)
+        let served = |target: u32| {
+            let instances = self.said(&pipeline, target).into_iter().flat_map(|said| &said.instances);
+            instances.filter(|instance| instance.state == InstanceState::Serving && instance.environment == environment).count()
         };
-        let serving: RoaringBitmap = history.members(&environment).into_iter().filter(serves).collect();
+        let serving: RoaringBitmap = history.members(&environment).into_iter().filter(|target| served(*target) > 0).collect();
+        let (reachable, lost) = (&serving - &self.lost, &serving & &self.lost);
+        let are_most_lost = lost.iter().map(served).sum::<usize>() > reachable.iter().map(served).sum::<usize>();
         let key = ServiceKey { pipeline, environment, service: crate::apply::testing::name("web") };
         let routed: BTreeSet<u32> = match table.services().get(&key) {
             None => BTreeSet::new(),
@@ -177,9 +180,12 @@ impl Checks {
             }
         };
         let routed: RoaringBitmap = routed.into_iter().collect();
-        let reachable = &serving - &self.lost;
-        let in_service = &reachable - cordoned_of(&history.world.tables, &reachable).unwrap();
-        let wanted = [in_service, reachable].into_iter().find(|targets| !targets.is_empty()).unwrap_or(serving);
+        let cordoned = cordoned_of(&history.world.tables, &serving).unwrap();
+        let mut wanted = if reachable.is_subset(&cordoned) { reachable } else { reachable - &cordoned };
+        if are_most_lost {
+            wanted |= lost - cordoned;
+        }
+        let wanted = if wanted.is_empty() { serving } else { wanted };
         if routed == wanted { Ok(()) } else { Err(format!("12: {key} is routed to {routed:?}, and {wanted:?} serve")) }
     }
 }
