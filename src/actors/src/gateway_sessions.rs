@@ -64,6 +64,9 @@ const EXPIRY_EVERY: Duration = Duration::from_secs(1);
 /// How long a gateway waits that this server cannot take now.
 const RETRY_AFTER: Millis = Millis::from_secs(5);
 
+/// The other reason for which a gateway is ahead, for the server's log.
+const OTHER_CLUSTER: &str = "if the gateway served another cluster before, stop it and delete its saved routes";
+
 /// Serves gateways' sessions, from routes that a task of its own keeps up to date. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct GatewaySessions(Arc<Shared>);
@@ -325,7 +328,7 @@ impl Session {
             Step::Wait => self.note_progress(&gateway),
             Step::Stale => {
                 if let Some(refusal) = restored_state::refusal(node, gateway.sent()).await {
-                    tracing::warn!(?refusal, hint = restored_state::WAY_OUT, "gateway refused");
+                    tracing::warn!(?refusal, hint = restored_state::WAY_OUT, or = OTHER_CLUSTER, "gateway refused");
                     // The session is too short for other servers to hear of it, and they must go on waiting too.
                     known::register(node, hello).await?;
                     send(link, ServerToGateway::Refused(refusal)).await.ok();

@@ -13,10 +13,10 @@ use hyper::{Method, Response, StatusCode};
 
 use super::{
     body::ResponseBody,
-    endpoint::now_ms,
+    endpoint::{Endpoint, now_ms},
     measure::Meters,
     problem::{problem, text},
-    table::TableHandle,
+    table::{LiveTable, TableHandle},
 };
 use swell_model::{
     rollout::assignment::StateVersion,
@@ -104,20 +104,24 @@ impl Admin {
             write_histogram(out, labels, counts)?;
         }
 
-        writeln!(out, "# TYPE swell_gateway_instance_in_flight gauge")?;
-        writeln!(out, "# TYPE swell_gateway_instance_ejected gauge")?;
         let now_ms = now_ms();
-        for service in table.services() {
-            for candidate in service.candidates.iter() {
-                let endpoint = &candidate.endpoint;
-                let labels =
-                    format!("service=\"{}\",release=\"{}\",address=\"{}\"", service.key, candidate.release, endpoint.address);
-                writeln!(out, "swell_gateway_instance_in_flight{{{labels}}} {}", endpoint.in_flight())?;
-                writeln!(out, "swell_gateway_instance_ejected{{{labels}}} {}", u8::from(endpoint.is_ejected(now_ms)))?;
-            }
-        }
-        Ok(())
+        write_instances(out, &table, "in_flight", Endpoint::in_flight)?;
+        write_instances(out, &table, "ejected", |endpoint| usize::from(endpoint.is_ejected(now_ms)))
     }
+}
+
+/// Writes a gauge for each instance. The text format wants the lines of one metric together.
+fn write_instances(out: &mut String, table: &LiveTable, name: &str, value: impl Fn(&Endpoint) -> usize) -> std::fmt::Result {
+    writeln!(out, "# TYPE swell_gateway_instance_{name} gauge")?;
+    for service in table.services() {
+        for candidate in service.candidates.iter() {
+            let endpoint = &candidate.endpoint;
+            let labels =
+                format!("service=\"{}\",release=\"{}\",address=\"{}\"", service.key, candidate.release, endpoint.address);
+            writeln!(out, "swell_gateway_instance_{name}{{{labels}}} {}", value(endpoint))?;
+        }
+    }
+    Ok(())
 }
 
 fn write_histogram(out: &mut String, labels: &str, counts: &Counts) -> std::fmt::Result {

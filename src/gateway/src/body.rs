@@ -5,7 +5,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU8, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -67,6 +67,7 @@ pub struct ClientBody {
     bytes_max: u64,
     idle_limit: Duration,
     moved_ms: AtomicU64,
+    waits_for_client: AtomicBool,
     failure: AtomicU8,
 }
 
@@ -80,6 +81,7 @@ impl ClientBody {
             bytes_max,
             idle_limit,
             moved_ms: AtomicU64::new(now_ms()),
+            waits_for_client: AtomicBool::new(false),
             failure: AtomicU8::new(0),
         })
     }
@@ -89,9 +91,9 @@ impl ClientBody {
         self.untouched.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// Time of the last frame, as [`now_ms`].
-    pub fn moved_ms(&self) -> u64 {
-        self.moved_ms.load(Relaxed)
+    /// When the instance was last sent all that there is, as [`now_ms`]: the time of the last frame, or now while the client owes the next.
+    pub fn sent_ms(&self) -> u64 {
+        if self.waits_for_client.load(Relaxed) && self.failure().is_none() { now_ms() } else { self.moved_ms.load(Relaxed) }
     }
 
     /// Why it ended early, if it did.
@@ -184,11 +186,13 @@ impl Streamed {
             },
         };
         let Poll::Ready(next) = Pin::new(body).poll_frame(cx) else {
+            self.source.waits_for_client.store(true, Relaxed);
             ready!(self.idle.poll(cx));
             return Poll::Ready(Some(Err(self.source.fail(BodyError::Stalled))));
         };
         self.idle.reset();
         self.source.moved_ms.store(now_ms(), Relaxed);
+        self.source.waits_for_client.store(false, Relaxed);
         Poll::Ready(next.map(|frame| {
             let frame = frame.map_err(|_| self.source.fail(BodyError::BrokenOff))?;
             self.passed += frame.data_ref().map_or(0, |data| data.len() as u64);

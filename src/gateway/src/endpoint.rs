@@ -6,14 +6,14 @@ use std::{
     sync::{
         Arc, OnceLock,
         atomic::{
-            AtomicU32, AtomicU64, AtomicUsize,
+            AtomicU8, AtomicU32, AtomicU64, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
         },
     },
     time::{Duration, Instant},
 };
 
-use hyper::http::uri::Authority;
+use hyper::{Version, http::uri::Authority};
 
 /// Failures in a row after which an address is ejected: gets no requests while others are there.
 pub const FAILURES_BEFORE_EJECTION: u32 = 5;
@@ -39,6 +39,8 @@ pub struct Endpoint {
     failures_in_row: AtomicU32,
     ejections: AtomicU32,
     ejected_until_ms: AtomicU64,
+    /// The highest major version of HTTP in which it has answered; 0 before its first answer.
+    http_version: AtomicU8,
 }
 
 impl Endpoint {
@@ -52,6 +54,7 @@ impl Endpoint {
             failures_in_row: AtomicU32::new(0),
             ejections: AtomicU32::new(0),
             ejected_until_ms: AtomicU64::new(0),
+            http_version: AtomicU8::new(0),
         })
     }
 
@@ -69,6 +72,19 @@ impl Endpoint {
     /// Whether the address is ejected at `now_ms`.
     pub fn is_ejected(&self, now_ms: u64) -> bool {
         self.ejected_until_ms.load(Relaxed) > now_ms
+    }
+
+    /// Records the protocol of an answer.
+    pub fn answered_in(&self, version: Version) {
+        let major = if version == Version::HTTP_2 { 2 } else { 1 };
+        if self.http_version.load(Relaxed) < major {
+            self.http_version.fetch_max(major, Relaxed);
+        }
+    }
+
+    /// Whether it has answered, and never in HTTP/2.
+    pub fn speaks_only_http1(&self) -> bool {
+        self.http_version.load(Relaxed) == 1
     }
 
     /// Records an answer.
@@ -101,6 +117,7 @@ impl Endpoint {
         self.failures_in_row.store(0, Relaxed);
         self.ejections.store(0, Relaxed);
         self.ejected_until_ms.store(0, Relaxed);
+        self.http_version.store(0, Relaxed);
     }
 }
 

@@ -86,6 +86,12 @@ pub fn upgrade_wanted<B>(request: &Request<B>) -> Option<HeaderValue> {
     (asked && one && !refused).then(|| protocol.clone())
 }
 
+/// Whether the content is gRPC, which needs HTTP/2. gRPC-Web does not.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    let rest = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    matches!(rest, Some([] | [b'+' | b';', ..]))
+}
+
 /// Removes what concerns one connection only.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = headers

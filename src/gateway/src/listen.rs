@@ -5,6 +5,7 @@ use std::{
     io,
     net::SocketAddr,
     path::PathBuf,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -29,6 +30,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    activity::Activity,
     admin::Admin,
     body::BoxError,
     config::{GatewayConfig, Limits},
@@ -229,17 +231,41 @@ impl Front {
     ) -> Result<(), BoxError> {
         prepare(&stream, self.limits.idle())?;
         let limit = self.limits.header_read_timeout.as_duration();
-        let builder = match stop.run_until_cancelled(speaks(&stream, limit)).await.transpose()? {
-            Some(Speaks::Http1) => &self.http1,
-            Some(Speaks::Http2) => &self.http2,
+        match stop.run_until_cancelled(speaks(&stream, limit)).await.transpose()? {
+            Some(Speaks::Http1) => {
+                let service = service_fn(move |request: Request<Incoming>| {
+                    let (proxy, inbound) = (Arc::clone(&self.proxy), Arc::clone(&inbound));
+                    async move { Ok::<_, Infallible>(proxy.answer(request, &inbound).await) }
+                });
+                graceful.watch(self.http1.serve_connection_with_upgrades(TokioIo::new(stream), service)).await
+            }
+            // `graceful` is held meanwhile, so a gateway that stops waits for it.
+            Some(Speaks::Http2) => Box::pin(self.serve_http2(stream, inbound, stop)).await,
             // It has sent nothing yet, so nothing of it is in flight.
-            None => return Ok(()),
-        };
-        let service = service_fn(move |request: Request<Incoming>| {
-            let (proxy, inbound) = (Arc::clone(&self.proxy), Arc::clone(&inbound));
-            async move { Ok::<_, Infallible>(proxy.answer(request, &inbound).await) }
+            None => Ok(()),
+        }
+    }
+
+    /// Tells the client to go away at `stop` or once it does not use the connection, and closes that if it stays unused.
+    async fn serve_http2(&self, stream: TcpStream, inbound: Arc<Inbound>, stop: &CancellationToken) -> Result<(), BoxError> {
+        let activity = Arc::new(Activity::default());
+        let service = service_fn(|request: Request<Incoming>| {
+            let (proxy, inbound, open) = (Arc::clone(&self.proxy), Arc::clone(&inbound), activity.begin());
+            async move { Ok::<_, Infallible>(proxy.answer(request, &inbound).await.map(|body| open.answer(body))) }
         });
-        graceful.watch(builder.serve_connection_with_upgrades(TokioIo::new(stream), service)).await
+        let mut connection = pin!(self.http2.serve_connection(TokioIo::new(stream), service));
+        let idle = self.limits.idle();
+        tokio::select! {
+            ended = &mut connection => return ended,
+            () = stop.cancelled() => {}
+            () = activity.until_unused(self.limits.header_read_timeout.as_duration(), idle) => {}
+        }
+        connection.as_mut().graceful_shutdown();
+        tokio::select! {
+            ended = connection => ended,
+            // Also without requests: the end of the last answer may still be on its way.
+            () = activity.until_unused(idle, idle) => Ok(()),
+        }
     }
 }
 

@@ -117,8 +117,8 @@ impl OutgoingBody {
         if let Self::Streamed(source) = self { source.failure() } else { None }
     }
 
-    fn moved_ms(&self) -> u64 {
-        if let Self::Streamed(source) = self { source.moved_ms() } else { 0 }
+    fn sent_ms(&self) -> u64 {
+        if let Self::Streamed(source) = self { source.sent_ms() } else { 0 }
     }
 }
 
@@ -214,8 +214,7 @@ impl Proxy {
             inbound: Arc::clone(inbound),
         });
         let (mut parts, body) = request.into_parts();
-        let grpc = parts.version == Version::HTTP_2
-            && parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        let grpc = parts.version == Version::HTTP_2 && headers::is_grpc(&parts.headers);
         headers::prepare_request(&mut parts.headers, parts.version, inbound.peer, host.as_ref(), self.trust_forwarded);
         if let Some(upgrade) = &upgrade {
             parts.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
@@ -223,6 +222,10 @@ impl Proxy {
         }
         let path = parts.uri.into_parts().path_and_query.unwrap_or(PathAndQuery::from_static("/"));
         let body = self.body(&parts.method, body, content_length).await?;
+        if matches!(body, OutgoingBody::Streamed(_)) && content_length.is_none() && !grpc {
+            // Else a GET would be sent without its body.
+            parts.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
         Ok((service, Outgoing { method: parts.method, path, headers: parts.headers, body, grpc, upgrade }))
     }
 
@@ -320,13 +323,17 @@ impl Proxy {
         let mut response = match answer {
             Ok(response) => response,
             Err(failure) => {
-                if failure != Failure::Client {
+                // Any client can call its request gRPC.
+                let is_wrong_protocol =
+                    outgoing.grpc && failure != Failure::NotConnected && candidate.endpoint.speaks_only_http1();
+                if failure != Failure::Client && !is_wrong_protocol {
                     self.count_failure(candidate, failure);
                 }
                 return Err(failure);
             }
         };
         let status = response.status();
+        candidate.endpoint.answered_in(response.version());
         candidate.meter.answered(unix_second(), status.as_u16(), began.elapsed());
         if matches!(status.as_u16(), 502..=504) {
             candidate.endpoint.failed(now_ms());
@@ -384,7 +391,7 @@ impl Proxy {
                 Ok(Err(error)) if is_garbled(&error) => return Err(Failure::Garbled),
                 Ok(Err(_)) => return Err(Failure::Reset),
                 Err(_) => {
-                    let due_ms = body.moved_ms().max(began_ms) + limit.as_millis() as u64;
+                    let due_ms = body.sent_ms().max(began_ms) + limit.as_millis() as u64;
                     match due_ms.checked_sub(now_ms()).filter(|left_ms| *left_ms > 0) {
                         Some(left_ms) => wait = Duration::from_millis(left_ms),
                         None => return Err(Failure::TimedOut),

@@ -52,8 +52,9 @@ pub struct LiveTable {
     pub examples: Vec<String>,
     by_key: SharedMap<ServiceKey, Arc<LiveService>>,
     hosts: Arc<Hosts>,
-    /// Only the services that `hosts` serves under their prefix.
-    by_prefix: SharedMap<String, ServiceKey>,
+    /// Only the services that `hosts` serves under their prefix. Names with dots let several have the same. The first is served: the one
+    /// with the shortest name, so that no pipeline file takes a host from another by what it calls a service.
+    by_prefix: SharedMap<String, Vec<ServiceKey>>,
 }
 
 impl LiveTable {
@@ -65,7 +66,7 @@ impl LiveTable {
     /// Looks up the service of a host (lower case, without port): by configured host names first, then by
     /// [`ServiceKey::host_prefix`].
     pub fn key_for_host(&self, host: &str) -> Option<&ServiceKey> {
-        self.hosts.named.get(host).or_else(|| host_candidates(host).find_map(|name| self.by_prefix.get(name)))
+        self.hosts.named.get(host).or_else(|| host_candidates(host).find_map(|name| self.by_prefix.get(name)?.first()))
     }
 
     /// Returns all services, in no order.
@@ -77,7 +78,11 @@ impl LiveTable {
     fn set(&mut self, key: &ServiceKey, service: Option<Arc<LiveService>>) -> bool {
         let changes_hosts = self.hosts.serves_prefix_of(key) && self.by_key.get(key).is_some() != service.is_some();
         if changes_hosts {
-            self.by_prefix.set(&key.host_prefix(), service.is_some().then(|| key.clone()));
+            let prefix = key.host_prefix();
+            let others = self.by_prefix.get(&prefix).into_iter().flatten().filter(|other| *other != key);
+            let mut keys: Vec<ServiceKey> = others.chain(service.is_some().then_some(key)).cloned().collect();
+            keys.sort_by_key(|key| (key.service.as_str().len(), key.pipeline.as_str().len()));
+            self.by_prefix.set(&prefix, (!keys.is_empty()).then_some(keys));
         }
         self.by_key.set(key, service);
         changes_hosts

@@ -1,0 +1,111 @@
+//! Whether an HTTP/2 connection is in use. Its client can answer pings for ever, while it asks nothing or reads no answer; over HTTP/1 the
+//! time limits of heads and of TCP end both. Knows nothing of routes.
+
+use std::{
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame, SizeHint};
+
+use super::{
+    body::{BoxError, ResponseBody},
+    endpoint::now_ms,
+};
+
+/// The requests of one connection.
+#[derive(Debug, Default)]
+pub struct Activity {
+    open: AtomicUsize,
+    /// Of these, how many do not wait for the client to read. They have time limits of their own.
+    working: AtomicUsize,
+    /// When the client last got a part of an answer, as [`now_ms`].
+    moved_ms: AtomicU64,
+}
+
+impl Activity {
+    /// Counts a request until its answer is dropped.
+    pub fn begin(self: &Arc<Self>) -> OpenRequest {
+        self.open.fetch_add(1, SeqCst);
+        self.working.fetch_add(1, SeqCst);
+        OpenRequest { activity: Arc::clone(self), is_working: true }
+    }
+
+    /// Returns once, counted from now, there was no request for `without_requests`, or only answers that were not read for `unread`.
+    /// It is late by a quarter of the shorter time at most.
+    pub async fn until_unused(&self, without_requests: Duration, unread: Duration) {
+        let began_ms = now_ms();
+        loop {
+            tokio::time::sleep(without_requests.min(unread) / 4).await;
+            let is_working = self.working.load(SeqCst) > 0;
+            let limit = if self.open.load(SeqCst) == 0 { without_requests } else { unread };
+            if !is_working && Duration::from_millis(now_ms().saturating_sub(self.moved_ms.load(SeqCst).max(began_ms))) >= limit {
+                return;
+            }
+        }
+    }
+}
+
+/// A request that [`Activity`] counts.
+#[derive(Debug)]
+pub struct OpenRequest {
+    activity: Arc<Activity>,
+    is_working: bool,
+}
+
+impl OpenRequest {
+    /// The body of its answer, whose head is ready.
+    pub fn answer(mut self, body: ResponseBody) -> CountedBody {
+        self.set_working(false);
+        CountedBody { body, request: self }
+    }
+
+    fn set_working(&mut self, is_working: bool) {
+        self.activity.moved_ms.store(now_ms(), SeqCst);
+        if is_working && !self.is_working {
+            self.activity.working.fetch_add(1, SeqCst);
+        } else if !is_working && self.is_working {
+            self.activity.working.fetch_sub(1, SeqCst);
+        }
+        self.is_working = is_working;
+    }
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        self.set_working(false);
+        self.activity.open.fetch_sub(1, SeqCst);
+    }
+}
+
+/// A body that tells [`Activity`] who it waits for: it is asked for a frame only once the client has room for one.
+#[derive(Debug)]
+pub struct CountedBody {
+    body: ResponseBody,
+    request: OpenRequest,
+}
+
+impl Body for CountedBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let next = Pin::new(&mut self.body).poll_frame(cx);
+        self.request.set_working(next.is_pending());
+        next
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
