@@ -75,7 +75,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     }
     for instance in view.staying().filter(|instance| instance.role == Role::New && is_desired(instance)) {
         if let Some(fault) = fault(view, instance, alarm) {
-            if view.journal.attempt.as_ref().is_none_or(|attempt| attempt.run != Some(instance.run)) {
+            if view.journal.attempt.as_ref().is_none_or(|attempt| !attempt.reported_runs.contains(&instance.run)) {
                 return Some(Step::Fail { id: instance.id, fault });
             }
             // In place and reported already: stopped, so that it is started again.

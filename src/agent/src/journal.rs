@@ -49,8 +49,11 @@ pub(super) struct Attempt {
     pub artifact: Digest,
     /// Failed attempts in a row.
     pub failures: u32,
-    /// The run whose failure was reported; `None` when none was started.
+    /// The run that `failure` is of; `None` when none was started.
     pub run: Option<u64>,
+    /// The runs whose failures were reported: one for each instance at most.
+    #[serde(default)]
+    pub reported_runs: BTreeSet<u64>,
     /// Whether the release failed; otherwise the failure is only what happened last.
     pub failed: bool,
     pub failure: TargetFailure,
@@ -196,9 +199,12 @@ impl Journal {
     pub fn failed(&mut self, release: &DesiredRelease, run: Option<u64>, failed: bool, mut failure: TargetFailure) {
         let before = self.attempt.take().filter(|attempt| attempt.is_of(release));
         let failures = before.as_ref().map_or(0, |attempt| attempt.failures).saturating_add(u32::from(failed));
+        let mut reported_runs: BTreeSet<u64> = run.into_iter().collect();
+        reported_runs.extend(before.iter().flat_map(|attempt| attempt.reported_runs.iter().copied()));
+        reported_runs.retain(|run| self.instances.iter().any(|instance| instance.run == *run));
         failure.output_blob = failure.output_blob.or(before.and_then(|attempt| attempt.failure.output_blob));
         let DesiredRelease { release, environment, artifact, .. } = release.clone();
-        self.attempt = Some(Attempt { release, environment, artifact, failures, run, failed, failure });
+        self.attempt = Some(Attempt { release, environment, artifact, failures, run, reported_runs, failed, failure });
     }
 
     /// Lets an instance leave once `departure` is confirmed. One that leaves already keeps what it waits for.

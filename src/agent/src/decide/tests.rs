@@ -7,7 +7,7 @@ mod releases;
 
 use super::*;
 use crate::{
-    journal::{Attempt, Departure, Journal},
+    journal::{Departure, Journal},
     reports::Confirmed,
 };
 use swell_model::{
@@ -53,6 +53,13 @@ fn release(number: u64, with_worker: bool) -> DesiredRelease {
         manifest: Digest([0; 32]),
         services,
     }
+}
+
+/// Release `number`: `api` beside, then `mailer` and `worker` in place.
+fn release_with_two_in_place(number: u64) -> DesiredRelease {
+    let mut release = release(number, true);
+    release.services.insert("mailer".parse().unwrap(), service(Start::InPlace, &[8]));
+    release
 }
 
 fn digest(number: u64) -> Digest {
@@ -199,16 +206,7 @@ impl World {
             }
             Step::Fail { id, .. } => {
                 let instance = self.journal.instance(id).unwrap().clone();
-                let failures = self.journal.attempt.as_ref().map_or(0, |attempt| attempt.failures) + 1;
-                self.journal.attempt = Some(Attempt {
-                    release: instance.release.clone(),
-                    environment: instance.environment.clone(),
-                    artifact: instance.artifact,
-                    failures,
-                    run: Some(instance.run),
-                    failed: true,
-                    failure: failure(),
-                });
+                self.journal.failed(self.desired.release().unwrap(), Some(instance.run), true, failure());
                 let failed = self.journal.instances.clone().into_iter().filter(|other| {
                     other.release == instance.release && other.role == Role::New && other.settings.settings.start == Start::Beside
                 });

@@ -136,3 +136,18 @@ fn instance_is_unhealthy_after_three_failed_probes_in_a_row() {
     assert_eq!(fail(1), Progress::Healthy);
     assert_eq!(fail(UNHEALTHY_AFTER_FAILURES), Progress::Unhealthy);
 }
+
+#[test]
+fn two_services_in_place_that_die_are_each_reported_once_and_started_again() {
+    let mut world = World::new();
+    world.desire(Desired::Release(Box::new(release_with_two_in_place(1))));
+    world.until_up(3);
+    world.die(2);
+    world.die(3);
+    world.rest();
+    let is_of_a_death = |step: &&Step| matches!(step, Step::Fail { .. } | Step::Restart(_));
+    let steps: Vec<Step> = world.steps.iter().filter(is_of_a_death).cloned().collect();
+    let fail = |id| Step::Fail { id, fault: Fault::Died };
+    assert_eq!(steps, [fail(2), fail(3), Step::Restart(2), Step::Restart(3)]);
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+}

@@ -49,7 +49,11 @@ proptest! {
                 // A release never changes: whether it has a worker is part of its number.
                 Happens::Desired(Some((number, with_worker))) => {
                     let number = number * 2 + u64::from(with_worker);
-                    world.desire(Desired::Release(Box::new(release(number, with_worker))));
+                    let release = match with_worker {
+                        true if number > 5 => release_with_two_in_place(number),
+                        _ => release(number, with_worker),
+                    };
+                    world.desire(Desired::Release(Box::new(release)));
                 }
                 Happens::Broken(number) => drop(world.broken.insert(number)),
                 Happens::Mended => world.mend(),
