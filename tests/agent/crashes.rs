@@ -1,6 +1,7 @@
 //! The agent dies at each of its crash points, as in a power cut, and the next one goes on to the same end.
 
-use swell_model::fleet::observation::Progress;
+use serde_json::json;
+use swell_model::{fleet::observation::Progress, rollout::assignment::DesiredService};
 
 use super::support::*;
 
@@ -147,6 +148,27 @@ async fn release_does_not_fail_because_the_shim_of_its_instance_died() {
     }
     let told = server.history("shop");
     let failed = told.iter().find(|report| matches!(report.progress, Progress::Failed | Progress::Unhealthy));
+    assert!(failed.is_none(), "{failed:#?}");
+    target.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_instance_without_a_probe_is_proven_by_the_next_agent() {
+    if !can_run() {
+        return;
+    }
+    let server = FakeServer::start().await;
+    let mut target = Target::new(&[&server]);
+    let pack = packed(&[("bin/work", "#!/bin/sh\nexec sleep 1000\n")]);
+    server.keep(&pack);
+    let settings = service(json!({ "command": ["bin/work"], "health": { "start_timeout": "3s" } }));
+    let worker = DesiredService { settings, ports: Default::default() };
+    server.want(&target.name, &[release("shop", 1, &pack, &[("worker", worker)])]);
+    target.start_with(&[("SWELL_CRASH_AT", "agent::started")]);
+    target.wait();
+    target.start();
+    server.until_healthy("shop", 1).await;
+    let failed = server.history("shop").into_iter().find(|report| report.progress == Progress::Failed);
     assert!(failed.is_none(), "{failed:#?}");
     target.stop();
 }

@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     data_folder::{MAGIC, STOPPED, make_open_folder, names_in},
-    decide::{Desired, Observed, Process, Step, UNHEALTHY_AFTER_FAILURES},
+    decide::{Desired, Observed, Process, Step},
     deliver,
     disk::{blocking, ignore_missing, remove_shim},
     journal::{Instance, Journal, Role},
@@ -147,16 +147,10 @@ impl Pipeline {
             Ok(launch) => {
                 let question =
                     Question::of(instance, self.context.host.info.address, &launch, &self.context.runtime, handle.dir());
-                let probe_state = if matches!(question, Question::Alive) {
-                    ProbeState { passing_since: proven.then_some(now), passed: proven, ..ProbeState::default() }
-                } else {
+                if !matches!(question, Question::Alive) {
                     self.unprobed.insert(instance.id);
-                    ProbeState {
-                        passed: proven,
-                        failures: if proven { UNHEALTHY_AFTER_FAILURES - 1 } else { 0 },
-                        ..ProbeState::default()
-                    }
-                };
+                }
+                let probe_state = ProbeState::first(&question, proven, now);
                 self.watch(instance, handle, question, probe_state);
             }
             Err(refusal) => {

@@ -16,10 +16,7 @@ use super::{
     refusal::Refusal,
     watch::{ProbeState, Watch},
 };
-use swell_model::{
-    ids::{PortName, ServiceName},
-    pipeline_file::Probe,
-};
+use swell_model::ids::{PortName, ServiceName};
 use swell_sandbox::{
     runtime::{RuntimeError, ShimHandle},
     shim::Isolation,
@@ -92,12 +89,9 @@ impl Pipeline {
                 });
             }
         };
-        // A service without a probe passes from the beginning.
-        let is_alive = matches!(instance.settings.settings.health.probe(), Probe::Alive);
-        let probe_state =
-            ProbeState { passing_since: is_alive.then(|| self.context.now()), passed: is_alive, ..ProbeState::default() };
         tracing::info!(pipeline = %self.name, release = %instance.release, instance = instance.name(), "instance started");
         let question = Question::of(instance, self.context.host.info.address, &launch, &self.context.runtime, handle.dir());
+        let probe_state = ProbeState::first(&question, false, self.context.now());
         self.watch(instance, handle, question, probe_state);
         Ok(())
     }

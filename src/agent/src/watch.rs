@@ -49,6 +49,16 @@ pub(super) struct ProbeState {
 }
 
 impl ProbeState {
+    /// Before the first probe of a process that is started or adopted at `now`. One without a probe passes from the beginning. Of one that
+    /// `is_proven` already, the first probe that fails is believed.
+    pub fn first(question: &Question, is_proven: bool, now: u64) -> Self {
+        match question {
+            Question::Alive => Self { passing_since: Some(now), passed: true, ..Self::default() },
+            _ if is_proven => Self { passed: true, failures: UNHEALTHY_AFTER_FAILURES - 1, ..Self::default() },
+            _ => Self::default(),
+        }
+    }
+
     /// After a probe that began at `at`.
     fn after(&self, at: u64, result: Result<(), String>) -> Self {
         match result {
