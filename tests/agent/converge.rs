@@ -238,6 +238,35 @@ async fn in_place_stops_the_old_one_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fixed_port_passes_to_a_renamed_service_and_back() {
+    if !can_run() {
+        return;
+    }
+    let server = FakeServer::start().await;
+    let mut target = Target::new(&[&server]);
+    let port = free_port();
+    let pack = packed(&[("bin/web", WEB)]);
+    server.keep(&pack);
+    let in_place = |version, name: &str, mode: &str| {
+        let mut service = web(version, mode, &[port]);
+        service.settings.start = swell_model::pipeline_file::Start::InPlace;
+        release("shop", version, &pack, &[(name, service)])
+    };
+    server.want(&target.name, &[in_place(1, "api", "")]);
+    target.start();
+    server.until_healthy("shop", 1).await;
+    server.want(&target.name, &[in_place(2, "web", "crash")]);
+    let failure = server.until_progress("shop", Progress::Failed).await.failure.unwrap();
+    assert_eq!(failure.exit.as_deref(), Some("exit 3"), "{failure:#?}");
+    for (version, name) in [(1, "api"), (3, "web"), (1, "api")] {
+        server.want(&target.name, &[in_place(version, name, "")]);
+        server.until_healthy("shop", version).await;
+        assert_eq!(get(port), Some(version.to_string()));
+    }
+    target.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
     if !can_run() {
         return;

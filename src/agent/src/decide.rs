@@ -113,7 +113,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
             Ok(Some(ports)) => return Some(Step::Start { service: service.clone(), ports }),
             // Those that leave have the ports.
             Ok(None) => {
-                if let Some(blocked) = blocked(view, service) {
+                if let Some(blocked) = blocked(view, service, |instance| instance.service == *service) {
                     return Some(blocked);
                 }
             }
@@ -122,13 +122,13 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     }
     let beside_is_ready = release.services.iter().all(|(service, settings)| !starts_beside(settings) || ready.contains(service));
     for (service, settings) in missing().filter(|(_, settings)| !starts_beside(settings) && beside_is_ready) {
-        if let Some(old) = view.staying().find(|instance| instance.service == *service) {
+        if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service)) {
             return Some(Step::Leave(old.id));
         }
-        if let Some(blocked) = blocked(view, service) {
+        if let Some(blocked) = blocked(view, service, |instance| is_in_the_way(instance, release, service)) {
             return Some(blocked);
         }
-        if view.journal.instances.iter().any(|instance| instance.service == *service) {
+        if view.journal.instances.iter().any(|instance| is_in_the_way(instance, release, service)) {
             continue;
         }
         match free_ports(view, service, settings) {
@@ -140,9 +140,17 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     None
 }
 
+/// Whether `instance` must be gone before `service` of `release` starts in place: it is of that service, or it is of another release and has
+/// one of the service's fixed ports.
+fn is_in_the_way(instance: &Instance, release: &DesiredRelease, service: &ServiceName) -> bool {
+    let mut wanted = release.services.get(service).into_iter().flat_map(|settings| settings.ports.values());
+    let has_fixed_port = wanted.any(|numbers| instance.ports.values().any(|port| numbers[..] == [*port]));
+    instance.service == *service || (has_fixed_port && !instance.is_of(release))
+}
+
 /// Says that the service waits for instances none of which could be cleared away. Otherwise it need not wait for long.
-fn blocked(view: &View<'_>, service: &ServiceName) -> Option<Step> {
-    let mut leaving = view.leaving().filter(|instance| instance.service == *service);
+fn blocked(view: &View<'_>, service: &ServiceName, waits_for: impl Fn(&Instance) -> bool) -> Option<Step> {
+    let mut leaving = view.leaving().filter(|instance| waits_for(instance));
     let by = leaving.clone().next()?.id;
     let is_blocked = leaving.all(|instance| view.observed(instance).failed_steps >= STUCK_AFTER_FAILED_STEPS);
     is_blocked.then(|| Step::Blocked { service: service.clone(), by })

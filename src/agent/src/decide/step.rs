@@ -31,7 +31,7 @@ pub(in super::super) enum Step {
     Start { service: ServiceName, ports: BTreeMap<PortName, u16> },
     /// The service cannot be started, because it has no port.
     NoPort { service: ServiceName, port: PortName },
-    /// The service cannot be started, because an instance that left it does not end and has its ports.
+    /// The service cannot be started, because an instance that left does not end and has its ports.
     Blocked { service: ServiceName, by: u64 },
     /// Starts an instance again whose process is gone.
     Restart(u64),

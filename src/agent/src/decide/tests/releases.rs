@@ -87,3 +87,18 @@ fn older_releases_than_three_are_removed_from_disk() {
     world.rest();
     assert_eq!(world.fetches, fetches, "going back moved bytes");
 }
+
+#[test]
+fn renamed_service_starts_once_the_one_that_had_its_fixed_port_is_gone() {
+    let mut world = World::new();
+    world.desire(Desired::Release(Box::new(release(1, true))));
+    world.rest();
+    let mut renamed = release(2, false);
+    renamed.services.insert("mailer".parse().unwrap(), service(Start::InPlace, &[9]));
+    world.desire(Desired::Release(Box::new(renamed)));
+    world.rest();
+    let is_start = |step: &Step| matches!(step, Step::Start { service, .. } if service.as_str() == "mailer");
+    let start = world.steps.iter().position(is_start).unwrap();
+    assert!(world.steps[..start].contains(&Step::Forget(2)), "{:?}", world.steps);
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+}
