@@ -98,6 +98,17 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         return (!is_switched || !is_recorded).then_some(Step::Switch);
     }
     let missing = || release.services.iter().filter(|(service, _)| candidate(service).is_none());
+    let beside_is_ready = release.services.iter().all(|(service, settings)| !starts_beside(settings) || ready.contains(service));
+    // A failure in place sends those away that started beside, after they were proven.
+    let has_failed_in_place = view.journal.attempt.as_ref().is_some_and(|attempt| attempt.failed && attempt.is_of(release))
+        && view
+            .staying()
+            .any(|instance| instance.role == Role::New && is_desired(instance) && !starts_beside(&instance.settings));
+    if (beside_is_ready || has_failed_in_place)
+        && let Some(start) = start_in_place(view, release)
+    {
+        return Some(start);
+    }
     if (missing().next().is_none() && is_complete) || !alarm.is_due(view.hold_until) {
         return None;
     }
@@ -120,7 +131,6 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
             Err(port) => return Some(Step::NoPort { service: service.clone(), port }),
         }
     }
-    let beside_is_ready = release.services.iter().all(|(service, settings)| !starts_beside(settings) || ready.contains(service));
     for (service, settings) in missing().filter(|(_, settings)| !starts_beside(settings) && beside_is_ready) {
         if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service)) {
             return Some(Step::Leave(old.id));
@@ -128,16 +138,26 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         if let Some(blocked) = blocked(view, service, |instance| is_in_the_way(instance, release, service)) {
             return Some(blocked);
         }
-        if view.journal.instances.iter().any(|instance| is_in_the_way(instance, release, service)) {
-            continue;
-        }
-        match free_ports(view, service, settings) {
-            Ok(Some(ports)) => return Some(Step::Start { service: service.clone(), ports }),
-            Ok(None) => {}
-            Err(port) => return Some(Step::NoPort { service: service.clone(), port }),
+        if let Err(port) = free_ports(view, service, settings) {
+            return Some(Step::NoPort { service: service.clone(), port });
         }
     }
     None
+}
+
+/// Starts a service in place that has nothing in its way. No failure holds that back, since nothing serves in its place. It happens once:
+/// the instance stays when it fails, and `restarts` paces it.
+fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
+    if view.is_refused || view.lacks_secrets || !view.on_disk.contains(&release.artifact) {
+        return None;
+    }
+    release.services.iter().find_map(|(service, settings)| {
+        if starts_beside(settings) || view.journal.instances.iter().any(|instance| is_in_the_way(instance, release, service)) {
+            return None;
+        }
+        let ports = free_ports(view, service, settings).ok().flatten()?;
+        Some(Step::Start { service: service.clone(), ports })
+    })
 }
 
 /// Whether `instance` must be gone before `service` of `release` starts in place: it is of that service, or it is of another release and has

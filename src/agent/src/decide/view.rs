@@ -98,7 +98,7 @@ pub(in super::super) struct View<'a> {
     pub on_disk: &'a BTreeSet<Digest>,
     /// Whether the desired release is being fetched.
     pub fetching: bool,
-    /// Before this nothing is fetched or newly started.
+    /// Before this nothing is fetched, started beside, or stopped for a successor in place.
     pub hold_until: u64,
     /// Ports of the instances of other pipelines.
     pub ports_elsewhere: &'a BTreeSet<u16>,

@@ -151,3 +151,31 @@ fn two_services_in_place_that_die_are_each_reported_once_and_started_again() {
     assert_eq!(steps, [fail(2), fail(3), Step::Restart(2), Step::Restart(3)]);
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
+
+#[test]
+fn service_in_place_whose_old_instance_is_gone_is_started_though_its_sibling_failed() {
+    let mut world = World::new();
+    world.desire(Desired::Release(Box::new(release_with_two_in_place(1))));
+    world.rest();
+    // The old worker is slow to go, so the new mailer starts first.
+    world.undead.insert(3);
+    world.desire(Desired::Release(Box::new(release_with_two_in_place(2))));
+    for _ in 0..100 {
+        let at = world.reconcile();
+        if world.journal.instance(5).is_some() {
+            break;
+        }
+        world.now = at.unwrap_or(world.now);
+        world.obey();
+    }
+    world.die(5);
+    world.steps.clear();
+    world.reconcile();
+    assert_eq!(world.steps, [Step::Fail { id: 5, fault: Fault::Died }, Step::Stop(4)]);
+    world.undead.clear();
+    world.observed.get_mut(&3).unwrap().retry_at = world.now;
+    world.steps.clear();
+    world.reconcile();
+    let start = Step::Start { service: "worker".parse().unwrap(), ports: [("http".parse().unwrap(), 9)].into() };
+    assert_eq!(world.steps, [Step::Forget(3), start]);
+}
