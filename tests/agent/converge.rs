@@ -380,6 +380,68 @@ async fn a_disk_that_is_too_small_is_told_with_figures() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rollback_succeeds_on_a_disk_that_is_entirely_full() {
+    if !can_run() {
+        return;
+    }
+    let server = FakeServer::start().await;
+    let root = tempfile::tempdir().unwrap();
+    fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let disk = root.path().join("disk");
+    fs::create_dir(&disk).unwrap();
+    let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=8m,mode=755", "tmpfs"]).arg(&disk).status().unwrap();
+    assert!(mounted.success());
+    let mount = Mount(disk);
+    let mut target = Target::in_folder(root, "disk", &[&server], "");
+    let ports = free_ports();
+    let pack = packed(&[("bin/web", WEB)]);
+    server.keep(&pack);
+    let shop = |version| release("shop", version, &pack, &[("api", web(version, "", &ports))]);
+    target.start();
+    for version in [1, 2] {
+        server.want(&target.name, &[shop(version)]);
+        server.until_healthy("shop", version).await;
+    }
+    eventually("one shim is left", || names(&target.data_dir.join("pipelines/shop/instances")).len() == 1).await;
+    let filled = fs::write(mount.0.join("filler"), vec![1_u8; 8 << 20]);
+    assert_eq!(filled.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
+    server.want(&target.name, &[shop(1)]);
+    server.until_healthy("shop", 1).await;
+    server.want(&target.name, &[]);
+    server.until_progress("shop", Progress::Stopped).await;
+    target.stop();
+    drop(target);
+    drop(mount);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn step_that_keeps_failing_is_reported_until_it_succeeds() {
+    if !can_run() {
+        return;
+    }
+    let server = FakeServer::start().await;
+    let mut target = Target::new(&[&server]);
+    let ports = free_ports();
+    let pack = packed(&[("bin/web", WEB)]);
+    server.keep(&pack);
+    let shop = |version| release("shop", version, &pack, &[("api", web(version, "", &ports))]);
+    server.want(&target.name, &[shop(1)]);
+    target.start();
+    server.until_healthy("shop", 1).await;
+    // In place of the file that is written first stands a folder.
+    let obstacle = target.data_dir.join("pipelines/shop/journal.tmp");
+    fs::create_dir(&obstacle).unwrap();
+    server.want(&target.name, &[shop(2)]);
+    let report = server.until("shop", "reported with a failure", |report| report.failure.is_some()).await;
+    assert_eq!((report.progress, report.serving), (Progress::Starting, true));
+    let failure = report.failure.unwrap();
+    assert!(failure.reason.contains("failed to write") && failure.reason.contains("journal"), "{failure:#?}");
+    fs::remove_dir(&obstacle).unwrap();
+    assert_eq!(server.until_healthy("shop", 2).await.failure, None);
+    target.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_three_releases_stay_on_the_disk() {
     if !can_run() {
         return;

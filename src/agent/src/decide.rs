@@ -42,8 +42,8 @@ use swell_model::{
     rollout::assignment::{DesiredRelease, DesiredService},
 };
 
-/// So often in a row clearing an instance away must have failed until others no longer count on its end.
-const STUCK_AFTER_FAILED_STEPS: u32 = 3;
+/// So often in a row a step must have failed until that is reported, and others no longer count on the end of its instance.
+pub(super) const STUCK_AFTER_FAILED_STEPS: u32 = 3;
 
 /// Decides what to do next.
 pub(super) fn next(view: &View<'_>) -> Next {

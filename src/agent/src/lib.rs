@@ -12,6 +12,8 @@
 //! - `decide`: the rules, pure: what is desired, recorded and observed gives the next step
 //! - `pipeline`: takes the steps of one pipeline, one after the other
 //! - `steps`, `start`, `recover`, `disk`: what each step does to the disk and to processes
+//! - `failed_steps`: when they are taken again, and what is reported of them
+//! - `ballast`: space that is given back when the disk is full
 //! - `deliver`: brings a release to the disk
 //! - `secrets`: fetches the secrets of a release, and keeps them sealed
 //! - `launch`: what an instance is started with: command, environment, limits
@@ -35,6 +37,7 @@
 //! | `identity/` | the key and certificate of an agent that joined, the servers that it knows, and the key of its secrets |
 //! | `incarnation` | the agent's id and how often it was started |
 //! | `desired` | the last desired state, with its state version |
+//! | `ballast` | 1 MiB that is removed before a step on a full disk, and made again before one with space |
 //! | `current/PIPELINE` | link to the folder of the release that is active |
 //! | `pipelines/PIPELINE/journal` | which instances there are and why |
 //! | `pipelines/PIPELINE/secrets` | sealed values of the releases that run or should |
@@ -49,6 +52,7 @@
 //! `agent::leave_recorded`, `agent::drain_recorded`, `agent::stop_asked`, `agent::cleared`, `agent::forgotten`, `agent::removed`,
 //! `agent::left`.
 
+mod ballast;
 mod confinement;
 mod context;
 mod data_dirs;
@@ -57,6 +61,7 @@ mod decide;
 mod deliver;
 mod disk;
 mod drain;
+mod failed_steps;
 mod failure_details;
 mod host;
 mod id_claims;

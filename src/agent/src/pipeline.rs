@@ -41,7 +41,7 @@ use swell_system::{checksummed_file, error_chain::chain, files::FileError};
 /// How many probe_events of instances may wait.
 const EVENTS_MAX: usize = 64;
 /// The pause after a step that failed, such as on a full disk.
-const FAILED_STEP_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const FAILED_STEP_PAUSE: Duration = Duration::from_secs(1);
 /// After so many steps without a pause something is wrong with the rules: slow down rather than spin.
 const STEPS_MAX: u32 = 200;
 
@@ -103,6 +103,9 @@ pub(super) struct Pipeline {
     pub(super) fetching: Option<(Digest, CancellationToken)>,
     pub(super) fetch_failures: u32,
     pub(super) hold_until: u64,
+    /// Steps that failed in a row and that no single instance is to blame for.
+    pub(super) failed_steps: u32,
+    pub(super) last_step_error: String,
     /// Ports of the instances of other pipelines when the present step was decided.
     pub(super) ports_elsewhere: BTreeSet<u16>,
     /// Whether output is being sent to the content store.
@@ -144,6 +147,8 @@ pub(super) async fn run(
         fetching: None,
         fetch_failures: 0,
         hold_until: 0,
+        failed_steps: 0,
+        last_step_error: String::new(),
         ports_elsewhere: BTreeSet::new(),
         uploads_output: false,
         uploaded_output: None,
@@ -223,7 +228,7 @@ impl Pipeline {
             let folder = self.reconcile_folder().await;
             let wake_at = self.report();
             if let Err(error) = folder.and(self.remove_stop_marker().await) {
-                self.log_failed_step(&error);
+                self.on_failed_step(&error, None);
                 return soon(self);
             }
             if stop.is_cancelled() {
@@ -231,15 +236,19 @@ impl Pipeline {
             }
             self.ports_elsewhere = self.context.ports.elsewhere(&self.name);
             match decide::next(&self.view()) {
+                // The step that failed is needed no more, which the next report says.
+                Next::Wait(_) if self.failed_steps > 0 => self.failed_steps = 0,
                 Next::Wait(at) => return [at, wake_at].into_iter().flatten().min(),
                 Next::Do(step) => {
                     tracing::debug!(pipeline = %self.name, ?step, "next step");
                     let of_one = step.of_one();
-                    if let Err(error) = self.take(step).await {
-                        self.log_failed_step(&error);
-                        match of_one {
-                            Some(id) => self.postpone(id),
-                            None => return soon(self),
+                    match self.take(step).await {
+                        Ok(()) => self.failed_steps = 0,
+                        Err(error) => {
+                            self.on_failed_step(&error, of_one);
+                            if of_one.is_none() {
+                                return soon(self);
+                            }
                         }
                     }
                 }
@@ -247,15 +256,6 @@ impl Pipeline {
         }
         tracing::error!(pipeline = %self.name, steps = STEPS_MAX, "steps without a pause, slowing down; please report this defect");
         soon(self)
-    }
-
-    /// Holds back steps of one instance after one failed, ever longer; the others do not wait for it.
-    fn postpone(&mut self, id: u64) {
-        let (now, timing) = (self.context.now(), self.context.timing);
-        let observed = self.observed.entry(id).or_insert(Observed::down(now));
-        observed.failed_steps = observed.failed_steps.saturating_add(1);
-        let wait_ms = backoff_ms(observed.failed_steps, timing.restart_first, timing.restart_most);
-        observed.retry_at = now + wait_ms.max(FAILED_STEP_PAUSE.as_millis() as u64);
     }
 
     fn assign(&mut self, Assignment { desired, by }: Assignment) {
@@ -453,7 +453,7 @@ impl Pipeline {
             progress,
             serving: decide::is_serving(&view),
             instances: instances.collect(),
-            failure: attempt.map(|attempt| attempt.failure.clone()),
+            failure: attempt.map(|attempt| attempt.failure.clone()).or_else(|| self.step_failure()),
             release: desired.map(|release| release.release.clone()),
             assigned_by: self.assigned_by,
         };

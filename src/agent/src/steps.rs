@@ -9,6 +9,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    ballast,
     decide::{self, Fault, Observed, Process, Step},
     deliver::{self, DeliverError, Place},
     disk::{blocking, ignore_missing, remove_shim},
@@ -27,6 +28,10 @@ use swell_system::{files::failed, removal::remove_tree};
 impl Pipeline {
     /// Takes one step.
     pub(super) async fn take(&mut self, step: Step) -> Result<(), StepError> {
+        let data = self.context.data_dir.clone();
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || ballast::adjust(&data)).await {
+            tracing::warn!(pipeline = %self.name, %error, "failed to make or remove the ballast");
+        }
         match step {
             Step::Refuse => self.refuse().await,
             Step::Fetch => self.fetch(),
