@@ -416,6 +416,16 @@ async fn a_polite_stop_lets_the_command_finish_and_a_deaf_one_is_killed() {
 }
 
 #[tokio::test]
+async fn end_by_a_real_time_signal_is_recorded() {
+    needs_isolation!();
+    for is_bare in [true, false] {
+        let (place, script) = (Place::new(), "kill -34 $$");
+        let spec = if is_bare { place.spec(Isolation::Bare, script) } else { place.process(None, script) };
+        assert_eq!(place.run(&spec).await.outcome, Outcome::Signaled(34), "bare: {is_bare}");
+    }
+}
+
+#[tokio::test]
 async fn a_kill_is_immediate() {
     needs_isolation!();
     let place = Place::new();

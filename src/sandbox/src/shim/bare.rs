@@ -10,16 +10,13 @@ use std::{
 };
 
 use nix::{
-    sys::{
-        signal::{Signal, kill, killpg},
-        wait::{WaitPidFlag, WaitStatus, waitpid},
-    },
+    sys::signal::{Signal, kill, killpg},
     unistd::{self, Pid},
 };
 
 use super::{
     child::{self, Child},
-    record::{Failure, ProcessRef},
+    record::{Failure, Outcome, ProcessRef},
     secrets::{SECRETS_FOLDER, ShimSecrets, not_written, variables_in, with_variables},
     spec::ShimSpec,
 };
@@ -62,7 +59,7 @@ pub(super) fn remove_secrets(dir: &Path) -> io::Result<()> {
 
 /// Kills every descendant of this process and reaps it; returns how `child` ended if it was reaped here. `child` is `None`
 /// once it was reaped: its id may be somebody else's by then.
-pub(super) fn kill_descendants(child: Option<Pid>, patience: Duration) -> Option<WaitStatus> {
+pub(super) fn kill_descendants(child: Option<Pid>, patience: Duration) -> Option<Outcome> {
     let started = Instant::now();
     let mut ended = None;
     if let Some(child) = child {
@@ -73,10 +70,10 @@ pub(super) fn kill_descendants(child: Option<Pid>, patience: Duration) -> Option
             // Children that we have not waited for: their ids cannot have been reused.
             kill(pid, Signal::SIGKILL).ok();
         }
-        match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::StillAlive) => std::thread::sleep(Duration::from_millis(2)),
-            Ok(status) if child.is_some() && status.pid() == child => ended = Some(status),
-            Ok(_) => {}
+        match child::reap_ended() {
+            Ok(None) => std::thread::sleep(Duration::from_millis(2)),
+            Ok(Some((pid, outcome))) if Some(pid) == child => ended = Some(outcome),
+            Ok(Some(_)) => {}
             Err(_) => return ended,
         }
     }

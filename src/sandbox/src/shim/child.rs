@@ -10,13 +10,14 @@ use std::{
 };
 
 use nix::{
+    errno::Errno,
     fcntl::OFlag,
     sys::resource::{Resource, getrlimit, setrlimit},
     unistd::{self, ForkResult, Pid, fork, pipe2},
 };
 
 use super::{
-    record::{CHILD_PID_FILE, Failure, write_process},
+    record::{CHILD_PID_FILE, Failure, Outcome, write_process},
     reset_inherited,
     spec::ShimSpec,
 };
@@ -72,6 +73,24 @@ pub(super) fn start(
         return Err(failure(why));
     }
     Ok(Child { pid, stdout, stderr, relay: None })
+}
+
+/// Reaps one child that has ended; `None` while all of them run. The `waitpid` of nix would not do: it reaps a child that a real-time signal
+/// ended, and then returns `EINVAL` in place of its status.
+pub(super) fn reap_ended() -> nix::Result<Option<(Pid, Outcome)>> {
+    loop {
+        let mut status = 0;
+        // SAFETY: plain numbers and a pointer to a live integer, as waitpid(2) documents.
+        let pid = Errno::result(unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG) })?;
+        let outcome = match pid {
+            0 => return Ok(None),
+            _ if libc::WIFEXITED(status) => Outcome::Exited(libc::WEXITSTATUS(status)),
+            _ if libc::WIFSIGNALED(status) => Outcome::Signaled(libc::WTERMSIG(status)),
+            // A child that asked to be traced has stopped.
+            _ => continue,
+        };
+        return Ok(Some((Pid::from_raw(pid), outcome)));
+    }
 }
 
 fn failure(why: String) -> Failure {

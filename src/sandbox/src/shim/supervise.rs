@@ -15,14 +15,13 @@ use nix::{
         resource::{UsageWho, getrusage},
         signal::{SigSet, Signal, kill},
         signalfd::{SfdFlags, SignalFd},
-        wait::{WaitPidFlag, WaitStatus, waitpid},
     },
     unistd::{Pid, read},
 };
 
 use super::{
     bare, chain,
-    child::Child,
+    child::{Child, reap_ended},
     container,
     output::Output,
     process, reap,
@@ -261,10 +260,10 @@ impl<'a> Supervisor<'a> {
     /// Reaps every child that has ended: the command, and orphans that came to us as their subreaper.
     fn collect_ended(&mut self) {
         loop {
-            match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-                Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => return,
-                Ok(status) => self.note_ended(status),
-                Err(Errno::EINTR) => {}
+            match reap_ended() {
+                Ok(None) | Err(Errno::ECHILD) => return,
+                Ok(Some((pid, outcome))) if pid == self.pid => self.note_ended(outcome),
+                Ok(Some(_)) | Err(Errno::EINTR) => {}
                 Err(errno) => {
                     tracing::error!(%errno, "failed to wait for children");
                     return;
@@ -273,12 +272,7 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    fn note_ended(&mut self, status: WaitStatus) {
-        let outcome = match status {
-            WaitStatus::Exited(pid, code) if pid == self.pid => Outcome::Exited(code),
-            WaitStatus::Signaled(pid, signal, _) if pid == self.pid => Outcome::Signaled(signal as i32),
-            _ => return,
-        };
+    fn note_ended(&mut self, outcome: Outcome) {
         // Another process may get its id from now on.
         self.reaped = true;
         self.ended = Some(outcome);
@@ -292,8 +286,8 @@ impl<'a> Supervisor<'a> {
                 }
             }
             None => {
-                if let Some(status) = bare::kill_descendants((!self.reaped).then_some(self.pid), KILL_PATIENCE) {
-                    self.note_ended(status);
+                if let Some(outcome) = bare::kill_descendants((!self.reaped).then_some(self.pid), KILL_PATIENCE) {
+                    self.note_ended(outcome);
                 }
             }
         }
