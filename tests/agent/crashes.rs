@@ -1,7 +1,11 @@
 //! The agent dies at each of its crash points, as in a power cut, and the next one goes on to the same end.
 
 use serde_json::json;
-use swell_model::{fleet::observation::Progress, rollout::assignment::DesiredService};
+use swell_model::{
+    fleet::observation::{AssignedBy, InstanceState, Progress},
+    ids::RolloutId,
+    rollout::assignment::DesiredService,
+};
 
 use super::support::*;
 
@@ -170,5 +174,39 @@ async fn new_instance_without_a_probe_is_proven_by_the_next_agent() {
     server.until_healthy("shop", 1).await;
     let failed = server.history("shop").into_iter().find(|report| report.progress == Progress::Failed);
     assert!(failed.is_none(), "{failed:#?}");
+    target.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
+    if !can_run() {
+        return;
+    }
+    let server = FakeServer::start().await;
+    let mut target = Target::new(&[&server]);
+    let (kept, armed) = (target.data_of("shop").join("kept"), tempfile::tempdir().unwrap());
+    // It dies once, and from then on it is starting.
+    let work = "#!/bin/sh\ntest -e \"$KEPT/tried\" && exec sleep 1000\necho > \"$KEPT/tried\"; exit 3\n";
+    let pack = packed(&[("bin/work", work), ("bin/probe", "#!/bin/sh\nexit 1\n")]);
+    server.keep(&pack);
+    let settings = service(json!({
+        "command": ["bin/work"], "health": { "command": ["bin/probe"], "start_timeout": "10m" }, "env": { "KEPT": kept }, "data": [kept],
+    }));
+    let shop = release("shop", 1, &pack, &[("worker", DesiredService { settings, ports: Default::default() })]);
+    let [first, second] = [1, 2].map(|number| AssignedBy::Change(RolloutId(number)));
+    server.assign_by(&target.name, &shop, first);
+    target.start_with(&[("SWELL_CRASH_DIR", armed.path().to_str().unwrap())]);
+    server
+        .until("shop", "tried again after its failure", |report| {
+            report.progress == Progress::Failed
+                && report.instances.iter().any(|instance| instance.state == InstanceState::Starting)
+        })
+        .await;
+    std::fs::write(armed.path().join("agent::desired_saved"), "").unwrap();
+    server.assign_by(&target.name, &shop, second);
+    target.wait();
+    target.start();
+    let report = server.until("shop", "answering the second rollout", |report| report.assigned_by == Some(second)).await;
+    assert_eq!((report.progress, report.failure), (Progress::Starting, None));
     target.stop();
 }

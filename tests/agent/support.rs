@@ -28,7 +28,7 @@ use swell_artifacts::{
 };
 use swell_model::{
     digest::Digest,
-    fleet::observation::{InstanceState, Progress, Report, ReportsHash},
+    fleet::observation::{AssignedBy, InstanceState, Progress, Report, ReportsHash},
     pipeline_file::Service,
     rollout::assignment::{DesiredRelease, DesiredService, DesiredTarget, StateVersion},
     units::{ByteSize, Timestamp},
@@ -361,6 +361,18 @@ impl FakeServer {
         let state_version = StateVersion { cluster: 1, index };
         let (target, assigned_by) = (target.parse().unwrap(), Default::default());
         self.state.desired.send_replace(Some(DesiredTarget { state_version, target, deployments, assigned_by }));
+    }
+
+    /// Says that `target` should run `release` alone, assigned by the step `by`.
+    pub fn assign_by(&self, target: &str, release: &DesiredRelease, by: AssignedBy) {
+        self.state.at.send_modify(|at| *at += 1);
+        let pipeline = &release.release.pipeline;
+        self.state.desired.send_replace(Some(DesiredTarget {
+            state_version: StateVersion { cluster: 1, index: *self.state.at.borrow() },
+            target: target.parse().unwrap(),
+            deployments: [(pipeline.clone(), release.clone())].into_iter().collect(),
+            assigned_by: [(pipeline.clone(), by)].into_iter().collect(),
+        }));
     }
 
     pub fn keep(&self, packed: &Packed) {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use swell_model::{
     digest::Digest,
-    fleet::observation::TargetFailure,
+    fleet::observation::{AssignedBy, TargetFailure},
     ids::{EnvironmentName, PortName, ReleaseId, ServiceName},
     rollout::assignment::{DesiredRelease, DesiredService},
 };
@@ -28,6 +28,9 @@ pub(super) struct Journal {
     pub activated: Vec<Digest>,
     /// How the desired release failed.
     pub attempt: Option<Attempt>,
+    /// The step that was followed last, which `attempt` answers.
+    #[serde(default)]
+    pub assigned_by: Option<AssignedBy>,
     /// Number of the last restart that a person asked for and that was begun here.
     pub restart: Option<u64>,
 }
@@ -177,6 +180,13 @@ impl Journal {
             is_outdated: false,
         });
         self.last_number
+    }
+
+    /// Follows the step `by`, and forgets an attempt that does not answer it: one at another release than `desired`, or for an earlier step.
+    pub fn follow(&mut self, desired: Option<&DesiredRelease>, by: Option<AssignedBy>) {
+        let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
+        self.attempt.take_if(|attempt| is_new_attempt || !desired.is_some_and(|release| attempt.is_of(release)));
+        self.assigned_by = by;
     }
 
     /// Begins the restart `number`, which outdates every instance.

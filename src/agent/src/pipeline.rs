@@ -20,7 +20,7 @@ use super::{
     decide::{self, Desired, Next, Observed, Process, View},
     deliver::DeliverError,
     failure_details::{self, LastSeen, UploadedOutput},
-    journal::{Attempt, Journal, Role},
+    journal::{Journal, Role},
     options::backoff_ms,
     reports::Confirmed,
     secrets::{Delivery, Secrets},
@@ -262,6 +262,8 @@ impl Pipeline {
         // A release that is deployed once more is tried once more, also where it failed before.
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
         self.assigned_by = by;
+        // On disk that goes with the next change; after a restart before that, `recover` does the same.
+        self.journal.follow(desired.release(), by);
         if self.desired == desired && !is_new_attempt {
             return;
         }
@@ -275,12 +277,6 @@ impl Pipeline {
         tracing::info!(pipeline = %self.name, target = %self.context.host.info.name, release = name.as_deref(), "desired release changed");
         // Whatever failed so far failed with something else.
         (self.hold_until, self.fetch_failures, self.desired) = (0, 0, desired);
-        let desired = self.desired.release();
-        let is_old = |attempt: &Attempt| is_new_attempt || !desired.is_some_and(|release| attempt.is_of(release));
-        if self.journal.attempt.as_ref().is_some_and(is_old) {
-            // On disk it goes with the next change; a restart before that drops it too.
-            self.journal.attempt = None;
-        }
     }
 
     async fn on_probe_event(&mut self, (id, run): (u64, u64), event: ProbeEvent) {

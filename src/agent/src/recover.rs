@@ -38,6 +38,9 @@ impl Pipeline {
             Ok::<_, StepError>((load_journal(&folder)?, releases_in(&folder.join("releases"))?, Secrets::load(&data, &folder)))
         })
         .await?;
+        if self.desired != Desired::Unknown {
+            self.journal.follow(self.desired.release(), self.assigned_by);
+        }
         (self.observed, self.last) = (BTreeMap::new(), BTreeMap::new());
         self.unprobed.clear();
         self.departures.clear();
