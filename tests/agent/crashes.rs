@@ -210,3 +210,28 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
     assert_eq!((report.progress, report.failure), (Progress::Starting, None));
     target.stop();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instance_with_a_damaged_exit_record_is_started_again() {
+    if !can_run() {
+        return;
+    }
+    let server = FakeServer::start().await;
+    let mut target = Target::new(&[&server]);
+    let pack = packed(&[("bin/web", WEB)]);
+    server.keep(&pack);
+    server.want(&target.name, &[release("shop", 1, &pack, &[("api", web(1, "", &free_ports()))])]);
+    target.start();
+    server.until_healthy("shop", 1).await;
+    target.stop();
+    let shim = target.data_dir.join("pipelines/shop/instances/api-1");
+    swell_sandbox::shim::reap(&shim).unwrap();
+    std::fs::write(shim.join("exit.json"), "{").unwrap();
+    target.start();
+    server
+        .until("shop", "healthy after a restart", |report| {
+            report.progress == Progress::Healthy && report.instances.iter().any(|instance| instance.restarts == 1)
+        })
+        .await;
+    target.stop();
+}

@@ -20,8 +20,8 @@ use super::{
 };
 use swell_model::digest::Digest;
 use swell_sandbox::{
-    runtime::{self, ShimHandle, ShimStatus},
-    shim::ExitRecord,
+    runtime::{self, RuntimeError, ShimHandle, ShimStatus},
+    shim::{ExitRecord, RecordError},
 };
 use swell_system::{
     checksummed_file::{self, Error},
@@ -62,7 +62,14 @@ impl Pipeline {
             let dir = self.dir_of(&instance);
             let now = self.context.now();
             self.observed.insert(instance.id, Observed::down(now));
-            match runtime::status(&dir).await? {
+            let status = match runtime::status(&dir).await {
+                Err(RuntimeError::Record(RecordError::Damaged { path, .. })) => {
+                    tracing::warn!(path = %path.display(), "exit record is damaged, taking the instance for vanished");
+                    ShimStatus::Vanished
+                }
+                status => status?,
+            };
+            match status {
                 ShimStatus::Running(_) => {
                     if let Some(handle) = runtime::adopt(&dir).await? {
                         self.adopt(&instance, handle);
