@@ -145,8 +145,8 @@ fn not_fetched(error: FetchError) -> DeliverError {
         _ if error.retryable() => UNREACHABLE,
         _ => DAMAGED,
     };
-    // A server that has lost its copy may be the only one that has: another is asked, later this one again.
-    let retryable = error.retryable() || matches!(error, FetchError::Status { .. });
+    // A server whose copy is lost or has another size may be the only such one: another is asked, later this one again.
+    let retryable = error.retryable() || matches!(error, FetchError::Status { .. } | FetchError::Protocol { .. });
     DeliverError::new(chain(&error), hint, retryable)
 }
 
@@ -273,6 +273,11 @@ pub(super) async fn upload(origin: &Origin, bytes: Vec<u8>) -> Option<Digest> {
 mod tests {
     use std::os::unix::fs::FileExt;
 
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
+
     use super::*;
     use swell_artifacts::{
         manifest::Origin as MadeBy,
@@ -281,12 +286,59 @@ mod tests {
     use swell_model::units::Timestamp;
 
     fn manifest() -> Manifest {
+        pack_into(&mut Vec::new())
+    }
+
+    fn pack_into(archive: &mut Vec<u8>) -> Manifest {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("file"), "x").unwrap();
-        let packed = pack(folder.path(), &mut Vec::new(), PackOptions { mtime_secs: 0 }).unwrap();
+        let packed = pack(folder.path(), archive, PackOptions { mtime_secs: 0 }).unwrap();
         let (pipeline, commit, created_at) = ("shop".parse().unwrap(), "0".repeat(40), Timestamp(0));
         let made_by = MadeBy { pipeline, build: None, commit, git_ref: None, created_at, host_fingerprint: None };
         Manifest::new(packed, made_by)
+    }
+
+    /// A server that answers the request for the manifest, and then that for the archive with `status` and `content`.
+    async fn server(manifest: &Manifest, status: &'static str, content: &[u8]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let answers = [("200 OK", manifest.to_bytes()), (status, content.to_vec())];
+        tokio::spawn(async move {
+            for (status, body) in answers {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let mut request = Vec::new();
+                while !request.ends_with(b"\r\n\r\n") {
+                    request.push(stream.read_u8().await.unwrap());
+                }
+                let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
+                stream.write_all(&[head.into_bytes(), body].concat()).await.unwrap();
+            }
+        });
+        url
+    }
+
+    #[tokio::test]
+    async fn release_comes_from_the_next_server_when_a_copy_has_another_size() {
+        let (root, mut content) = (tempfile::tempdir().unwrap(), Vec::new());
+        let manifest = pack_into(&mut content);
+        let servers = vec![
+            server(&manifest, "416 Range Not Satisfiable", b"").await,
+            server(&manifest, "206 Partial Content\r\ncontent-range: bytes 0-2/3", &content[..3]).await,
+            server(&manifest, "200 OK", &content).await,
+        ];
+        let origin = Origin { client: reqwest::Client::builder().no_proxy().build().unwrap(), servers };
+        let release = DesiredRelease {
+            release: "shop@1".parse().unwrap(),
+            environment: "production".parse().unwrap(),
+            artifact: manifest.digest,
+            artifact_size: ByteSize(manifest.size),
+            unpacked_size: ByteSize(manifest.unpacked_size),
+            manifest: Digest::of(&manifest.to_bytes()),
+            services: Default::default(),
+        };
+        let place = Place { release: root.path().join("release"), archives: root.path().join("fetch"), reserve: ByteSize(0) };
+        deliver(&origin, &release, &place, &CancellationToken::new()).await.unwrap();
+        assert_eq!(fs::read(place.release.join("file")).unwrap(), b"x");
     }
 
     #[test]

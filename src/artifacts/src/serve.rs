@@ -12,7 +12,7 @@ use hyper::{
     header::{self, HeaderName, HeaderValue},
 };
 
-use super::store::{ContentStore, StoreError};
+use super::store::{ContentStore, StoreError, Stored};
 use swell_model::digest::Digest;
 
 /// The body of an answer; at most one read's buffer (256 KiB) of it is in memory.
@@ -29,12 +29,42 @@ pub async fn serve_content(
     headers: &HeaderMap,
     method: &Method,
 ) -> Response<ContentBody> {
+    serve(store, digest, None, headers, method).await
+}
+
+/// Like [`serve_content`], for an object whose size is known. A copy of another size is checked and set aside, and another copy is served
+/// where the store has one.
+pub async fn serve_sized(
+    store: &dyn ContentStore,
+    expected: Stored,
+    headers: &HeaderMap,
+    method: &Method,
+) -> Response<ContentBody> {
+    serve(store, expected.digest, Some(expected.size), headers, method).await
+}
+
+async fn find(store: &dyn ContentStore, digest: Digest, expected_size: Option<u64>) -> Result<Option<Stored>, StoreError> {
+    let found = store.stat(digest).await?;
+    if found.zip(expected_size).is_none_or(|(stored, size)| stored.size == size) {
+        return Ok(found);
+    }
+    store.scrub(digest).await?;
+    store.stat(digest).await
+}
+
+async fn serve(
+    store: &dyn ContentStore,
+    digest: Digest,
+    expected_size: Option<u64>,
+    headers: &HeaderMap,
+    method: &Method,
+) -> Response<ContentBody> {
     if method != Method::GET && method != Method::HEAD {
         let mut response = problem(StatusCode::METHOD_NOT_ALLOWED, "content is read with GET or HEAD");
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
         return response;
     }
-    let size = match store.stat(digest).await {
+    let size = match find(store, digest, expected_size).await {
         Ok(Some(stored)) => stored.size,
         Ok(None) => return refusal(&StoreError::NotFound(digest)),
         Err(error) => return refusal(&error),

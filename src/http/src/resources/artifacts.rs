@@ -19,7 +19,10 @@ use crate::{
     problem::Problem,
     views::release::ArtifactView,
 };
-use swell_artifacts::serve::serve_content;
+use swell_artifacts::{
+    serve::{serve_content, serve_sized},
+    store::Stored,
+};
 use swell_model::{
     digest::Digest,
     event::Subject,
@@ -121,7 +124,8 @@ pub async fn content(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let artifact = known(&app, caller, digest).await?;
-    let answer = serve(&app, artifact.digest, &method, &headers).await;
+    let expected = Stored { digest: artifact.digest, size: artifact.size.0 };
+    let answer = serve_sized(&*app.content, expected, &headers, &method).await.map(Body::new).into_response();
     if answer.status().is_success() && method == Method::GET {
         let length = answer.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         app.meters.artifact_served(length.unwrap_or_default());

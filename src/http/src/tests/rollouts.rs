@@ -174,6 +174,20 @@ async fn import_of_the_same_archive_replaces_a_manifest_that_was_lost() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn truncated_copy_of_an_artifact_is_set_aside_and_not_served() {
+    let server = fleet(1).await;
+    let release = release(&server, 1).await;
+    let (_, shown) = server.get(&format!("/v1/releases/{release}")).await;
+    let digest = shown["artifact"].as_str().unwrap();
+    let (content, digits) = (server.dir.path().join("content"), digest.trim_start_matches("sha256:"));
+    let object = content.join("objects").join(&digits[..2]).join(&digits[2..]);
+    std::fs::File::options().write(true).open(object).unwrap().set_len(8).unwrap();
+    let request = server.request(Method::GET, &format!("/v1/artifacts/{digest}/content"), Role::Viewer);
+    assert_eq!(request.header("range", "bytes=0-3").send().await.unwrap().status(), StatusCode::NOT_FOUND);
+    assert!(content.join("corrupt").join(digits).exists());
+}
+
 /// An archive with a file and one entry more, as no packer of ours would write it.
 fn with_entry(kind: tar::EntryType, path: &str, link: &str) -> Vec<u8> {
     let entry = |kind, path: &str, link: &str| {
