@@ -76,14 +76,14 @@ struct Hashed {
     inode: u64,
 }
 
-fn hash_file(path: &Path) -> Result<Option<Hashed>> {
+fn hash_file(path: &Path, read: impl Fn(File) -> io::Result<(Digest, u64)>) -> Result<Option<Hashed>> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("open", path)(error)),
     };
     let inode = file.metadata().map_err(io_error("stat", path))?.ino();
-    let (digest, size) = hash::of(file).map_err(io_error("read", path))?;
+    let (digest, size) = read(file).map_err(io_error("read", path))?;
     Ok(Some(Hashed { digest, size, inode }))
 }
 
@@ -290,8 +290,13 @@ impl Layout {
     }
 
     pub(super) fn scrub(&self, digest: Digest) -> Result<Scrubbed> {
+        self.scrub_by(digest, hash::of)
+    }
+
+    /// `read` returns the digest and the size of a file.
+    fn scrub_by(&self, digest: Digest, read: impl Fn(File) -> io::Result<(Digest, u64)>) -> Result<Scrubbed> {
         let object = self.object(digest);
-        let Some(Hashed { digest: found, size, inode }) = hash_file(&object)? else { return Ok(Scrubbed::Missing) };
+        let Some(Hashed { digest: found, size, inode }) = hash_file(&object, read)? else { return Ok(Scrubbed::Missing) };
         if found == digest {
             return Ok(Scrubbed::Intact);
         }
