@@ -59,7 +59,7 @@ pub enum Scrubbed {
     Intact,
     /// There is no such object.
     Missing,
-    /// It did not match its digest. It is no longer served, and set aside for inspection.
+    /// It did not match its digest, or the disk fails to read it: then `found` is the default. It is no longer served, and set aside for inspection.
     Corrupt { found: Digest },
 }
 
@@ -234,7 +234,7 @@ pub trait ContentStore: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
-    /// Reads the object and sets it aside if it does not match its digest.
+    /// Reads the object and sets it aside if it does not match its digest, or is unreadable on a disk that works otherwise.
     fn scrub(&self, digest: Digest) -> BoxFuture<'_, Result<Scrubbed>>;
 
     /// Bytes that an upload has: where it continues; 0 before it begins.

@@ -5,7 +5,7 @@
 
 use std::{
     fs::{self, File},
-    io,
+    io::{self, Write as _},
     os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
     sync::{
@@ -14,6 +14,8 @@ use std::{
     },
     time::{Duration, Instant, SystemTime},
 };
+
+use nix::errno::Errno;
 use swell_system::disk_space;
 
 use super::{EmbeddedOptions, Level, Result, Scrubbed, StoreError, Stored, Usage, count::Count};
@@ -39,6 +41,9 @@ pub(super) struct Layout {
 
 /// How often a shard that keeps changing is counted anew before nothing may change it meanwhile.
 const COUNTS_MAX: usize = 3;
+
+/// Reads of an object that must all fail with `EIO` before it counts as damaged.
+const READS_MAX: usize = 2;
 
 pub(super) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |source| match disk_space::no_space(&source, path.parent().unwrap_or(path), None) {
@@ -76,15 +81,26 @@ struct Hashed {
     inode: u64,
 }
 
+/// The digest of a file that the disk fails to read is the default one.
 fn hash_file(path: &Path, read: impl Fn(File) -> io::Result<(Digest, u64)>) -> Result<Option<Hashed>> {
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error("open", path)(error)),
-    };
-    let inode = file.metadata().map_err(io_error("stat", path))?.ino();
-    let (digest, size) = read(file).map_err(io_error("read", path))?;
-    Ok(Some(Hashed { digest, size, inode }))
+    let mut unreadable = None;
+    for _ in 0..READS_MAX {
+        let file = match File::open(path) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(io_error("open", path)(error)),
+        };
+        let metadata = file.metadata().map_err(io_error("stat", path))?;
+        match read(file) {
+            Ok((digest, size)) => return Ok(Some(Hashed { digest, size, inode: metadata.ino() })),
+            Err(error) if error.raw_os_error() == Some(Errno::EIO as i32) => {
+                tracing::error!(path = %path.display(), %error, "failed to read content; see the server's disk");
+                unreadable = Some(Hashed { digest: Digest::default(), size: metadata.len(), inode: metadata.ino() });
+            }
+            Err(error) => return Err(io_error("read", path)(error)),
+        }
+    }
+    Ok(unreadable)
 }
 
 impl Layout {
@@ -297,7 +313,10 @@ impl Layout {
     fn scrub_by(&self, digest: Digest, read: impl Fn(File) -> io::Result<(Digest, u64)>) -> Result<Scrubbed> {
         let object = self.object(digest);
         let Some(Hashed { digest: found, size, inode }) = hash_file(&object, read)? else { return Ok(Scrubbed::Missing) };
-        if found == digest {
+        if found == Digest::default() {
+            // A disk that fails as a whole says nothing of one object, and may come back with all of them.
+            self.check_writable()?;
+        } else if found == digest {
             return Ok(Scrubbed::Intact);
         }
         let aside = self.dir.join("corrupt").join(digest.hex());
@@ -316,6 +335,14 @@ impl Layout {
         sync_folder(&self.dir.join("corrupt"))?;
         tracing::error!(%digest, %found, size, aside = %aside.display(), "damaged content set aside");
         Ok(Scrubbed::Corrupt { found })
+    }
+
+    /// Fails unless a write reaches the disk.
+    fn check_writable(&self) -> Result<()> {
+        let probe = self.upload(&format!("{PUT_PREFIX}probe"));
+        let written = File::create(&probe).and_then(|mut file| file.write_all(b"probe").and_then(|()| file.sync_all()));
+        written.map_err(io_error("write", &probe))?;
+        remove_if_there(&probe).map(drop)
     }
 
     /// Removes idle uploads and tombstones older than `kept`. Returns the number of files.
@@ -385,6 +412,33 @@ mod tests {
         layout.publish(&partial, digest, 8).unwrap();
         File::open(layout.object(digest)).unwrap().set_modified(layout.opened.0).unwrap();
         assert!(matches!(layout.delete(digest, Millis(0)), Err(StoreError::Leased { .. })));
+    }
+
+    #[test]
+    fn unreadable_object_is_set_aside_unless_the_failure_passes_or_is_that_of_the_whole_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::open(dir.path(), EmbeddedOptions::default()).unwrap();
+        let (digest, partial) = (Digest::of(b"artifact"), layout.put_file(0));
+        fs::write(&partial, "artifact").unwrap();
+        layout.publish(&partial, digest, 8).unwrap();
+        while layout.count_next().unwrap() {}
+        let (bad_sector, incarnation) = (nix::errno::Errno::EIO, layout.incarnation());
+
+        assert!(layout.scrub_by(digest, |_| Err(nix::errno::Errno::ENOMEM.into())).is_err());
+        let has_failed = std::cell::Cell::new(false);
+        let once = |file: File| if has_failed.replace(true) { hash::of(file) } else { Err(bad_sector.into()) };
+        assert_eq!(layout.scrub_by(digest, once).unwrap(), Scrubbed::Intact);
+        // Nothing can be written.
+        fs::remove_dir(dir.path().join("partial")).unwrap();
+        assert!(layout.scrub_by(digest, |_| Err(bad_sector.into())).is_err());
+        assert!(layout.stat(digest).unwrap().is_some());
+
+        fs::create_dir(dir.path().join("partial")).unwrap();
+        let scrubbed = layout.scrub_by(digest, |_| Err(bad_sector.into())).unwrap();
+        assert_eq!((scrubbed, layout.stat(digest).unwrap()), (Scrubbed::Corrupt { found: Digest::default() }, None));
+        assert_eq!(fs::read(dir.path().join("corrupt").join(digest.hex())).unwrap(), b"artifact");
+        assert_eq!(layout.usage().unwrap().totals.map(|totals| totals.bytes), Some(0));
+        assert_ne!(layout.incarnation(), incarnation, "the other servers replace it");
     }
 
     #[test]

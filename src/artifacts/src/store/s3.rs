@@ -93,18 +93,26 @@ impl S3Store {
     }
 
     /// Moves the objects of failed uploads, of a restored backup, and from before the cluster had a bucket.
+    /// One that fails is left for the next call.
     async fn move_all(&self) -> Result<()> {
-        let disk = &self.servers.disk;
+        let (disk, mut last_failed) = (&self.servers.disk, None);
         loop {
             let page = disk.list(None, PAGE).await?;
             let counted = disk.usage().await?.totals.map_or(0, |totals| totals.objects);
             let left = Some(if page.len() < PAGE { page.len() as u64 } else { counted.max(PAGE as u64) });
             self.servers.backlog.send_modify(|backlog| (backlog.debt, backlog.last_copies) = (left, left));
+            let page = if last_failed.is_some() { disk.list(last_failed, PAGE).await? } else { page };
             if page.is_empty() {
                 return Ok(());
             }
-            for stored in page {
-                self.move_leftover(stored.digest).await?;
+            for Stored { digest, .. } in page {
+                if let Err(error) = self.move_leftover(digest).await {
+                    tracing::warn!(%digest, %error, "failed to move an object to the bucket");
+                    // What would fail for all objects ends the call: each attempt reads a whole one.
+                    self.servers.check_agreement()?;
+                    self.bucket.now().await?;
+                    last_failed = Some(digest);
+                }
             }
         }
     }

@@ -213,6 +213,23 @@ async fn majority_moves_its_disks_to_the_bucket_and_the_server_without_it_stores
 }
 
 #[tokio::test]
+async fn object_that_cannot_be_moved_does_not_keep_the_others_on_the_disk() {
+    let world = World::new(1).await;
+    let disk = world.disk(1, options()).await;
+    let mut digests = Vec::new();
+    for text in ["one", "two"] {
+        digests.push(disk.put(stream_of(text), None).await.unwrap().digest);
+    }
+    digests.sort();
+    let refused = digests[0].hex();
+    world.inject(move |request| request.contains(&refused).then_some(Fault::Refuse));
+    let store = S3Store::new(&world.settings, Digest::of(b"production"), disk, world.network.start(1), world.voters()).unwrap();
+    tokio::spawn(store.clone().maintain());
+    until("one is left", async || store.usage().await.unwrap().debt == Some(1)).await;
+    assert_eq!([0, 1].map(|index| world.file("objects", digests[index]).exists()), [false, true]);
+}
+
+#[tokio::test]
 async fn wrong_settings_are_named_without_the_secret() {
     let world = World::new(1).await;
     let refusal = |settings: S3Settings| settings.client().unwrap_err().to_string();
