@@ -1,7 +1,7 @@
 //! The files of the embedded store, and atomic changes of them. Blocking; knows nothing of streams.
 //!
 //! `objects/ab/cdef…` (an object; its modification time is when it was last put or leased), `partial/` (uploads),
-//! `deleted/<hex>` (tombstones, with the bytes), `corrupt/<hex>` (what scrubbing set aside).
+//! `deleted/<hex>` (tombstones, with the bytes), `corrupt/<hex>` (what scrubbing set aside; only people remove it), `scrub-cursor`.
 
 use std::{
     fs::{self, File},

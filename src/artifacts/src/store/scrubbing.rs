@@ -3,7 +3,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use super::{ContentStore, Embedded, Level, Result};
+use super::{ContentStore, Embedded, Level, Result, Totals};
 use swell_model::{digest::Digest, units::Millis};
 
 /// Interval of sweeps of what deletions left, and of checks.
@@ -12,8 +12,15 @@ pub(super) const SWEEP_EVERY: Duration = Duration::from_secs(600);
 /// Interval of sweeps at a water mark. Space must show before the leader deletes more.
 const SWEEP_FULL_EVERY: Duration = Duration::from_secs(10);
 
-/// Bytes that are checked with each sweep: a terabyte a month.
-const SCRUBBED_PER_SWEEP: u64 = 256 << 20;
+/// Sweeps in which the whole store is checked, if the bounds below allow it: 30 days.
+const SWEEPS_PER_ROUND: u64 = 30 * 24 * 3600 / SWEEP_EVERY.as_secs();
+
+/// Bounds of the bytes that are checked with each sweep: 36 to 576 GiB a day.
+const SCRUBBED_BYTES_MIN: u64 = 256 << 20;
+const SCRUBBED_BYTES_MAX: u64 = 4 << 30;
+
+/// The file in the store's folder that names the object that was checked last. Empty between two rounds.
+const CURSOR_FILE: &str = "scrub-cursor";
 
 /// Objects that are listed at once.
 const PAGE: usize = 100;
@@ -23,7 +30,7 @@ const OBJECT_BYTES_MIN: u64 = 64 << 10;
 
 /// Sweeps what deletions left on this server's disk, and looks for damage.
 pub(super) async fn maintain(disk: &Embedded) -> Infallible {
-    let mut scrubbed = None;
+    let mut cursor = load_cursor(disk).await;
     loop {
         for _ in 0..SWEEP_EVERY.as_secs() / SWEEP_FULL_EVERY.as_secs() {
             tokio::time::sleep(SWEEP_FULL_EVERY).await;
@@ -35,11 +42,31 @@ pub(super) async fn maintain(disk: &Embedded) -> Infallible {
         if let Err(error) = disk.sweep().await {
             tracing::warn!(%error, "failed to sweep the content store");
         }
-        scrubbed = scrub_next(disk, scrubbed, SCRUBBED_PER_SWEEP).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to list the content store, checking it from its beginning");
-            None
-        });
+        let totals = disk.usage().await.ok().and_then(|usage| usage.totals).unwrap_or_default();
+        cursor = advance(disk, cursor, bytes_per_sweep(totals)).await;
     }
+}
+
+pub(super) fn bytes_per_sweep(Totals { bytes, objects }: Totals) -> u64 {
+    ((bytes + objects * OBJECT_BYTES_MIN) / SWEEPS_PER_ROUND).clamp(SCRUBBED_BYTES_MIN, SCRUBBED_BYTES_MAX)
+}
+
+/// A file that is missing or damaged begins a new round.
+pub(super) async fn load_cursor(disk: &Embedded) -> Option<Digest> {
+    tokio::fs::read_to_string(disk.dir().join(CURSOR_FILE)).await.ok()?.parse().ok()
+}
+
+/// Checks about `bytes` after `cursor`. Saves the new cursor for the next process, and returns it.
+pub(super) async fn advance(disk: &Embedded, cursor: Option<Digest>, bytes: u64) -> Option<Digest> {
+    let cursor = scrub_next(disk, cursor, bytes).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "failed to list the content store, checking it from its beginning");
+        None
+    });
+    let text = cursor.map(|digest| digest.hex()).unwrap_or_default();
+    if let Err(error) = tokio::fs::write(disk.dir().join(CURSOR_FILE), text).await {
+        tracing::warn!(%error, "failed to save how far content was checked");
+    }
+    cursor
 }
 
 /// Checks the objects after `after`, in the order of their digests, until about `bytes` were read. Damaged ones are set aside, as

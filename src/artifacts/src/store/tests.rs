@@ -294,6 +294,27 @@ async fn damaged_object_is_set_aside_when_its_turn_comes() {
 }
 
 #[tokio::test]
+async fn scrubbing_goes_on_after_a_restart_and_begins_anew_at_the_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut digests = Vec::new();
+    for text in ["one", "two"] {
+        digests.push(store(dir.path()).await.put(stream_of(text), None).await.unwrap().digest);
+    }
+    digests.sort();
+    for expected in [Some(digests[0]), Some(digests[1]), None, Some(digests[0])] {
+        let restarted = store(dir.path()).await;
+        let cursor = scrubbing::load_cursor(&restarted).await;
+        assert_eq!(scrubbing::advance(&restarted, cursor, 1).await, expected);
+    }
+}
+
+#[test]
+fn scrubbing_keeps_pace_with_the_store_within_bounds() {
+    let pace = |bytes: u64, objects: u64| scrubbing::bytes_per_sweep(Totals { bytes, objects });
+    assert_eq!([pace(0, 0), pace(4320 << 30, 0), pace(0, 4320 << 14), pace(1 << 50, 0)], [256 << 20, 1 << 30, 1 << 30, 4 << 30]);
+}
+
+#[tokio::test]
 async fn pages_list_each_object_once() {
     let dir = tempfile::tempdir().unwrap();
     let store = store(dir.path()).await;
