@@ -40,7 +40,7 @@ pub struct Usage {
     pub capacity_bytes: u64,
     /// Level against the water marks.
     pub level: Level,
-    /// Objects on this disk that lack a copy elsewhere; `None` while they are counted.
+    /// Objects on this disk that lack a copy elsewhere; `None` until they are counted, and in place of a zero from before a change of the servers.
     pub debt: Option<u64>,
 }
 

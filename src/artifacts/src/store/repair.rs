@@ -84,8 +84,8 @@ impl Repair {
         let (mut seen, mut passed_at, mut pause) = (None, Instant::now(), RETRY_AFTER);
         loop {
             tokio::time::sleep(TICK).await;
-            let now = Some((self.servers.placement(), self.servers.incarnations(), self.servers.is_leaving()));
-            let has_debt = self.servers.backlog.borrow().debt != Some(0) || self.needs_pass.load(Ordering::Relaxed);
+            let now = Some(self.servers.topology());
+            let has_debt = self.servers.debt() != Some(0) || self.needs_pass.load(Ordering::Relaxed);
             if now != seen || passed_at.elapsed() >= if has_debt { pause } else { PASS_EVERY } {
                 self.needs_pass.store(false, Ordering::Relaxed);
                 match self.pass().await {
@@ -126,7 +126,8 @@ impl Repair {
 
     /// Publishes the backlog. Returns whether anything can be done now, and the time that listing this disk took.
     async fn count(&self) -> Result<(bool, Duration)> {
-        let (is_leaving, placement, id) = (self.servers.is_leaving(), self.servers.placement(), self.servers.peers.id());
+        let topology = self.servers.topology();
+        let (placement, id) = (&topology.placement, self.servers.peers.id());
         let (mut debt, mut last_copies, mut has_work, mut after) = (0, 0, false, None);
         let (mut took, mut began) = (Duration::ZERO, Instant::now());
         while let Some(page) = self.next_page(&mut after).await? {
@@ -140,8 +141,10 @@ impl Repair {
             }
             began = Instant::now();
         }
-        let last_copies = is_leaving.then_some(last_copies);
-        self.servers.backlog.send_modify(|backlog| (backlog.debt, backlog.last_copies) = (Some(debt), last_copies));
+        let last_copies = topology.is_leaving.then_some(last_copies);
+        self.servers.backlog.send_modify(|backlog| {
+            (backlog.debt, backlog.last_copies, backlog.counted_for) = (Some(debt), last_copies, Some(topology));
+        });
         Ok((has_work, took))
     }
 

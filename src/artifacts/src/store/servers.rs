@@ -51,11 +51,22 @@ enum Contact {
     SilentSince(Instant),
 }
 
+/// The state of the servers that a count of the debt holds for.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Topology {
+    pub placement: Placement,
+    pub is_leaving: bool,
+    /// The incarnation of each answering server's disk.
+    incarnations: Vec<u64>,
+}
+
 /// The work that is left for this server's disk.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(super) struct Backlog {
-    /// As in [`Usage::debt`].
+    /// The last count. [`Servers::debt`] says whether it still holds.
     pub debt: Option<u64>,
+    /// The servers when that count began; `None` with a bucket, whose debt does not depend on them.
+    pub counted_for: Option<Topology>,
     /// Objects that have no quorum without this server; `None` from when it is asked to hand over until they are counted.
     pub last_copies: Option<u64>,
     leaving_until: Option<Instant>,
@@ -181,9 +192,19 @@ impl Servers {
         Placement::new(members.into_iter().map(candidate).collect())
     }
 
-    /// The incarnation of each server's disk.
-    pub fn incarnations(&self) -> Vec<u64> {
-        self.reports().values().map(|report| report.incarnation).collect()
+    pub fn topology(&self) -> Topology {
+        let incarnations = self.reports().values().map(|report| report.incarnation).collect();
+        let is_leaving = self.is_leaving();
+        Topology { placement: self.placement_of(!is_leaving), is_leaving, incarnations }
+    }
+
+    /// As in [`Usage::debt`]. People take a server away on a zero, so that holds only for the servers that it was counted for. Any other
+    /// figure stays until the next count, so that a server that comes and goes does not hide it.
+    pub fn debt(&self) -> Option<u64> {
+        let topology = self.topology();
+        let backlog = self.backlog.borrow();
+        let is_current = backlog.counted_for.as_ref().is_none_or(|counted_for| *counted_for == topology);
+        backlog.debt.filter(|debt| *debt > 0 || is_current)
     }
 
     pub fn usage_by_server(&self) -> BTreeMap<u64, ServerUsage> {
@@ -192,7 +213,7 @@ impl Servers {
 
     pub async fn usage(&self) -> Result<Usage> {
         let usage = self.disk.usage().await?;
-        Ok(Usage { debt: self.backlog.borrow().debt, ..usage })
+        Ok(Usage { debt: self.debt(), ..usage })
     }
 
     /// Fails while half of the voters keep content elsewhere: they would not find what this server stores.

@@ -157,6 +157,22 @@ async fn copies_are_made_for_new_emptied_and_damaged_servers() {
 }
 
 #[tokio::test]
+async fn debt_is_not_zero_from_the_moment_that_a_server_is_seen_to_be_silent() {
+    let mut cluster = Cluster::new(3, &[1, 2, 3]).await;
+    let digest = cluster.put(1, "artifact").await;
+    cluster.until_whole(digest).await;
+    cluster.maintain();
+    until("all have reported", async || cluster.at(1).usage_by_server().len() == 3).await;
+    cluster.until_debt(1, 0).await;
+    // The next count takes long, as that of a large store does.
+    let method = swell_peers::Method::<serde::de::IgnoredAny, ()>::new("content/has-each", swell_peers::Channel::Bulk);
+    cluster.peers[&2].answer(&method, |_, _| std::future::pending::<()>());
+    cluster.stop(3);
+    until("its silence is seen", async || !cluster.at(1).usage_by_server().contains_key(&3)).await;
+    assert_ne!(cluster.at(1).usage().await.unwrap().debt, Some(0));
+}
+
+#[tokio::test]
 async fn lease_on_one_server_keeps_all_copies_and_garbage_that_returns_goes_again() {
     let mut cluster = Cluster::new(3, &[1, 2, 3]).await;
     let (digest, hour) = (cluster.put(1, "artifact").await, Millis::from_secs(3600));
