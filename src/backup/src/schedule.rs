@@ -102,7 +102,10 @@ impl Schedule {
         let renamed = file.sync_all().and_then(|()| fs::rename(&unfinished, &path));
         renamed.and_then(|()| File::open(folder)?.sync_all()).map_err(failed("write", &path))?;
         tracing::info!(file = %path.display(), index = manifest.point.index, "backup written");
-        prune(folder, name, &path, *keep).map_err(failed("remove old backups from", folder))?;
+        // The backup is good. A failure would have it written again, in the place of one more old one each time.
+        if let Err(error) = prune(folder, name, &path, *keep) {
+            tracing::warn!(folder = %folder.display(), %error, "failed to list old backups");
+        }
         Ok(manifest)
     }
 }
@@ -142,13 +145,14 @@ fn age_of_newest(folder: &Path, now: DateTime) -> Option<Duration> {
     list(folder, &[NAME, INCOMPLETE_NAME]).ok()?.into_iter().find_map(|(at, _)| now.duration_since(at).try_into().ok())
 }
 
-/// Keeps `written`, whatever its date, and the newest others with `name`.
+/// Keeps `written`, whatever its date, and the newest others with `name`. Fails only if the folder cannot be listed.
 fn prune(folder: &Path, name: &str, written: &Path, keep: usize) -> io::Result<()> {
-    list(folder, &[name])?
-        .into_iter()
-        .filter(|(_, path)| path != written)
-        .skip(keep - 1)
-        .try_for_each(|(_, path)| fs::remove_file(path))
+    for (_, path) in list(folder, &[name])?.into_iter().filter(|(_, path)| path != written).skip(keep - 1) {
+        if let Err(error) = fs::remove_file(&path) {
+            tracing::warn!(file = %path.display(), %error, "failed to remove an old backup");
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -165,6 +169,18 @@ mod tests {
         files.iter().for_each(|file| fs::write(file, "").unwrap());
         prune(folder.path(), INCOMPLETE_NAME, &files[2], 1).unwrap();
         assert_eq!(files.map(|file| file.exists()), [true, false, true]);
+    }
+
+    #[test]
+    fn old_backup_that_cannot_be_removed_neither_fails_the_new_one_nor_keeps_older_ones() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |year: i16| folder.path().join(jiff::civil::date(year, 1, 1).at(0, 0, 0, 0).strftime(NAME).to_string());
+        let files = [2025, 2026, 2027].map(path);
+        fs::write(&files[0], "").unwrap();
+        fs::create_dir(&files[1]).unwrap();
+        fs::write(&files[2], "").unwrap();
+        prune(folder.path(), NAME, &files[2], 1).unwrap();
+        assert_eq!(files.map(|file| file.exists()), [false, true, true]);
     }
 
     #[test]
