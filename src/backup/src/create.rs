@@ -179,6 +179,8 @@ pub(crate) fn write_events(writer: &mut Writer<impl Write>, store: &EventStore, 
     while after < cluster.last_event {
         let (mut events, gap_end) = match store.range(after, EVENTS_AT_ONCE) {
             Ok(events) => (events, cluster.last_event),
+            // They are in a segment that the view does not name, so the backup would have them nowhere.
+            Err(EventsError::Gone { .. }) if store.forgotten() > after => return Err(BackupError::Archived),
             Err(EventsError::Gone { resume_after, .. }) => (Vec::new(), resume_after.min(cluster.last_event)),
             Err(EventsError::Fetching) => return Err(BackupError::Behind),
             Err(EventsError::Storage(error)) => return Err(error.into()),

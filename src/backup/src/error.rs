@@ -28,6 +28,8 @@ pub enum BackupError {
     Busy,
     #[error("this server is still fetching earlier events from the others; try again, or ask another")]
     Behind,
+    #[error("events moved to the archive while the backup was written; try again")]
+    Archived,
     #[error("the events of this server do not form a chain, at {0}; back up at another server, and replace this one")]
     BrokenChain(EventSeq),
     #[error("failed to write the backup: {0}")]

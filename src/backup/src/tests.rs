@@ -121,10 +121,8 @@ async fn comparison_finds_a_byte_that_changed_after_it_was_restored() {
     tokio::task::spawn_blocking(restore).await.unwrap();
 }
 
-#[test]
-fn events_that_a_restore_would_refuse_fail_the_backup() {
-    let fixture = Fixture::new();
-    let event = |index, previous| Event {
+fn event(index: u64, previous: Digest) -> Event {
+    Event {
         seq: EventSeq { index, ordinal: 0 },
         at: Default::default(),
         principal: Principal::system("test"),
@@ -136,7 +134,33 @@ fn events_that_a_restore_would_refuse_fail_the_backup() {
         rejection: None,
         data: Default::default(),
         previous,
+    }
+}
+
+#[test]
+fn events_that_were_archived_after_the_view_was_taken_fail_the_backup() {
+    let fixture = Fixture::new();
+    let first = event(1, Digest::default());
+    let second = event(2, first.chain_hash());
+    let third = event(3, second.chain_hash());
+    let store = EventStore::open(&fixture.path("events")).unwrap();
+    // This server never had the second.
+    store.append([&first]).and_then(|()| store.skip_to(second.seq)).and_then(|()| store.append([&third])).unwrap();
+    store.show_up_to(third.seq);
+    let write = |events_archived_to: EventSeq| {
+        let cluster = Cluster { last_event: third.seq, event_head: third.chain_hash(), events_archived_to, ..Cluster::default() };
+        let mut writer = Writer::new(Vec::new(), &fixture.recipients, &RecoveryPoint::default()).unwrap();
+        write_events(&mut writer, &store, &cluster).map(|()| (writer.totals.events, writer.totals.event_gaps))
     };
+    assert_eq!(write(EventSeq::default()).unwrap(), (2, 1));
+    store.forget_up_to(first.seq, || true).unwrap();
+    assert!(write(EventSeq::default()).unwrap_err().to_string().contains("try again"));
+    assert_eq!(write(first.seq).unwrap(), (1, 1));
+}
+
+#[test]
+fn events_that_a_restore_would_refuse_fail_the_backup() {
+    let fixture = Fixture::new();
     let (first, other) = (event(1, Digest::default()), Digest::of(b"another history"));
     let (second, foreign) = (event(2, first.chain_hash()), event(2, other));
     let store = EventStore::open(&fixture.path("events")).unwrap();

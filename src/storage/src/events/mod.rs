@@ -402,7 +402,8 @@ impl EventStore {
         self.shared.gaps().at(after).map(|gap| gap.up_to)
     }
 
-    fn forgotten(&self) -> EventSeq {
+    /// The last event that was given to [`EventStore::forget_up_to`] since the database was opened; `0.0` before that.
+    pub fn forgotten(&self) -> EventSeq {
         *self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
