@@ -142,6 +142,20 @@ fn servers_are_replaced_and_leave_but_never_at_the_cost_of_the_majority() {
 }
 
 #[test]
+fn server_is_not_removed_while_all_others_still_fetch_events() {
+    let servers = Servers::start(Setup { servers: 2, ..Setup::default() });
+    let first = servers.at(1);
+    wait_for_voters(&servers, 1, &[1, 2]);
+    servers.inject(2, "survey::fetching_events", 1);
+    let (status, answer) = first.request(Method::DELETE, "/v1/cluster/servers/1", |request| request).unwrap();
+    assert_eq!(status, 503, "{answer}");
+    assert_says(&answer.to_string(), &["only copy of earlier events", "--force"]);
+    servers.inject(2, "survey::fetching_events", 0);
+    first.ok(&["cluster", "leave"]);
+    assert_ends_as_removed(&servers, 1);
+}
+
+#[test]
 fn leader_with_a_nearly_full_disk_steps_aside_and_returns() {
     if !isolation_is_here() {
         return;

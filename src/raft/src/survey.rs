@@ -73,6 +73,8 @@ impl Node {
         let view = self.view();
         let has_joined = Servers::load(&view).is_ok_and(|servers| servers.members.contains_key(&self.id()));
         let is_in_touch = *self.in_touch().borrow();
-        ServerReport { applied: has_joined.then(|| view.applied()), is_in_touch, is_stopping: false }
+        let is_fetching_events =
+            self.events().is_fetching_after(EventSeq::default()) || swell_system::crash::setting("survey::fetching_events") != 0;
+        ServerReport { applied: has_joined.then(|| view.applied()), is_in_touch, is_stopping: false, is_fetching_events }
     }
 }

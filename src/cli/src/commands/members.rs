@@ -17,7 +17,7 @@ use swell_model::ids::ServerName;
 /// Options of `swell cluster leave` and `swell cluster remove`
 #[derive(Debug, clap::Args)]
 pub struct ServerRemovalArgs {
-    /// Go on even if the others are then no majority, or lack content that it has
+    /// Go on even if the others are then no majority, or lack content or events that it has
     #[arg(long)]
     force: bool,
 }

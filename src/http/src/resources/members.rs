@@ -39,7 +39,7 @@ pub async fn list(State(app): State<App>) -> Result<Json<MembersView>, Problem> 
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub struct ServerRemovalQuery {
-    /// Removes it even if the others are then no majority, or lack content that it has.
+    /// Removes it even if the others are then no majority, or lack content or events that it has.
     #[serde(default)]
     force: bool,
 }
@@ -72,10 +72,14 @@ pub async fn remove(
     let server = found?;
     if !force {
         // No content is moved for a removal that will be refused.
-        let healthy = app.node.survey().await?.healthy();
+        let survey = app.node.survey().await?;
+        let healthy = survey.healthy();
         let is_healthy = healthy.contains(&server);
         let action = ServerAction::Remove { server, healthy, force };
         dry_run(&app.node.view(), action.into(), caller.0.clone(), None)?;
+        if survey.may_have_last_events(server) {
+            return Err(events_not_fetched(&name));
+        }
         app.content.hand_over(server).await?;
         // It may have fallen silent just before it was asked to hand over.
         if !is_healthy || !app.node.survey().await?.healthy().contains(&server) {
@@ -88,6 +92,12 @@ pub async fn remove(
     let removed = server != app.node.id()
         && tokio::time::timeout(REMOVED_WITHIN, until_removed(&app, server)).await.unwrap_or(Ok(false))?;
     Ok(Json(ServerRemovalView { removed }))
+}
+
+fn events_not_fetched(leaving: &ServerName) -> Problem {
+    let detail = format!("server `{leaving}` may have the only copy of earlier events: the servers that stay still fetch them");
+    let hint = "keep all servers running and try again in a few minutes; if its disk is lost or damaged, remove it with --force";
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", detail, hint).retryable()
 }
 
 /// A silent server hands nothing over, and may have the only copy of what the cluster needs.

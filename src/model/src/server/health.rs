@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::state::Servers;
+use super::state::{ServerState, Servers};
 use crate::digest::Digest;
 
 /// Log entries by which a server may trail the foremost and count as caught up: a fraction of a second under full load.
@@ -18,6 +18,9 @@ pub struct ServerReport {
     /// Whether it leads a majority, or hears from a leader.
     pub is_in_touch: bool,
     pub is_stopping: bool,
+    /// Whether it lacks events that another server may have. False once all have said that they lack them too, and from an older program.
+    #[serde(default)]
+    pub is_fetching_events: bool,
 }
 
 /// Reason for which the cluster cannot count on a server.
@@ -60,6 +63,14 @@ impl Survey {
     /// The members without a problem.
     pub fn healthy(&self) -> BTreeSet<u64> {
         self.reports.keys().copied().filter(|server| self.problem(*server).is_none()).collect()
+    }
+
+    /// Whether `server` may have the only copy of some events: healthy servers stay beside it, and each of them still fetches events.
+    pub fn may_have_last_events(&self, server: u64) -> bool {
+        let staying = &self.healthy() - &self.servers.in_state(ServerState::Leaving);
+        let others = self.reports.iter().filter(|(other, _)| **other != server && staying.contains(*other));
+        let mut reports = others.filter_map(|(_, report)| report.as_ref().ok()).peekable();
+        reports.peek().is_some() && reports.all(|report| report.is_fetching_events)
     }
 
     /// The members that are not known to have applied the log up to `index`.

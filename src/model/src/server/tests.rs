@@ -161,7 +161,7 @@ fn feature_level_rises_once_all_support_it_and_then_keeps_older_programs_out() {
 
 #[test]
 fn server_is_healthy_only_if_it_answers_follows_and_has_caught_up() {
-    let at = |applied| ServerReport { applied, is_in_touch: true, is_stopping: false };
+    let at = |applied| ServerReport { applied, is_in_touch: true, is_stopping: false, is_fetching_events: false };
     for (report, problem) in [
         (Ok(at(Some(4000))), None),
         (Ok(at(Some(3999))), Some(ServerProblem::Behind(1001))),
@@ -181,7 +181,7 @@ fn server_that_diverged_or_is_out_of_space_is_not_healthy_and_cannot_take_the_le
     let mut world = with_voters(4);
     world.ok(ServerAction::RecordDivergence { server: 2, at: EventSeq::default() });
     world.ok(ServerAction::StepAside { server: 3, healthy: [1, 4].into(), has_stopped: true });
-    let report = ServerReport { applied: Some(1), is_in_touch: true, is_stopping: false };
+    let report = ServerReport { applied: Some(1), is_in_touch: true, is_stopping: false, is_fetching_events: false };
     let survey = Survey { servers: servers(&world), reports: (1..=4).map(|server| (server, Ok(report))).collect() };
     assert_eq!((survey.problem(2), survey.problem(3)), (Some(ServerProblem::Diverged), Some(ServerProblem::OutOfSpace)));
     let next = |wanted| successor(&survey.servers, 1, wanted, &survey.healthy());
@@ -190,10 +190,35 @@ fn server_that_diverged_or_is_out_of_space_is_not_healthy_and_cannot_take_the_le
 
 #[test]
 fn server_is_behind_an_entry_until_it_says_that_it_applied_it() {
-    let at = |applied| Ok(ServerReport { applied, is_in_touch: true, is_stopping: false });
+    let at = |applied| Ok(ServerReport { applied, is_in_touch: true, is_stopping: false, is_fetching_events: false });
     let reports = [(1, at(Some(7))), (2, at(Some(6))), (3, at(None)), (4, Err("off".to_owned()))].into();
     let survey = Survey { servers: servers(&with_voters(5)), reports };
     assert_eq!((survey.behind(7), survey.behind(6)), ([2, 3, 4, 5].into(), [3, 4, 5].into()));
+}
+
+#[test]
+fn server_may_have_the_last_events_while_all_healthy_ones_that_stay_fetch() {
+    let mut world = with_voters(4);
+    world.ok(remove(4, &[1, 2, 3], false));
+    let fetching = ServerReport { applied: Some(1), is_in_touch: true, is_stopping: false, is_fetching_events: true };
+    let complete = ServerReport { is_fetching_events: false, ..fetching };
+    let (empty, silent) = (ServerReport { applied: None, ..complete }, || Err("off".to_owned()));
+    for (reports, expected) in [
+        ([Ok(complete), Ok(fetching), Ok(fetching), Ok(complete)], true),
+        ([silent(), Ok(fetching), silent(), silent()], true),
+        ([Ok(complete), Ok(fetching), Ok(empty), silent()], true),
+        ([Ok(complete), Ok(fetching), Ok(complete), Ok(fetching)], false),
+        ([Ok(fetching), silent(), silent(), Ok(fetching)], false),
+    ] {
+        let survey = Survey { servers: servers(&world), reports: (1..).zip(reports).collect() };
+        assert_eq!(survey.may_have_last_events(1), expected, "{:?}", survey.reports);
+    }
+}
+
+#[test]
+fn report_of_an_older_program_is_read() {
+    let report: ServerReport = serde_json::from_str(r#"{"applied":1,"is_in_touch":true,"is_stopping":false}"#).unwrap();
+    assert!(!report.is_fetching_events);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, future::ready, path::PathBuf};
 
-use swell_peers::{PeerError, testing::Network};
+use swell_peers::{Channel, Method, PeerError, testing::Network};
 use tempfile::TempDir;
 
 use super::*;
@@ -308,6 +308,29 @@ async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() 
     let before = *asked.borrow();
     eventually("the others are asked again", || *asked.borrow() >= before + 3).await;
     assert!(!is_waited_for(&cluster));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_reports_that_it_fetches_events_until_nobody_has_them() {
+    #[derive(serde::Deserialize)]
+    struct Report {
+        is_fetching_events: bool,
+    }
+    const REPORT: Method<(), Report> = Method::new("servers/report", Channel::Calls);
+
+    let cluster = Cluster::start().await;
+    let away = cluster.leave_one_behind().await;
+    let others = cluster.others(away).map(|server| cluster.nodes[&server].peers().unwrap());
+    cluster.nodes[&away].answer_surveys(false);
+    others.iter().for_each(|peers| peers.answer(&EVENTS, |_, _| ready(None)));
+    cluster.network.heal();
+    let is_waited_for = || cluster.nodes[&away].events().is_fetching_after(EventSeq::default());
+    eventually("the snapshot leaves a gap", is_waited_for).await;
+    assert!(others[0].call(away, &REPORT, &()).await.unwrap().is_fetching_events);
+    others.iter().for_each(|peers| peers.answer(&EVENTS, |_, _| ready(Some(Vec::new()))));
+    eventually("the gap is given up", || !is_waited_for()).await;
+    assert!(!others[0].call(away, &REPORT, &()).await.unwrap().is_fetching_events);
     cluster.stop().await;
 }
 
