@@ -46,6 +46,8 @@ pub(crate) struct Handlers {
 pub(crate) struct Acceptor {
     pub authenticator: Arc<dyn Authenticator>,
     pub handlers: RwLock<Handlers>,
+    /// Carry all connections but those of consensus, whoever opens them: later requests share a connection with the first.
+    pub general_threads: Handle,
 }
 
 impl Acceptor {
@@ -86,7 +88,7 @@ impl Acceptor {
     /// The threads that carry connections of `protocol`.
     pub fn threads(&self, protocol: &[u8]) -> Handle {
         let consensus = self.handlers(|handlers| handlers.consensus_threads.clone());
-        consensus.filter(|_| protocol == wire::CONSENSUS).unwrap_or_else(Handle::current)
+        consensus.filter(|_| protocol == wire::CONSENSUS).unwrap_or_else(|| self.general_threads.clone())
     }
 
     fn handlers<T>(&self, read: impl FnOnce(&Handlers) -> T) -> T {

@@ -35,9 +35,12 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// The peers of server `id`: none, until [`set_addresses`](Self::set_addresses).
+    /// The peers of server `id`: none, until [`set_addresses`](Self::set_addresses). The caller's runtime carries their connections.
+    ///
+    /// # Panics
+    /// Outside a runtime of tokio.
     pub fn new(id: u64, authenticator: Arc<dyn Authenticator>) -> Self {
-        let acceptor = Arc::new(Acceptor { authenticator, handlers: Default::default() });
+        let acceptor = Arc::new(Acceptor { authenticator, handlers: Default::default(), general_threads: Handle::current() });
         Self { id, acceptor, addresses: watch::Sender::default(), redirects: Arc::default(), connections: Arc::default() }
     }
 

@@ -54,6 +54,26 @@ async fn bytes_flow_both_ways_and_a_failure_is_no_end() {
 }
 
 #[tokio::test]
+async fn bulk_connection_that_consensus_opened_does_not_need_its_thread() {
+    let (_network, first, _) = pair();
+    let consensus = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    first.set_consensus_threads(consensus.handle().clone());
+    let (opener, (opening, opened)) = (first.clone(), tokio::sync::oneshot::channel());
+    let (release, released) = std::sync::mpsc::sync_channel::<()>(1);
+    consensus.spawn(async move {
+        opening.send(opener.call(2, &ECHO, &()).await).ok();
+        // Blocks the only thread of consensus.
+        released.recv().ok();
+    });
+    let from_consensus = opened.await;
+    let from_elsewhere = first.call(2, &ECHO, &()).await;
+    drop(release);
+    consensus.shutdown_background();
+    from_consensus.unwrap().unwrap();
+    from_elsewhere.unwrap();
+}
+
+#[tokio::test]
 async fn handler_that_hangs_times_out() {
     let (_network, first, second) = pair();
     second.answer(&ECHO, |_, ()| std::future::pending());
