@@ -57,6 +57,8 @@ fn position_of(applied: &Applied) -> io::Result<Position> {
 pub struct Machine {
     pub state: StateStore,
     pub snapshots: Arc<SnapshotStore>,
+    /// The snapshot that was described last. A newer one may have replaced it.
+    described: Arc<Mutex<Option<Snapshot>>>,
     pub events: EventStore,
     /// How far this server's own log is on disk.
     flushed: FlushedLog,
@@ -81,8 +83,8 @@ impl Machine {
     ) -> io::Result<Self> {
         let last_event = watch::Sender::new(EventSeq::default());
         let (feed, forgetter) = (Publisher::new(feed_bytes_max), Arc::default());
-        let machine =
-            Self { state, snapshots, events, flushed, last_event, feed, progress: Arc::default(), forgetter, stop_signal };
+        let (described, progress) = (Arc::default(), Arc::default());
+        let machine = Self { state, snapshots, described, events, flushed, last_event, feed, progress, forgetter, stop_signal };
         machine.announce()?;
         Ok(machine)
     }
@@ -189,8 +191,15 @@ impl Machine {
         Ok(())
     }
 
+    /// openraft asks several times a second while a server that needs the snapshot is down, and applying waits meanwhile. So only the
+    /// manifest is read each time, and the database is opened once.
     fn newest(&self) -> io::Result<Option<Snapshot>> {
-        self.snapshots.newest()?.map(describe).transpose()
+        let Some(dir) = self.snapshots.newest()? else { return Ok(None) };
+        let mut described = self.described.lock().unwrap_or_else(PoisonError::into_inner);
+        if described.as_ref().is_none_or(|described| described.snapshot != dir) {
+            *described = Some(describe(dir)?);
+        }
+        Ok(described.clone())
     }
 }
 

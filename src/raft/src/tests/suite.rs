@@ -1,15 +1,16 @@
-//! openraft's own tests of a store, on ours.
+//! Our store as openraft uses it, and openraft's own tests of a store.
 
 use std::sync::Arc;
 
 use openraft::{
     StorageError,
+    storage::RaftStateMachine as _,
     testing::log::{StoreBuilder, Suite},
 };
 use tempfile::TempDir;
 
 use super::super::{log_store::LogStore, machine::Machine, stop_signal::StopSignal, types::Types};
-use swell_storage::{EventStore, StateStore, checkpoint::SnapshotStore, log::RaftLog};
+use swell_storage::{EventStore, StateStore, checkpoint::SnapshotStore, log::RaftLog, state::Applied};
 
 struct Builder;
 
@@ -31,6 +32,20 @@ impl StoreBuilder<Types, LogStore, Machine, TempDir> for Builder {
 fn store_passes_the_suite_of_openraft() {
     // The suite brings its own runtimes.
     Suite::<Types, LogStore, Machine, Builder, TempDir>::test_all_blocking();
+}
+
+#[tokio::test]
+async fn newest_snapshot_is_opened_once_however_often_it_is_asked_for() {
+    let (_dir, _log, mut machine) = Builder.build().await.unwrap();
+    for index in [10, 20] {
+        let db = machine.state.current();
+        db.transaction().commit(&Applied { index, ..Applied::default() }).unwrap();
+        let taken = machine.snapshots.finish(&machine.snapshots.begin(&db).unwrap()).unwrap();
+        assert_eq!(machine.get_current_snapshot().await.unwrap().unwrap().snapshot, taken);
+        // Without this file the database cannot be opened again.
+        std::fs::remove_file(taken.file("CURRENT")).unwrap();
+        assert_eq!(machine.get_current_snapshot().await.unwrap().unwrap().snapshot, taken);
+    }
 }
 
 trait Blocking {
