@@ -77,7 +77,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, to: u64, _: &BasicNode) -> Link {
-        Link { network: self.clone(), to, made: Instant::now() }
+        Link { network: self.clone(), to, made: Instant::now(), verified: None }
     }
 }
 
@@ -86,6 +86,8 @@ pub struct Link {
     network: Network,
     to: u64,
     made: Instant,
+    /// Log index of the snapshot that was verified after the server refused it. That reads all files, so it is done once.
+    verified: Option<u64>,
 }
 
 impl Link {
@@ -153,11 +155,14 @@ impl Link {
         Ok(VoteResponse::new(vote_of(ballot.vote), ballot.last.map(id_of), ballot.granted))
     }
 
-    async fn send_snapshot(&self, vote: Vote, snapshot: SnapshotDir) -> io::Result<Vote> {
+    async fn send_snapshot(&mut self, vote: Vote, snapshot: SnapshotDir) -> io::Result<Vote> {
         let offer = SnapshotOffer { replication: self.replication(&vote), manifest: snapshot.manifest().clone() };
         let bytes = snapshot_files::read(&snapshot).await?;
         let (installed, _) = self.peers()?.stream(self.to, &SNAPSHOT, &offer, bytes).await.map_err(io::Error::other)?;
         if installed.is_err() {
+            if self.verified.replace(offer.manifest.applied) != Some(offer.manifest.applied) {
+                snapshot_files::log_damage(snapshot).await;
+            }
             tokio::time::sleep(SNAPSHOT_RETRY).await;
         }
         installed.map(vote_of).map_err(io::Error::other)

@@ -4,7 +4,10 @@ use std::{io, path::PathBuf};
 
 use futures::{StreamExt as _, stream};
 use swell_peers::ByteStream;
-use swell_storage::checkpoint::{Manifest, SnapshotDir};
+use swell_storage::{
+    StorageError,
+    checkpoint::{Manifest, SnapshotDir},
+};
 use tokio::{
     fs::File,
     io::{AsyncReadExt as _, BufWriter},
@@ -33,7 +36,22 @@ pub async fn write(folder: PathBuf, manifest: Manifest, bytes: ByteStream) -> io
         tokio::io::copy_buf(&mut (&mut bytes).take(record.size), &mut file).await?;
         file.get_ref().sync_all().await?;
     }
-    Ok(spawn_blocking(move || snapshot.verify().and_then(|()| snapshot.sync_folders()).map(|()| snapshot)).await??)
+    let stored = spawn_blocking(move || snapshot.verify().and_then(|()| snapshot.sync_folders()).map(|()| snapshot)).await?;
+    stored.map_err(|error| match error {
+        StorageError::Damaged { path, cause } => {
+            let hint = "the leader's snapshot or the receiver's disk is damaged; the leader logs an error if it is its snapshot";
+            io::Error::new(io::ErrorKind::InvalidData, format!("failed to verify {}: {cause}; {hint}", path.display()))
+        }
+        error => error.into(),
+    })
+}
+
+/// Compares a snapshot of this server with its checksums, and logs a file that differs. One that a newer snapshot replaced is no damage.
+pub async fn log_damage(snapshot: SnapshotDir) {
+    if let Ok(Err(StorageError::Damaged { path, cause })) = spawn_blocking(move || snapshot.verify()).await {
+        let hint = "check this server's disk, and let another voter send its snapshot: `swell cluster transfer-leader`";
+        tracing::error!(file = %path.display(), %cause, hint, "snapshot is damaged, no server can catch up from it");
+    }
 }
 
 #[cfg(test)]
@@ -54,5 +72,16 @@ mod tests {
             assert_eq!(written.is_ok(), is_accepted, "{name}: {sent}: {written:?}");
         }
         assert!(!dir.path().join("a").exists());
+    }
+
+    #[tokio::test]
+    async fn snapshot_with_other_bytes_is_blamed_on_either_server() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = vec![FileRecord { name: "7.sst".to_owned(), size: 5, sha256: Digest::of(b"state") }];
+        let bytes = stream::iter([Ok(bytes::Bytes::from("stale"))]).boxed();
+        let written = write(dir.path().join("received"), Manifest { format: 1, applied: 1, files }, bytes).await;
+        let error = written.unwrap_err().to_string();
+        assert!(["7.sst", "leader's snapshot", "receiver's disk"].iter().all(|word| error.contains(word)), "{error}");
+        assert!(!error.contains("join the server again"), "{error}");
     }
 }
