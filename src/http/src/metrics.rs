@@ -32,7 +32,7 @@ pub async fn text(app: &App) -> Result<String, Problem> {
             out.one("swell_leader_known", "gauge", "Whether a leader is known.", f64::from(u8::from(status.leader.is_some())));
             out.one("swell_raft_term", "gauge", "Raft term.", status.term as f64);
             out.one("swell_applied_index", "gauge", "Last applied log index.", view.applied() as f64);
-            out.one("swell_log_index", "gauge", "Last log index on disk.", status.last_log.unwrap_or_default() as f64);
+            out.one("swell_log_index", "gauge", "Last log index accepted.", status.last_log.unwrap_or_default() as f64);
             out.head("swell_disk_bytes", "gauge", "Size of the files of log, state and snapshots.");
             for (what, bytes) in [("log", status.log_bytes), ("state", status.state_bytes), ("snapshots", status.snapshot_bytes)]
             {

@@ -203,7 +203,9 @@ impl ChangeFeed {
         Self { node, publisher: publisher.clone(), subscriber, published, seen: None, wake_limit: WakeLimit::new(Instant::now()) }
     }
 
-    /// Waits for the next item, which under load may be some milliseconds old by then; `None` once the node has stopped. Cancel safe.
+    /// Waits for the next item, which under load may be some milliseconds old by then. Cancel safe.
+    ///
+    /// Never `None`, since a subscription keeps the publisher alive: once the node has stopped it waits forever. [`Node::stopped`] tells of that.
     pub async fn next(&mut self) -> Option<FeedItem> {
         // A subscriber with a backlog never waits below, and would keep its thread from all other tasks.
         tokio::task::consume_budget().await;

@@ -21,7 +21,7 @@ pub struct Status {
     pub term: u64,
     /// The leader, if one is known.
     pub leader: Option<u64>,
-    /// The index of the last log entry on this node's disk.
+    /// The index of the last log entry that this node has accepted. It may not be on disk yet.
     pub last_log: Option<u64>,
     /// The index of the last log entry that was applied.
     pub applied: Option<u64>,

@@ -24,7 +24,8 @@ const MANIFEST: &str = "manifest.json";
 /// The version of the manifest's format.
 const FORMAT: u32 = 1;
 
-/// Snapshots kept: another server may still be fetching the one before the newest.
+/// Snapshots kept: the one before the newest may just have been handed to a sender that has yet to open its files. Open files outlive
+/// their removal.
 const KEPT: usize = 2;
 
 /// The files of a snapshot.

@@ -26,7 +26,7 @@ pub struct ClusterView {
     term: u64,
     /// Last log index that this server has applied.
     applied: Option<u64>,
-    /// Last log index on this server's disk.
+    /// Last log index that this server has accepted. It may not be on disk yet.
     last_log: Option<u64>,
     /// Last log index in this server's newest snapshot.
     snapshot: Option<u64>,
