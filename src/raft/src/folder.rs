@@ -3,6 +3,7 @@
 use std::{
     cell::Cell,
     fs::File,
+    io,
     path::Path,
     sync::Arc,
     thread::{self, JoinHandle},
@@ -11,14 +12,7 @@ use std::{
 
 use swell_storage::{EventStore, StateStore, StorageError, checkpoint::SnapshotStore, log::RaftLog, state::StateDb};
 
-use crate::{
-    error::Error,
-    format::decode_id,
-    machine::{LogBounds, reconcile, recover_events},
-    options::Options,
-    stop_signal::StopSignal,
-    types::LogId,
-};
+use crate::{error::Error, format::decode_id, machine::last_event, options::Options, stop_signal::StopSignal, types::LogId};
 
 pub(super) const LOG: &str = "raft";
 pub(super) const STATE: &str = "state";
@@ -55,7 +49,7 @@ pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
     let snapshots = SnapshotStore::open(&data_dir.join(SNAPSHOTS))?;
     let events = EventStore::open(&data_dir.join(EVENTS))?;
     let (held, purged) = log.bounds();
-    let damaged = |error: std::io::Error| StorageError::Damaged { path: log.path().to_owned(), cause: error.to_string() };
+    let damaged = |error: io::Error| StorageError::Damaged { path: log.path().to_owned(), cause: error.to_string() };
     let purged: Option<LogId> = purged.as_deref().map(decode_id).transpose().map_err(damaged)?;
     let purged = purged.map(|id| id.index);
     let bounds = LogBounds { end: held.last().or(purged), purged };
@@ -97,3 +91,103 @@ pub fn verify_in_background(state: Arc<StateDb>, stop_signal: Arc<StopSignal>) -
     let thread = thread::Builder::new().name("verify-state".to_owned()).spawn(verify);
     thread.map_err(|error| Error::Stopped(format!("failed to start a thread: {error}")))
 }
+
+/// How far the log of a folder goes.
+#[derive(Debug, Clone, Copy)]
+struct LogBounds {
+    /// Index of its last entry, or of the last that was purged.
+    end: Option<u64>,
+    /// Index of the last entry that was purged.
+    purged: Option<u64>,
+}
+
+/// Makes sure that the log, state and snapshots of a folder belong together, before anything reads them.
+///
+/// - State behind what was purged from the log: the entries between are gone; the newest snapshot that covers them takes the
+///   state's place. openraft would go on without noticing.
+/// - The log ends before what it had on disk when state was written: acknowledged entries are missing. State that is only ahead of
+///   the log is healthy: openraft applies what a quorum of other servers has on disk.
+/// - State and log behind the newest snapshot: it came from another server and was not installed to the end; it is now.
+///
+/// # Errors
+/// [`StorageError::LogLost`] and [`StorageError::StateBehindLog`], which name the folders and the way out.
+fn reconcile(log: LogBounds, state: &StateStore, snapshots: &SnapshotStore, log_path: &Path) -> Result<(), StorageError> {
+    let db = state.current();
+    let recorded = db.applied();
+    let applied = recorded.as_ref().map(|applied| applied.index);
+    let log_flushed = recorded.and_then(|applied| applied.log_flushed);
+    let newest = snapshots.newest()?;
+    let covered = newest.as_ref().map(|snapshot| snapshot.manifest().applied);
+    if log.purged > applied {
+        let Some(snapshot) = newest.filter(|snapshot| Some(snapshot.manifest().applied) >= log.purged) else {
+            return Err(StorageError::StateBehindLog {
+                state: db.path().to_owned(),
+                applied: applied.unwrap_or(0),
+                log: log_path.to_owned(),
+                purged: log.purged.unwrap_or(0),
+            });
+        };
+        tracing::warn!(snapshot = %snapshot.path().display(), ?applied, purged = ?log.purged, "state lacks purged entries, installing the snapshot");
+        return state.install(&snapshot);
+    }
+    if log_flushed > log.end {
+        return Err(StorageError::LogLost {
+            log: log_path.to_owned(),
+            end: log.end,
+            flushed: log_flushed.unwrap_or(0),
+            state: db.path().to_owned(),
+        });
+    }
+    if let Some(snapshot) = newest
+        && covered > applied
+        && covered > log.end
+    {
+        tracing::warn!(snapshot = %snapshot.path().display(), ?applied, "installing a received snapshot");
+        return state.install(&snapshot);
+    }
+    Ok(())
+}
+
+/// Makes sure that every event that state shows is there, or that a gap says so. A power loss may take the events' tail and leave state:
+/// then an older state takes its place, and applying from there writes the events again.
+///
+/// # Errors
+/// When a database fails.
+fn recover_events(
+    log: LogBounds,
+    state: &StateStore,
+    snapshots: &SnapshotStore,
+    events: &EventStore,
+) -> Result<(), StorageError> {
+    let failed = |error: io::Error| StorageError::Failed {
+        tried: "read",
+        path: state.current().path().to_owned(),
+        cause: error.to_string(),
+    };
+    let written = events.last_written()?;
+    if last_event(state).map_err(failed)? <= written {
+        return Ok(());
+    }
+    let applied = state.current().applied().map(|applied| applied.index);
+    let newest = snapshots.newest()?.filter(|snapshot| {
+        let covers = Some(snapshot.manifest().applied);
+        covers >= log.purged && covers < applied
+    });
+    match newest {
+        // Only a log with every entry since the first leads to the same state again.
+        None if log.purged.is_none() && log.end >= applied => {
+            tracing::warn!(%written, ?applied, "events are missing, applying the whole log again");
+            state.start_over()?;
+        }
+        None => {}
+        Some(snapshot) => {
+            tracing::warn!(%written, ?applied, snapshot = %snapshot.path().display(), "events are missing, applying again from the snapshot");
+            state.install(&snapshot)?;
+        }
+    }
+    events.skip_to(last_event(state).map_err(failed)?)
+}
+
+#[cfg(test)]
+#[path = "tests/reconcile.rs"]
+mod reconcile_tests;

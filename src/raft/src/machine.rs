@@ -33,7 +33,7 @@ use swell_model::{
     tables::{Key, ReadTables},
 };
 use swell_storage::{
-    EventStore, StateStore, StateTx, StorageError,
+    EventStore, StateStore, StateTx,
     checkpoint::{SnapshotDir, SnapshotStore},
     log::FlushedLog,
     state::{Applied, StateDb},
@@ -179,7 +179,7 @@ impl Machine {
     }
 
     /// The snapshot counts before it takes the place of state: a server that dies in between finishes it when it starts, see
-    /// [`reconcile`].
+    /// `folder::reconcile`.
     fn install(&self, snapshot: &SnapshotDir) -> io::Result<()> {
         snapshot.verify()?;
         let kept = self.snapshots.adopt(snapshot)?;
@@ -318,111 +318,6 @@ fn cluster(state: &StateStore) -> io::Result<Cluster> {
 }
 
 /// The newest event that state shows.
-fn last_event(state: &StateStore) -> io::Result<EventSeq> {
+pub(super) fn last_event(state: &StateStore) -> io::Result<EventSeq> {
     Ok(cluster(state)?.last_event)
 }
-
-/// How far the log of a folder goes.
-#[derive(Debug, Clone, Copy)]
-pub struct LogBounds {
-    /// Index of its last entry, or of the last that was purged.
-    pub end: Option<u64>,
-    /// Index of the last entry that was purged.
-    pub purged: Option<u64>,
-}
-
-/// Makes sure that the log, state and snapshots of a folder belong together, before anything reads them.
-///
-/// - State behind what was purged from the log: the entries between are gone; the newest snapshot that covers them takes the
-///   state's place. openraft would go on without noticing.
-/// - The log ends before what it had on disk when state was written: acknowledged entries are missing. State that is only ahead of
-///   the log is healthy: openraft applies what a quorum of other servers has on disk.
-/// - State and log behind the newest snapshot: it came from another server and was not installed to the end; it is now.
-///
-/// # Errors
-/// [`StorageError::LogLost`] and [`StorageError::StateBehindLog`], which name the folders and the way out.
-pub fn reconcile(
-    log: LogBounds,
-    state: &StateStore,
-    snapshots: &SnapshotStore,
-    log_path: &std::path::Path,
-) -> Result<(), StorageError> {
-    let db = state.current();
-    let recorded = db.applied();
-    let applied = recorded.as_ref().map(|applied| applied.index);
-    let log_flushed = recorded.and_then(|applied| applied.log_flushed);
-    let newest = snapshots.newest()?;
-    let covered = newest.as_ref().map(|snapshot| snapshot.manifest().applied);
-    if log.purged > applied {
-        let Some(snapshot) = newest.filter(|snapshot| Some(snapshot.manifest().applied) >= log.purged) else {
-            return Err(StorageError::StateBehindLog {
-                state: db.path().to_owned(),
-                applied: applied.unwrap_or(0),
-                log: log_path.to_owned(),
-                purged: log.purged.unwrap_or(0),
-            });
-        };
-        tracing::warn!(snapshot = %snapshot.path().display(), ?applied, purged = ?log.purged, "state lacks purged entries, installing the snapshot");
-        return state.install(&snapshot);
-    }
-    if log_flushed > log.end {
-        return Err(StorageError::LogLost {
-            log: log_path.to_owned(),
-            end: log.end,
-            flushed: log_flushed.unwrap_or(0),
-            state: db.path().to_owned(),
-        });
-    }
-    if let Some(snapshot) = newest
-        && covered > applied
-        && covered > log.end
-    {
-        tracing::warn!(snapshot = %snapshot.path().display(), ?applied, "installing a received snapshot");
-        return state.install(&snapshot);
-    }
-    Ok(())
-}
-
-/// Makes sure that every event that state shows is there, or that a gap says so. A power loss may take the events' tail and leave state:
-/// then an older state takes its place, and applying from there writes the events again.
-///
-/// # Errors
-/// When a database fails.
-pub fn recover_events(
-    log: LogBounds,
-    state: &StateStore,
-    snapshots: &SnapshotStore,
-    events: &EventStore,
-) -> Result<(), StorageError> {
-    let failed = |error: io::Error| StorageError::Failed {
-        tried: "read",
-        path: state.current().path().to_owned(),
-        cause: error.to_string(),
-    };
-    let written = events.last_written()?;
-    if last_event(state).map_err(failed)? <= written {
-        return Ok(());
-    }
-    let applied = state.current().applied().map(|applied| applied.index);
-    let newest = snapshots.newest()?.filter(|snapshot| {
-        let covers = Some(snapshot.manifest().applied);
-        covers >= log.purged && covers < applied
-    });
-    match newest {
-        // Only a log with every entry since the first leads to the same state again.
-        None if log.purged.is_none() && log.end >= applied => {
-            tracing::warn!(%written, ?applied, "events are missing, applying the whole log again");
-            state.start_over()?;
-        }
-        None => {}
-        Some(snapshot) => {
-            tracing::warn!(%written, ?applied, snapshot = %snapshot.path().display(), "events are missing, applying again from the snapshot");
-            state.install(&snapshot)?;
-        }
-    }
-    events.skip_to(last_event(state).map_err(failed)?)
-}
-
-#[cfg(test)]
-#[path = "tests/reconcile.rs"]
-mod reconcile_tests;

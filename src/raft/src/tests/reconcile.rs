@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use swell_storage::state::Applied;
 use tempfile::TempDir;
 
 use super::*;
