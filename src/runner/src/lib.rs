@@ -5,7 +5,7 @@
 //! - `session`, `log_readers`, `client`, `git_relay`: the way to the servers; `cluster`, `transfer`: all that an attempt knows of it
 //! - `folder`: what an attempt leaves on disk
 //! - `run`: the attempt from its beginning, or from where it stood, to its end
-//! - `checkout`, `phase`, `upload`: what it does on the way; `verdict`: what a phase's end means
+//! - `checkout`, `phase`, `upload`: what it does on the way; `phase_outcome`: what a phase's end means
 //! - `sources`: the commit with its submodules and LFS files
 //! - `secrets`: those of its phases; `test_reports`, `junit`: the results of its tests
 //! - `image`: the image that its phases run in; `layers`: those of all images, unpacked
