@@ -155,3 +155,17 @@ async fn greedy_build_is_scheduled_again_and_runs_within_the_caps_with_ids_of_it
     other_runner.close().await;
     place.close().await;
 }
+
+#[tokio::test]
+async fn success_counts_although_the_runner_restarted_before_its_phases_were_reported() {
+    needs_isolation!();
+    let place = Place::new(GOOD).await;
+    let build = place.assign(&place.head());
+    let before_reports = fs::read(&place.state.file).unwrap();
+    run_until_killed(&place, build, "attempt::end_recorded");
+    fs::write(&place.state.file, before_reports).unwrap();
+    let after = Place::open(&place.root, Level::Full).await;
+    let built = after.run_to_end(build).await;
+    assert_eq!((built.state, built.attempts.len()), (BuildState::ReadyToDeploy, 1), "{:?}", built.attempts);
+    after.close().await;
+}

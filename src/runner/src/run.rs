@@ -161,13 +161,14 @@ impl Run {
             let is_fresh = kept.is_none();
             self.record = kept.unwrap_or_else(|| self.record.clone());
             self.log = LogWriter::open(self.folder.log());
+            // Also before an ending: state takes a success only after the last phase.
+            self.repeat_phases().await;
             if ending.is_some() {
                 return Ok(ending);
             }
             if self.record.boot_id != boot_id() {
                 return Err(lost("the runner's machine restarted"));
             }
-            self.repeat_phases().await;
             if !is_fresh {
                 return Ok(None);
             }
