@@ -169,3 +169,20 @@ async fn success_counts_although_the_runner_restarted_before_its_phases_were_rep
     assert_eq!((built.state, built.attempts.len()), (BuildState::ReadyToDeploy, 1), "{:?}", built.attempts);
     after.close().await;
 }
+
+#[tokio::test]
+async fn success_is_reported_although_the_disk_is_too_full_to_record_it() {
+    needs_isolation!();
+    let place = Place::new(GOOD).await;
+    let build = place.assign(&place.head());
+    run_until_killed(&place, build, "attempt::upload_done");
+    let folder = place.root.join(format!("runner/attempts/{build}-1"));
+    for file in ["log.part", "end.tmp"] {
+        std::os::unix::fs::symlink("/dev/full", folder.join(file)).unwrap();
+    }
+    let after = Place::open(&place.root, Level::Full).await;
+    let built = after.run_to_end(build).await;
+    assert_eq!((built.state, built.attempts[0].log), (BuildState::ReadyToDeploy, None), "{:?}", built.attempts);
+    assert!(!folder.join("end").exists() && !folder.join("log.part").exists());
+    after.close().await;
+}

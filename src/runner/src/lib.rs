@@ -18,7 +18,7 @@
 //!
 //! After `kill -9` of the runner at any moment the phase that ran goes on in its shim; [`Attempts::run`] with the same job adopts it. A phase that
 //! ended is not run again. A checkout that was not finished is made anew. Storing is repeated: content has one name. That the attempt ended
-//! is on disk before state is told, and is told until it is answered.
+//! is on disk before state is told, unless the disk is full, and is told until it is answered.
 //!
 //! A machine that restarted meanwhile is another matter: files that phases wrote may be missing. Such an attempt is lost.
 //!

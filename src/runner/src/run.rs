@@ -123,7 +123,7 @@ impl Run {
         }
     }
 
-    /// How it ended, durably.
+    /// How it ended; durably, unless the disk is full.
     async fn ending(&mut self) -> Result<Ending, Stop> {
         match self.resume().await {
             Ok(Some(ending)) => return Ok(ending),
@@ -234,18 +234,16 @@ impl Run {
             tracing::warn!(error = %chain(&error), "failed to write the last line of a build's log");
         }
         let log = self.store_log().await;
-        let ending = Ending::Ended { end, log };
-        match self.keep(ending.clone()).await {
-            // On a full disk it can still be told, if not kept.
-            Err(Stop::End(_)) => Ok(ending),
-            kept => kept,
-        }
+        self.keep(Ending::Ended { end, log }).await
     }
 
+    /// Writes `ending` to the disk if it can: on a full one it is reported all the same.
     async fn keep(&mut self, ending: Ending) -> Result<Ending, Stop> {
         swell_system::crash::point("attempt::log_stored");
         let (folder, kept) = (self.folder.clone(), ending.clone());
-        self.aside(move || folder.write_end(&kept)).await??;
+        if let Err(error) = self.aside(move || folder.write_end(&kept)).await? {
+            tracing::warn!(error = %chain(&error), "failed to record how an attempt ended, reporting it all the same");
+        }
         swell_system::crash::point("attempt::end_recorded");
         Ok(ending)
     }
@@ -375,7 +373,7 @@ impl Run {
     async fn store_log(&mut self) -> Option<Digest> {
         let (folder, path) = (self.folder.clone(), self.folder.part("log"));
         let to = path.clone();
-        let written = self.aside(move || write_log(folder, &to)).await;
+        let written = self.aside(move || write_log(folder, &to).inspect_err(|_| remove_part(&to))).await;
         let why = match written {
             Ok(Ok(digest)) => {
                 let stored =
@@ -393,6 +391,13 @@ impl Run {
         let (build, attempt) = self.key();
         tracing::error!(%build, attempt, error = why, "failed to store the log of an attempt");
         None
+    }
+}
+
+/// Frees the space of a file that could not be finished.
+fn remove_part(path: &std::path::Path) {
+    if let Err(error) = std::fs::remove_file(path) {
+        tracing::debug!(%error, path = %path.display(), "failed to remove an unfinished file");
     }
 }
 
