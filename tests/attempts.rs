@@ -44,7 +44,7 @@ use swell_model::{
     units::{ByteSize, Millis, Timestamp},
 };
 use swell_runner::{
-    AttemptJob, Attempts, AttemptsOptions, GitSource,
+    AttemptJob, Attempts, AttemptsOptions, FETCH_PATIENCE, GitSource,
     cluster::{Cluster, ClusterError},
 };
 use swell_sandbox::{
@@ -253,6 +253,10 @@ impl Place {
 
     /// What a runner does when it starts.
     async fn open(root: &Path, isolation: Level) -> Self {
+        Self::open_with(root, isolation, FETCH_PATIENCE).await
+    }
+
+    async fn open_with(root: &Path, isolation: Level, fetch_patience: Duration) -> Self {
         let state = State::open(root);
         let content = Arc::new(Embedded::open(root.join("content"), EmbeddedOptions::default()).await.unwrap());
         let sources = GitSettings { local_roots: vec![root.join("repository").display().to_string()], ..GitSettings::default() };
@@ -264,6 +268,7 @@ impl Place {
             allow_unisolated: true,
             caps: CAPS,
             network: Default::default(),
+            fetch_patience,
         };
         let attempts = Attempts::open(options, mirrors, Arc::new(Server(state.clone(), content.clone()))).await.unwrap();
         Self { root: root.to_owned(), _owned: None, state, content, attempts }
@@ -552,8 +557,9 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
 
     let build = place.assign(&place.head());
     let job = AttemptJob { source: GitSource { url: "https://127.0.0.1:1/x.git".into(), token: None }, ..place.job(build) };
-    place.attempts.run(job, watch::channel(false).1).await;
-    let unreachable = place.state.build(build);
+    let impatient = Place::open_with(&place.root, Level::Full, Duration::from_millis(300)).await;
+    impatient.attempts.run(job, watch::channel(false).1).await;
+    let unreachable = impatient.state.build(build);
     assert_eq!(unreachable.state, BuildState::Queued, "{:?}", unreachable.attempts);
     assert!(
         matches!(&unreachable.attempts[0].end, Some(AttemptEnd::Lost(LossReason::Reported(why))) if why.contains("cannot reach")),

@@ -12,7 +12,7 @@ use swell_model::{
     units::ByteSize,
 };
 use swell_runner::{
-    AttemptsOptions,
+    AttemptsOptions, FETCH_PATIENCE,
     scale_hook::ScaleHook,
     service::{self, Membership, RunnerError},
 };
@@ -58,7 +58,15 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     let git = GitSettings { ca_file: git.ca_file.or_else(|| network.ca_file.clone()), ..git };
     let mirrors = Mirrors::open(data.join("mirrors")).await?.with_settings(&git).map_err(|error| misconfigured(error.into()))?;
     tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
-    let attempts = AttemptsOptions { data_dir: data, shim: ShimRuntime::default(), isolation, allow_unisolated, network, caps };
+    let attempts = AttemptsOptions {
+        data_dir: data,
+        shim: ShimRuntime::default(),
+        isolation,
+        allow_unisolated,
+        network,
+        caps,
+        fetch_patience: FETCH_PATIENCE,
+    };
     let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else { return Ok(()) };
     service::run(Membership { servers, resources, scale_hook }, attempts, mirrors, stop).await.map_err(|error| match error {
         RunnerError::Token(_) => misconfigured(error.into()),

@@ -76,3 +76,21 @@ async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
     assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
     place.close().await;
 }
+
+#[tokio::test]
+async fn source_that_is_away_for_two_seconds_costs_no_attempt() {
+    needs_isolation!();
+    let place = Place::new(GOOD).await;
+    let build = place.assign(&place.head());
+    // With this file git breaks its answer off, as a forge does that goes down.
+    let damaged = place.root.join("repository/.git/packed-refs");
+    fs::write(&damaged, "damaged\n").unwrap();
+    let outage = async {
+        eventually("the checkout begins", || !place.state.build(build).attempts[0].phases.is_empty()).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        fs::remove_file(&damaged).unwrap();
+    };
+    let (built, ()) = tokio::join!(place.run_to_end(build), outage);
+    assert_eq!((built.state, built.attempts.len()), (BuildState::ReadyToDeploy, 1), "{:?}", built.attempts);
+    place.close().await;
+}

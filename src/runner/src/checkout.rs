@@ -68,7 +68,8 @@ impl Run {
     /// Fetches the commit, and returns it with its pipeline file and the text of that.
     async fn fetch(&self, mirrors: &Mirrors, source: GitSource) -> Result<(Tree, PipelineFile, String), Stop> {
         let commit = self.job.build.commit.clone();
-        let root = Tree::fetch(mirrors, source, commit.clone(), self.folder.workspace()).await?;
+        let root =
+            Tree::fetch(mirrors, source, commit.clone(), self.folder.workspace(), self.inner.options.fetch_patience).await?;
         let path = self.job.file.as_str();
         // Before the rest is laid out, so that a mistake in it is told at once.
         let bytes = root.mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;

@@ -164,8 +164,15 @@ mod tests {
         let (data_dir, shim) = (dir.path().to_owned(), Default::default());
         let each = BuildLimits { resources: Default::default(), disk: ByteSize(0), timeout: Millis(0) };
         let caps = BuildCaps { total: each.resources, each, inodes: 0, pids: 0, image_disk: each.disk, caches: ByteSize(0) };
-        let options =
-            AttemptsOptions { data_dir, shim, isolation: Level::Full, allow_unisolated: true, network: Default::default(), caps };
+        let options = AttemptsOptions {
+            data_dir,
+            shim,
+            isolation: Level::Full,
+            allow_unisolated: true,
+            network: Default::default(),
+            caps,
+            fetch_patience: Duration::ZERO,
+        };
         let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap();
         let servers = swell_session::Servers::local(vec!["127.0.0.1:1".to_owned()], "").unwrap();
         let client = Arc::new(ApiClient::new(servers).unwrap());

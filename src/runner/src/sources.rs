@@ -1,13 +1,16 @@
 //! Lays out all sources of an attempt: its commit, submodules and LFS files, each under the same rules. Must not know what bounds their
 //! space and time.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use super::{
     GitSource,
     cluster::ClusterError,
     run::{Run, Stop, lost},
-    transfer::{fetch_hosted, fetch_logins},
+    transfer::{fetch_logins, fetch_source},
 };
 use swell_git::{Checkout, GitError, Mirror, Mirrors};
 use swell_model::{
@@ -34,11 +37,22 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    pub async fn fetch(mirrors: &Mirrors, source: GitSource, commit: CommitId, folder: PathBuf) -> Result<Self, Stop> {
+    pub async fn fetch(
+        mirrors: &Mirrors,
+        source: GitSource,
+        commit: CommitId,
+        folder: PathBuf,
+        patience: Duration,
+    ) -> Result<Self, Stop> {
         let is_hosted = source.token.is_some();
         let mirror = mirrors.of(&source.url, source.token).await.map_err(stop_for)?;
-        let fetched = if is_hosted { fetch_hosted(&mirror, &commit).await } else { mirror.fetch_commit(&commit).await };
-        fetched.map_err(stop_for)?;
+        fetch_source(patience, || mirror.fetch_commit(&commit)).await.map_err(|error| match error {
+            // The runner's token is at fault, not the pipeline: another runner may build it.
+            GitError::Denied { .. } if is_hosted => {
+                stop_for(GitError::Failed { what: "fetching".into(), detail: "the server refused the runner's token".into() })
+            }
+            error => stop_for(error),
+        })?;
         Ok(Self { mirror, address: source.url.parse().ok().filter(|_| !is_hosted), commit, folder })
     }
 }
@@ -49,7 +63,7 @@ impl Run {
         if self.job.access.logins.is_empty() {
             return Ok(self.inner.mirrors.clone());
         }
-        match fetch_logins(&*self.inner.cluster, self.key()).await {
+        match fetch_logins(&*self.inner.cluster, self.key(), self.inner.options.fetch_patience).await {
             Ok(logins) => self.inner.mirrors.with_logins(logins).map_err(stop_for),
             Err(ClusterError::Fenced) => Err(Stop::Fenced),
             Err(ClusterError::Refused(why)) => {
@@ -88,7 +102,8 @@ impl Run {
     async fn add_submodule(&self, mirrors: &Mirrors, parent: &Tree, submodule: Submodule) -> Result<Tree, Stop> {
         let source =
             self.source_named(parent, &submodule.url).map_err(|error| failed(format!("`url`: {error}"), SUBMODULE_HINT))?;
-        let tree = Tree::fetch(mirrors, source, submodule.commit, parent.folder.join(submodule.path)).await?;
+        let (folder, patience) = (parent.folder.join(submodule.path), self.inner.options.fetch_patience);
+        let tree = Tree::fetch(mirrors, source, submodule.commit, folder, patience).await?;
         tree.mirror.checkout_submodule(&tree.commit, &tree.folder).await.map_err(stop_for)?;
         Ok(tree)
     }
@@ -97,12 +112,13 @@ impl Run {
         if !tree.mirror.has_lfs_files(&tree.folder).await.map_err(stop_for)? {
             return Ok(());
         }
+        let patience = self.inner.options.fetch_patience;
         let Some(url) = tree.mirror.lfs_url(&tree.commit, &tree.folder).await.map_err(stop_for)? else {
-            return tree.mirror.fill_lfs_files(&tree.folder, false).await.map_err(stop_for);
+            return fetch_source(patience, || tree.mirror.fill_lfs_files(&tree.folder, false)).await.map_err(stop_for);
         };
         let source = self.source_named(tree, &url).map_err(|error| failed(format!("`lfs.url`: {error}"), LFS_HINT))?;
         let mirror = mirrors.of(&source.url, source.token).await.map_err(stop_for)?;
-        mirror.fill_lfs_files(&tree.folder, true).await.map_err(stop_for)
+        fetch_source(patience, || mirror.fill_lfs_files(&tree.folder, true)).await.map_err(stop_for)
     }
 
     fn source_named(&self, parent: &Tree, url: &str) -> Result<GitSource, SubmoduleError> {

@@ -1,5 +1,5 @@
-//! Bytes between an attempt and the cluster, repeated while no server answers: a server that restarts costs no attempt. Knows nothing of
-//! what the bytes are.
+//! Bytes between an attempt and the cluster or a forge, repeated while nobody answers: a server that restarts costs no attempt. Knows
+//! nothing of what the bytes are.
 
 use std::{
     fs::File,
@@ -14,12 +14,11 @@ use tokio_util::io::ReaderStream;
 
 use super::cluster::{Cluster, ClusterError};
 use swell_artifacts::store::ByteStream;
-use swell_git::{GitError, Mirror};
+use swell_git::GitError;
 use swell_model::{
     build::{assignment::AttemptKey, report::UploadKind},
     digest::Digest,
     pipeline::OpenLogins,
-    repository::CommitId,
 };
 
 /// Bytes of a file that are read at once.
@@ -28,8 +27,8 @@ const READ_BYTES: usize = 256 << 10;
 /// First and longest pause before a transfer is repeated.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// How long fetching from a server is repeated. Little is lost with an attempt that has not begun.
-const FETCH_PATIENCE: Duration = Duration::from_secs(60);
+/// How long a runner repeats a fetch from a server or a forge. Little is lost with an attempt that has not begun.
+pub const FETCH_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Uploads what `open` yields from a given byte on, until it is stored or refused. The caller bounds the time.
 pub(super) async fn upload(
@@ -53,17 +52,16 @@ pub(super) async fn upload(
     }
 }
 
-/// Fetches a commit of a hosted repository, again while the server is away or busy.
-pub(super) async fn fetch_hosted(mirror: &Mirror, commit: &CommitId) -> Result<(), GitError> {
-    let (deadline, mut pause) = (Instant::now() + FETCH_PATIENCE, RETRY_AFTER.0);
+/// Runs `fetch`, again for `patience` while its source is away or busy.
+pub(super) async fn fetch_source<F>(patience: Duration, fetch: impl Fn() -> F) -> Result<(), GitError>
+where
+    F: Future<Output = Result<(), GitError>>,
+{
+    let (deadline, mut pause) = (Instant::now() + patience, RETRY_AFTER.0);
     loop {
-        match mirror.fetch_commit(commit).await {
+        match fetch().await {
             Err(error @ GitError::Unreachable { .. }) if Instant::now() < deadline => {
-                tracing::warn!(%error, "failed to fetch from the server, trying again");
-            }
-            // The runner's token is at fault, not the pipeline: another runner may build it.
-            Err(GitError::Denied { .. }) => {
-                return Err(GitError::Failed { what: "fetching".into(), detail: "the server refused the runner's token".into() });
+                tracing::warn!(%error, "failed to fetch from a source, trying again");
             }
             done => return done,
         }
@@ -71,9 +69,13 @@ pub(super) async fn fetch_hosted(mirror: &Mirror, commit: &CommitId) -> Result<(
     }
 }
 
-/// Asks for the logins of an attempt, again while the server is away or busy.
-pub(super) async fn fetch_logins(cluster: &dyn Cluster, attempt: AttemptKey) -> Result<OpenLogins, ClusterError> {
-    let (deadline, mut pause) = (Instant::now() + FETCH_PATIENCE, RETRY_AFTER.0);
+/// Asks for the logins of an attempt, again for `patience` while the server is away or busy.
+pub(super) async fn fetch_logins(
+    cluster: &dyn Cluster,
+    attempt: AttemptKey,
+    patience: Duration,
+) -> Result<OpenLogins, ClusterError> {
+    let (deadline, mut pause) = (Instant::now() + patience, RETRY_AFTER.0);
     loop {
         match cluster.logins(attempt).await {
             Err(ClusterError::Unavailable(_)) if Instant::now() < deadline => back_off(&mut pause).await,
