@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt as _};
 use serde_json::Value;
 
 use crate::{
-    harness::{Client, Repo, example, isolation_is_here, text},
-    runners::assert_built_once,
+    harness::{Client, Repo, example, isolation_is_here, mount, text},
+    runners::{assert_built_once, push_build},
     servers::{Servers, Setup},
 };
 
@@ -172,4 +172,34 @@ fn scheduled_times_start_one_build_each_also_across_a_change_of_leader() {
     let all = builds(&client, "shop");
     let times: BTreeSet<u64> = all.iter().map(|build| build["created_at"].as_u64().unwrap() / 2000).collect();
     assert!(times.len() == all.len() && all.iter().all(|build| build["cause"] == "schedule"), "{all:#?}");
+}
+
+#[test]
+fn runner_with_a_full_disk_frees_what_it_can_and_gets_no_build_until_it_has_space() {
+    if !isolation_is_here() {
+        return;
+    }
+    let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
+    let (client, disk) = (servers.at(1), servers.data("runner-1"));
+    fs::create_dir(&disk).unwrap();
+    mount(&["-t", "tmpfs", "-o", "size=128m,mode=700", "tmpfs", &disk.to_string_lossy()]);
+    fs::write(disk.join("others"), vec![1_u8; 116 << 20]).unwrap();
+    let unused = [disk.join("caches/unused"), disk.join("images/layers").join("1".repeat(64))];
+    for folder in &unused {
+        fs::create_dir_all(folder).unwrap();
+        fs::write(folder.join("size"), "100000000").unwrap();
+    }
+    servers.add_runner(1, None);
+    client.wait_until("the runner has joined", |_| client.try_get("/v1/runners/runner-1").is_some());
+
+    let id = push_build(&client, "shop", "cpu = 1\nmemory = '128MiB'\nrun = 'true'");
+    client.wait_until("the unused cache and layer are removed", |_| {
+        let build = client.get(&format!("/v1/builds/{id}"));
+        assert!(build["waits_for"].as_str().is_some_and(|waits| waits.contains("full disk")), "{build:#}");
+        unused.iter().all(|folder| !folder.exists())
+    });
+    assert_eq!(client.get("/v1/runners/runner-1")["state"], "unavailable");
+    assert!(servers.log("runner-1").contains("disk is full, accepting no builds"));
+    fs::remove_file(disk.join("others")).unwrap();
+    assert_built_once(&client, &id);
 }

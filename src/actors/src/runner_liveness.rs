@@ -108,12 +108,21 @@ impl RunnerLiveness {
         }
     }
 
-    /// Returns the runners that accept work, with a heartbeat within three intervals.
+    /// Returns the runners that are [`connected`](Self::connected) and accept work.
     pub fn available(&self) -> BTreeSet<RunnerName> {
+        self.connected_with(|last| last.accepts_work)
+    }
+
+    /// Returns the runners that have a session, with a heartbeat within three intervals.
+    pub fn connected(&self) -> BTreeSet<RunnerName> {
+        self.connected_with(|_| true)
+    }
+
+    fn connected_with(&self, condition: fn(&Heartbeat) -> bool) -> BTreeSet<RunnerName> {
         let (heartbeats, now) = (self.heartbeats(), awake_clock::now());
-        let is_available =
-            |last: &Heartbeat| last.is_connected && last.accepts_work && now.saturating_sub(last.at) <= HEARTBEAT_EVERY * 3;
-        heartbeats.iter().filter(|(_, servers)| newest(servers).is_some_and(is_available)).map(|(name, _)| name.clone()).collect()
+        let is_wanted =
+            |last: &Heartbeat| last.is_connected && condition(last) && now.saturating_sub(last.at) <= HEARTBEAT_EVERY * 3;
+        heartbeats.iter().filter(|(_, servers)| newest(servers).is_some_and(is_wanted)).map(|(name, _)| name.clone()).collect()
     }
 
     fn heartbeats(&self) -> MutexGuard<'_, BTreeMap<RunnerName, ByServer>> {
@@ -149,6 +158,7 @@ mod tests {
         liveness.heartbeat(&runner, [attempt].into(), false);
         assert_eq!(liveness.available(), BTreeSet::new());
         assert_eq!(liveness.last_heartbeat(&runner, attempt), LastHeartbeat::WithAttempt);
+        assert!(liveness.connected().contains(&runner));
         liveness.heartbeat(&runner, [attempt].into(), true);
         assert_eq!(liveness.available(), [runner].into());
     }

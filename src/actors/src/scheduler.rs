@@ -35,10 +35,10 @@ pub(super) struct SchedulerReconciler {
 
 impl SchedulerReconciler {
     /// Removes a runner that has left its pool for good. Needs no timer: the leader wakes each actor now and then.
-    async fn forget_absent(&mut self, context: &LeaderContext, available: &BTreeSet<RunnerName>) -> Result<(), ReconcileError> {
+    async fn forget_absent(&mut self, context: &LeaderContext, connected: &BTreeSet<RunnerName>) -> Result<(), ReconcileError> {
         let now = awake_clock::now();
         let since = |name: &RunnerName| (name.clone(), self.absent.get(name).copied().unwrap_or(now));
-        self.absent = context.projections().queue.pooled_runners().filter(|name| !available.contains(*name)).map(since).collect();
+        self.absent = context.projections().queue.pooled_runners().filter(|name| !connected.contains(*name)).map(since).collect();
         let gone = self.absent.iter().find(|(_, since)| now.saturating_sub(**since) > POOLED_RUNNER_KEPT.as_duration());
         if let Some(name) = gone.map(|(name, _)| name.clone()) {
             self.absent.remove(&name);
@@ -53,7 +53,7 @@ impl Reconciler for SchedulerReconciler {
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         let available = context.runners.available();
-        self.forget_absent(context, &available).await?;
+        self.forget_absent(context, &context.runners.connected()).await?;
         let at = Cluster::load(&context.node.view())?.clock.now;
         let found = {
             let projections = context.projections();

@@ -10,13 +10,17 @@ use std::{
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use super::{AttemptJob, Attempts, client::ApiClient};
+use super::{
+    AttemptJob, Attempts,
+    client::ApiClient,
+    disk::{keep_space, lacks_space},
+};
 use swell_model::build::{
     assignment::{Assignment, AttemptKey},
     messages::RunnerStatus,
 };
 
-/// How often attempts that broke off are taken up again. Nothing else waits for it.
+/// How often attempts that broke off are taken up again, and the free space is measured. Nothing else waits for it.
 const TICK: Duration = Duration::from_secs(1);
 
 /// State of an attempt on this runner.
@@ -45,7 +49,7 @@ struct Converger {
     runs: TaskTracker,
 }
 
-/// Converges on `assignments` until their sender is gone, and says in `status` what it works on. Before the first it touches nothing.
+/// Converges on `assignments` until their sender is gone, and says in `status` what it works on. Before the first it touches no attempt.
 pub(super) async fn converge(
     attempts: Attempts,
     client: Arc<ApiClient>,
@@ -54,6 +58,7 @@ pub(super) async fn converge(
     runs: TaskTracker,
 ) {
     let local = attempts.on_disk().into_iter().map(|attempt| (attempt, Local::Idle)).collect();
+    let _freeing = AbortOnDropHandle::new(tokio::spawn(keep_space(Arc::clone(&attempts.inner))));
     let mut this = Converger { attempts, client, local, fenced: BTreeSet::new(), tasks: JoinSet::new(), runs };
     let mut tick = Box::pin(sleep(TICK));
     loop {
@@ -132,7 +137,9 @@ impl Converger {
 
     fn status(&self) -> RunnerStatus {
         let at_work = self.local.iter().filter(|(_, local)| matches!(local, Local::Running(_) | Local::Interrupted));
-        RunnerStatus { attempts: at_work.map(|(attempt, _)| *attempt).collect(), accepts_work: self.fenced.is_empty() }
+        // Measured each time: on a full disk an attempt is lost within milliseconds, and its build would come back at once.
+        let accepts_work = self.fenced.is_empty() && !lacks_space(&self.attempts.inner.root);
+        RunnerStatus { attempts: at_work.map(|(attempt, _)| *attempt).collect(), accepts_work }
     }
 }
 

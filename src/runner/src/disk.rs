@@ -3,12 +3,14 @@
 
 use std::{
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
+    Inner, chain,
     folder::{FolderError, make_dir},
     phase_outcome::Shortage,
     run::{Run, Stop, lost},
@@ -20,12 +22,53 @@ use swell_system::{disk_space, files::failed};
 /// The smallest volume that is worth making, in bytes.
 const VOLUME_BYTES_MIN: u64 = 8 << 20;
 
+/// The free bytes beyond the reserve that the smallest volume takes: see [`bytes_allowed`].
+const AVAILABLE_BYTES_MIN: u64 = 2 * VOLUME_BYTES_MIN;
+
+/// How often space is freed on a full disk.
+const FREE_EVERY: Duration = Duration::from_secs(2);
+
 /// How often the runner's own disk is looked at while a phase runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The bytes for a disk of `size` in `folder`: half of the free space at most, so that no build fills that by itself.
 fn bytes_allowed(folder: &Path, size: ByteSize) -> Result<u64, FolderError> {
     Ok(size.0.min(disk_space::of(folder).map_err(failed("measure", folder))?.available / 2))
+}
+
+/// Whether the disk of `folder` is too full for a further attempt.
+pub(super) fn lacks_space(folder: &Path) -> bool {
+    disk_space::of(folder).is_ok_and(|space| space.available < AVAILABLE_BYTES_MIN)
+}
+
+/// Removes unused caches and layers whenever the disk lacks space: no attempt comes then that would. Never returns.
+pub(super) async fn keep_space(inner: Arc<Inner>) {
+    let mut was_full = false;
+    loop {
+        let is_full = lacks_space(&inner.root);
+        match (was_full, is_full) {
+            (false, true) => tracing::warn!(folder = %inner.root.display(), "disk is full, accepting no builds"),
+            (true, false) => tracing::info!("disk has space, accepting builds again"),
+            _ => {}
+        }
+        was_full = is_full;
+        let inner = Arc::clone(&inner);
+        if is_full && let Err(error) = spawn_blocking(move || free_space(&inner)).await {
+            tracing::error!(%error, "failed to free space");
+        }
+        sleep(FREE_EVERY).await;
+    }
+}
+
+fn free_space(inner: &Inner) {
+    if let Err(error) = inner.caches.shrink() {
+        tracing::debug!(%error, "failed to remove unused caches");
+    }
+    // Whoever has the turn frees space itself.
+    let Ok(_turn) = inner.layers.turn.try_lock() else { return };
+    if let Err(error) = inner.layers.make_space(AVAILABLE_BYTES_MIN) {
+        tracing::debug!(error = %chain(&error), "failed to free enough space by removing unused layers");
+    }
 }
 
 impl Run {

@@ -85,11 +85,16 @@ impl Layers {
         Ok(())
     }
 
-    /// Returns an empty file for a layer of `size` stored bytes. The caller holds the lock `turn`.
-    pub fn begin(&self, size: u64) -> Result<File, LayerError> {
+    /// Removes unused layers until `size` bytes may be written. The caller holds the lock `turn`.
+    pub fn make_space(&self, size: u64) -> Result<(), LayerError> {
         remove_dir(&self.scratch())?;
         [self.scratch().join("layer"), self.root.join("layers")].iter().try_for_each(|folder| make_dir(folder))?;
-        self.free(size)?;
+        self.free(size).map(drop)
+    }
+
+    /// Returns an empty file for a layer of `size` stored bytes. The caller holds the lock `turn`.
+    pub fn begin(&self, size: u64) -> Result<File, LayerError> {
+        self.make_space(size)?;
         let path = self.scratch().join("blob");
         Ok(File::create_new(&path).map_err(failed("create", &path))?)
     }

@@ -10,7 +10,7 @@
 //! - `secrets`: those of its phases; `test_reports`, `junit`: the results of its tests
 //! - `image`: the image that its phases run in; `layers`: those of all images, unpacked
 //! - `cache`: files of earlier builds, or their whole artifact
-//! - `disk`: the bounded file system that it writes to
+//! - `disk`: the bounded file system that it writes to, and the free space below that
 //! - `network`: the hosts that its phases reach
 //! - `log`: its log, as it is written and read; `follow`: reading it while it is written
 //! - `report`: telling state, in order, again while no server leads

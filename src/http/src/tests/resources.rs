@@ -77,7 +77,10 @@ async fn builds_are_listed_newest_first_and_filtered() {
         let body = json!({ "pipeline": pipeline, "commit": format!("{number:040x}") });
         let build = server.done("/v1/builds", body).await;
         assert_eq!(build["id"], format!("b{number}"));
-        assert_eq!(build["waits_for"], "a runner: none is connected, or all are drained; see `swell runner ls`");
+        assert_eq!(
+            build["waits_for"],
+            "a runner: none is connected, or all are drained or have a full disk; see `swell runner ls`"
+        );
     }
     let ids = async |query: &str| {
         let (_, page) = server.get(&format!("/v1/builds{query}")).await;

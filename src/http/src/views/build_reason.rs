@@ -11,10 +11,15 @@ pub fn wait(wait: &BuildWait) -> String {
         BuildWait::ContentFull => {
             "space: the content store is at its high water mark; free space on the servers' disks".to_owned()
         }
-        BuildWait::NoRunner => "a runner: none is connected, or all are drained; see `swell runner ls`".to_owned(),
+        BuildWait::NoRunner => {
+            "a runner: none is connected, or all are drained or have a full disk; see `swell runner ls`".to_owned()
+        }
         BuildWait::Labels { asked } => {
             let asked: Vec<String> = asked.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            format!("a runner with the labels {}: none is connected, or all are drained; see `swell runner ls`", asked.join(","))
+            format!(
+                "a runner with the labels {}: none is connected, or all are drained or have a full disk; see `swell runner ls`",
+                asked.join(",")
+            )
         }
         BuildWait::OtherRunner { avoided } => format!("a free runner other than {avoided}, where its commit ran before"),
         BuildWait::TooLarge { asked, largest } => format!("a larger runner: {}", too_large(*asked, *largest)),

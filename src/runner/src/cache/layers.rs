@@ -75,6 +75,15 @@ impl CacheLayers {
         self.take(index, attempt)?.ok_or_else(|| added.err().unwrap_or_else(|| io::ErrorKind::NotFound.into()))
     }
 
+    /// Removes the unused layers beyond the limit, which falls as the disk fills. To be called by one at a time.
+    pub fn shrink(&self) -> io::Result<()> {
+        let trash = self.root.with_extension("removed");
+        remove_tree(&trash)?;
+        make_dir(&trash).map_err(io::Error::other)?;
+        let evicted = self.evict_for(0, &trash);
+        remove_tree(&trash).and(evicted)
+    }
+
     /// Moves the least recently used layers to `trash` until `bytes` more fit. The limit is `bytes_max`, and half of the space that
     /// would be free without any layer.
     fn evict_for(&self, bytes: u64, trash: &Path) -> io::Result<()> {
