@@ -203,3 +203,20 @@ fn runner_with_a_full_disk_frees_what_it_can_and_gets_no_build_until_it_has_spac
     fs::remove_file(disk.join("others")).unwrap();
     assert_built_once(&client, &id);
 }
+
+#[test]
+fn schedule_that_cannot_run_says_why_until_it_works_again() {
+    let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
+    let client = servers.at(1);
+    monorepo(&client, &[("shop", String::new())]).push_until_taken(&client, "code");
+    client.ok(&["pipeline", "edit", "shop", "--cron", "* * * * * *", "--cron-ref", "nightly"]);
+    let says_why = |command: &[&str]| client.ok(command).contains("there is no `nightly`");
+    client.wait_until("the pipeline says why", |_| says_why(&["pipeline", "show", "shop"]));
+    assert!(says_why(&["status", "shop"]));
+
+    client.ok(&["pipeline", "edit", "shop", "--cron", "* * * * * *", "--cron-ref", "main"]);
+    client.newest_build("shop", 0);
+    client.wait_until("the reason is gone", |_| !says_why(&["pipeline", "show", "shop"]));
+    let events = client.ok(&["--json", "events", "--subject", "pipeline/shop"]);
+    assert_eq!(["actor.failed", "actor.recovered"].map(|kind| events.matches(kind).count()), [1, 1], "{events}");
+}

@@ -21,44 +21,78 @@ use swell_system::cron::next_time;
 /// The first and the longest pause before a build that is due is requested again. Between them it is as long as the build is late.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// Reconciles the cron expression of one pipeline.
-pub(super) struct CronReconciler(pub PipelineName);
+/// From this many failures in a row on, people are shown the reason.
+const FAILING_FROM: u32 = 3;
 
-impl CronReconciler {
-    fn retry(&self, error: impl std::fmt::Display, late: Duration) -> Requeue {
-        tracing::warn!(pipeline = %self.0, %error, "failed to request a scheduled build, trying again");
-        Requeue::After(late.clamp(RETRY_AFTER.0, RETRY_AFTER.1))
-    }
+/// Reconciles the cron expression of one pipeline.
+pub(super) struct CronReconciler {
+    name: PipelineName,
+    failures_in_a_row: u32,
+}
+
+/// How a try to serve the schedule ended.
+enum Served {
+    /// As far as it is due.
+    Yes(Requeue),
+    No {
+        why: String,
+        late: Duration,
+    },
 }
 
 impl Reconciler for CronReconciler {
     const NAME: &'static str = "cron";
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
-        let pipeline: Option<Pipeline> = context.node.view().get(&key(self.0.as_str()))?;
-        let Some(pipeline) = pipeline else { return Ok(Requeue::Done) };
-        let Some(cron) = &pipeline.cron else { return Ok(Requeue::OnChange) };
+        match self.serve(context).await? {
+            Served::Yes(requeue) => {
+                self.failures_in_a_row = 0;
+                context.cron_failures.send_if_modified(|failures| failures.remove(&self.name).is_some());
+                Ok(requeue)
+            }
+            Served::No { why, late } => {
+                tracing::warn!(pipeline = %self.name, error = why, "failed to request a scheduled build, trying again");
+                self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+                if self.failures_in_a_row >= FAILING_FROM {
+                    let why = format!("failed to request a scheduled build: {why}");
+                    context.cron_failures.send_if_modified(|failures| failures.insert(self.name.clone(), why).is_none());
+                }
+                Ok(Requeue::After(late.clamp(RETRY_AFTER.0, RETRY_AFTER.1)))
+            }
+        }
+    }
+}
+
+impl CronReconciler {
+    pub fn new(name: PipelineName) -> Self {
+        Self { name, failures_in_a_row: 0 }
+    }
+
+    async fn serve(&self, context: &LeaderContext) -> Result<Served, ReconcileError> {
+        let pipeline: Option<Pipeline> = context.node.view().get(&key(self.name.as_str()))?;
+        let Some(pipeline) = pipeline else { return Ok(Served::Yes(Requeue::Done)) };
+        let Some(cron) = &pipeline.cron else { return Ok(Served::Yes(Requeue::OnChange)) };
         let due = match next_time(&cron.expression, &cron.time_zone, pipeline.cron_served_until.0) {
             Ok(due) => due,
-            Err(error) => return Ok(self.retry(error, Duration::MAX)),
+            Err(error) => return Ok(Served::No { why: error.to_string(), late: Duration::MAX }),
         };
         let Timestamp(now) = context.node.now();
         if now < due {
             // The leader wakes each actor now and then, which covers a clock that is set meanwhile.
-            return Ok(Requeue::After(Duration::from_millis(due - now)));
+            return Ok(Served::Yes(Requeue::After(Duration::from_millis(due - now))));
         }
         let late = Duration::from_millis(now - due);
         let FoundCommit { commit, git_ref } = match context.commits.resolve(&pipeline, cron.git_ref.clone()).await {
             Ok(found) => found,
-            Err(error) => return Ok(self.retry(error, late)),
+            Err(error) => return Ok(Served::No { why: error.to_string(), late }),
         };
-        let (cause, resources) = (Cause::Schedule(Some(Timestamp(due))), expected_resources(&context.node.view(), &self.0)?);
-        let request = BuildAction::Request { pipeline: self.0.clone(), commit, git_ref, cause, again: true, resources };
+        let (cause, resources) = (Cause::Schedule(Some(Timestamp(due))), expected_resources(&context.node.view(), &self.name)?);
+        let request = BuildAction::Request { pipeline: self.name.clone(), commit, git_ref, cause, again: true, resources };
         let _permit = context.build_requests.acquire().await;
         match context.propose(Self::NAME, request).await {
-            Ok(_) => Ok(Requeue::After(Duration::ZERO)),
+            Ok(_) => Ok(Served::Yes(Requeue::After(Duration::ZERO))),
             // The queue is full, or the time of state has still to catch up after an outage.
-            Err(ProposeError::Rejected(rejection)) => Ok(self.retry(rejection, late)),
+            Err(ProposeError::Rejected(rejection)) => Ok(Served::No { why: rejection.to_string(), late }),
             Err(error) => Err(error.into()),
         }
     }

@@ -9,7 +9,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::{StreamExt as _, stream};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
+use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -25,6 +27,8 @@ use swell_model::{
     build::OpenBuild,
     change::AppliedBatch,
     command::ClusterAction,
+    event::Subject,
+    ids::PipelineName,
     interfaces::{Proposal, ProposeError, Proposer},
     pipeline::Pipeline,
     principal::Principal,
@@ -40,6 +44,9 @@ const COMPARE_EVERY: Duration = Duration::from_secs(30);
 
 /// Parts of the actors that are woken one after the other within that time, so that not all of them read state at once.
 const COMPARE_PARTS: u64 = 30;
+
+/// Failures that are recorded at once; the proposer groups them into one log entry.
+const RECORD_AT_ONCE: usize = 256;
 
 pub(super) struct Leader;
 
@@ -89,6 +96,7 @@ pub(super) struct LeaderState {
     children: BTreeMap<Controller, Waker>,
     controllers: HashMap<ActorId, Controller>,
     failures: BTreeMap<Controller, Failed>,
+    cron_failures: watch::Receiver<BTreeMap<PipelineName, String>>,
     /// Failed, and not to be started again before then.
     restart_at: BTreeMap<Controller, Instant>,
     _tasks: [AbortOnDropHandle<()>; 3],
@@ -125,6 +133,7 @@ impl Actor for Leader {
             children: BTreeMap::new(),
             controllers: HashMap::new(),
             failures: BTreeMap::new(),
+            cron_failures: context.cron_failures.subscribe(),
             restart_at: BTreeMap::new(),
             _tasks: [
                 beside(myself.clone(), follower),
@@ -167,6 +176,9 @@ impl Actor for Leader {
                 }
                 let of_part = state.children.iter().filter(|(controller, _)| part_of(controller) == part);
                 of_part.for_each(|(_, child)| child.wake());
+                if part == 0 || state.cron_failures.has_changed().unwrap_or(false) {
+                    state.record_failures().await?;
+                }
             }
             LeaderMessage::Restart => {
                 state.spawn_missing(&myself).await?;
@@ -318,20 +330,24 @@ impl LeaderState {
     }
 
     /// Records which subjects' actors fail again and again, and which do so no longer.
-    async fn record_failures(&self) -> Result<(), ActorProcessingErr> {
+    async fn record_failures(&mut self) -> Result<(), ActorProcessingErr> {
         let now = Instant::now();
         let is_failing = |failed: &Failed| failed.failures.is_failing(now);
         let failing = self.failures.iter().filter(|(_, failed)| is_failing(failed));
-        let failing = failing.map(|(controller, failed)| (controller.subject(), failed.why.clone())).collect();
+        let mut failing: BTreeMap<_, _> =
+            failing.map(|(controller, failed)| (controller.subject(), failed.why.clone())).collect();
+        let schedules = self.cron_failures.borrow_and_update().clone();
+        failing.extend(schedules.into_iter().map(|(name, why)| (Subject::Pipeline(name), why)));
         let mut recorded = Vec::new();
         self.context.node.view().for_each(Scan::all(), |failure: ActorFailure| recorded.push(failure))?;
-        for (subject, why) in actor_failure::changes(&recorded, &failing) {
-            match self.context.propose("leader", ClusterAction::RecordActorFailure { subject, why }).await {
-                Ok(_) => {}
-                // The next failure, or its end, tries again.
-                Err(error) => tracing::warn!(%error, "failed to record which actors fail"),
+        let context = &*self.context;
+        let record = |(subject, why): (Subject, Option<String>)| async move {
+            // The next comparison of all actors with state tries again.
+            if let Err(error) = context.propose("leader", ClusterAction::RecordActorFailure { subject, why }).await {
+                tracing::warn!(%error, "failed to record which actors fail");
             }
-        }
+        };
+        stream::iter(actor_failure::changes(&recorded, &failing)).for_each_concurrent(RECORD_AT_ONCE, record).await;
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! What the leader's actors work with. Whatever they propose is void once another server leads.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::Duration,
 };
@@ -17,6 +18,7 @@ use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
     command::{Action, Outcome},
+    ids::PipelineName,
     interfaces::{NotificationReceiver, Proposal, ProposeError, Proposer},
     principal::Principal,
 };
@@ -62,6 +64,8 @@ pub(super) struct LeaderContext {
     pub remotes: Arc<Remotes>,
     pub pushes: PushReads,
     pub skipped_pushes: SkippedPushes,
+    /// Why schedules cannot run. The leader records these as failures of actors, without the cost of restarting any.
+    pub cron_failures: watch::Sender<BTreeMap<PipelineName, String>>,
     /// The right to request a build after a push.
     pub build_requests: Semaphore,
     /// Where reconcilers read and decide.
@@ -93,6 +97,7 @@ impl LeaderContext {
             absence_clock: AbsenceClock::new(),
             pushes: PushReads::new(repositories.clone(), Arc::clone(&remotes)),
             skipped_pushes: SkippedPushes::new(),
+            cron_failures: watch::Sender::new(BTreeMap::new()),
             build_requests: Semaphore::new(BUILD_REQUESTS_MAX),
             threads: Threads::start("reconciler", RECONCILER_THREADS)?,
             projections: RwLock::default(),

@@ -187,7 +187,7 @@ views! {
         retention_age_ms: u64, retention_history_ms: u64, newest_release: Option<String>, created_at: u64,
         logins: Vec<GitLogin>, submodule_repos: Vec<String>,
         scheduling: Scheduling,
-        skipped_pushes: Vec<SkippedPush>,
+        skipped_pushes: Vec<SkippedPush>, failure: Option<String>,
     }
     /// A deploy key or token of a pipeline.
     GitLogin { address: String, secret: String, }

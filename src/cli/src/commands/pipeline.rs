@@ -232,6 +232,7 @@ fn text(context: &Context, pipeline: &Pipeline) -> String {
         ("background", pipeline.scheduling.background.join(", ")),
         ("runner labels", labels(&pipeline.scheduling.runner_labels)),
         ("scheduled", cron_text(context, &pipeline.scheduling)),
+        ("failing", pipeline.failure.clone().unwrap_or_default()),
         (
             "supersedes",
             if pipeline.supersede { "a newer push replaces a queued build" } else { "never; every push is built" }.to_owned(),

@@ -41,10 +41,13 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         }
         let pipeline = client.get(&["v1", "pipelines", &id], &[]).await?;
         let mut value = overview::overview(&client, Some(&id)).await?;
-        let views::Pipeline { skipped_pushes: skipped, newest_release, .. } = views::read(&pipeline)?;
+        let views::Pipeline { skipped_pushes: skipped, newest_release, failure, .. } = views::read(&pipeline)?;
+        let failing = failure.map(|why| format!("\nfailing: {why}\n")).unwrap_or_default();
         let not_deployed = skipped_deploys::text(&client, newest_release.as_deref()).await;
         value["pipeline"] = pipeline;
-        context.output.result(&value, || overview::text(context, &value) + &not_deployed + &skipped_pushes(context, &skipped))?;
+        context
+            .output
+            .result(&value, || overview::text(context, &value) + &failing + &not_deployed + &skipped_pushes(context, &skipped))?;
         return Ok(Exit::Done);
     };
     let first = client.get(&["v1", kind.collection(), &id], &[]).await?;

@@ -14,11 +14,12 @@ use crate::{
     views::skipped_push::skipped_pushes,
 };
 use swell_model::{
+    actor_failure::{ActorFailure, actor_failure_key},
     command::PipelineAction,
     event::Subject,
     ids::PipelineName,
     pipeline::{Pipeline, Retention, Source},
-    tables::{Key, key},
+    tables::{Key, ReadTables as _, key},
     units::Millis,
 };
 
@@ -55,7 +56,8 @@ fn shown(app: &App, name: PipelineName) -> Result<Answer<PipelineView>, Problem>
         let pipeline: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
         let revision = pipeline.revision;
         let skipped_pushes = skipped_pushes(view, &pipeline)?;
-        Ok(Answer::read(view, PipelineView { skipped_pushes, ..pipeline.into() }, Some(revision)))
+        let failure = view.get::<ActorFailure>(&actor_failure_key(&Subject::Pipeline(name.clone())))?.map(|failure| failure.why);
+        Ok(Answer::read(view, PipelineView { skipped_pushes, failure, ..pipeline.into() }, Some(revision)))
     })
 }
 
