@@ -4,11 +4,12 @@
 use std::{
     collections::BTreeMap,
     hash::{BuildHasher as _, RandomState},
+    pin::pin,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, OnceCell, Semaphore, SemaphorePermit};
 
 use swell_git::{CommitFiles, GitError, Mirrors, RemoteRefs};
 use swell_model::{
@@ -25,6 +26,8 @@ use swell_model::{
 /// Hosts are spread over so many groups of so many places, so that one that does not answer keeps few others waiting.
 const HOST_GROUPS: usize = 8;
 const PLACES_EACH: usize = 4;
+/// Further places of each group, for listings that were requested.
+const REQUESTED_PLACES_EACH: usize = 2;
 /// Time for which a listing serves other pipelines.
 const SHARED_FOR: Duration = Duration::from_secs(2);
 
@@ -39,7 +42,7 @@ pub struct Remotes {
     mirrors: Mirrors,
     sender: Arc<dyn StatusSender>,
     listings: Mutex<BTreeMap<ListingKey, Arc<Listing>>>,
-    listing: HostPlaces,
+    listing: ListingPlaces,
     fetching: HostPlaces,
     sending: HostPlaces,
 }
@@ -48,14 +51,16 @@ struct Listing {
     begun_at: Instant,
     /// The log index that was applied when it began.
     applied: u64,
+    /// Notified once it is requested for any of the pipelines that share it.
+    requested: Notify,
     refs: OnceCell<Listed>,
 }
 
 struct HostPlaces(RandomState, [Semaphore; HOST_GROUPS]);
 
 impl HostPlaces {
-    fn new() -> Self {
-        Self(RandomState::new(), std::array::from_fn(|_| Semaphore::new(PLACES_EACH)))
+    fn new(places_each: usize) -> Self {
+        Self(RandomState::new(), std::array::from_fn(|_| Semaphore::new(places_each)))
     }
 
     async fn enter(&self, url: &str) -> Option<SemaphorePermit<'_>> {
@@ -64,15 +69,40 @@ impl HostPlaces {
     }
 }
 
+/// The places for listings. Polls get only some, since thousands of them may wait, as when a leadership begins.
+struct ListingPlaces {
+    common: HostPlaces,
+    requested: HostPlaces,
+}
+
+impl ListingPlaces {
+    fn new() -> Self {
+        Self { common: HostPlaces::new(PLACES_EACH), requested: HostPlaces::new(REQUESTED_PLACES_EACH) }
+    }
+
+    /// Waits for a common place and, once `requested` is ready, for one of the others too.
+    async fn enter(&self, url: &str, requested: impl Future<Output = ()>) -> Option<SemaphorePermit<'_>> {
+        let ahead_of_polls = async {
+            requested.await;
+            self.requested.enter(url).await
+        };
+        tokio::select! {
+            biased;
+            place = self.common.enter(url) => place,
+            place = ahead_of_polls => place,
+        }
+    }
+}
+
 impl Remotes {
     /// Fetches into `mirrors`, and gives commit statuses to `sender`.
     pub fn new(mirrors: Mirrors, sender: Arc<dyn StatusSender>) -> Self {
-        let (listing, fetching, sending) = (HostPlaces::new(), HostPlaces::new(), HostPlaces::new());
+        let (listing, fetching, sending) = (ListingPlaces::new(), HostPlaces::new(PLACES_EACH), HostPlaces::new(PLACES_EACH));
         Self { mirrors, sender, listings: Mutex::default(), listing, fetching, sending }
     }
 
     /// The refs at `url`, from a listing that began after the trigger asked for one and `after` the pipeline's last one ended, so that no
-    /// ref seems to move back. `applied` is the present log index.
+    /// ref seems to move back. `applied` is the present log index. Once `requested` is ready, it no longer waits behind polls.
     pub(super) async fn list(
         &self,
         pipeline: &Pipeline,
@@ -80,6 +110,7 @@ impl Remotes {
         trigger: &Trigger,
         applied: u64,
         after: Option<Instant>,
+        requested: impl Future<Output = ()>,
     ) -> Listed {
         // Also where another pipeline has listed: this one may not be allowed to use the login.
         let mirrors = self.mirrors.for_pipeline(pipeline).await?;
@@ -89,17 +120,23 @@ impl Remotes {
             listings.retain(|_, listing| listing.begun_at.elapsed() < SHARED_FOR);
             let recent =
                 listings.remove(&key).filter(|listing| listing.applied >= trigger.requested && Some(listing.begun_at) > after);
-            let listing =
-                recent.unwrap_or_else(|| Arc::new(Listing { begun_at: Instant::now(), applied, refs: OnceCell::new() }));
+            let listing = recent.unwrap_or_else(|| {
+                Arc::new(Listing { begun_at: Instant::now(), applied, requested: Notify::new(), refs: OnceCell::new() })
+            });
             listings.insert(key, Arc::clone(&listing));
             listing
         };
         let patterns: &[&str] = if trigger.settings.forks { &PULL_REQUEST_REFS } else { &[] };
         let list = || async {
-            let _place = self.listing.enter(url).await;
+            let _place = self.listing.enter(url, listing.requested.notified()).await;
             mirrors.ls_remote_with(url, patterns).await.map(Arc::new).map_err(Arc::new)
         };
-        listing.refs.get_or_init(list).await.clone()
+        let mut listed = pin!(listing.refs.get_or_init(list));
+        tokio::select! {
+            refs = &mut listed => return refs.clone(),
+            () = requested => listing.requested.notify_one(),
+        }
+        listed.await.clone()
     }
 
     /// Fetches `commit` from the pipeline's source at `url`, unless the mirror has it.
@@ -114,5 +151,33 @@ impl Remotes {
     pub(super) async fn send(&self, forge: &Forge, repository: &str, status: &PendingStatus) -> Result<(), StatusFailure> {
         let _place = self.sending.enter(&forge.url).await;
         self.sender.send(forge, repository, status).await
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::{FutureExt as _, poll};
+
+    use super::*;
+
+    const URL: &str = "https://forge.example/team/shop.git";
+
+    #[tokio::test]
+    async fn listing_passes_the_polls_of_its_host_once_it_is_requested() {
+        let places = ListingPlaces::new();
+        let enter_poll = || places.enter(URL, pending());
+        let _running: Vec<_> = (0..PLACES_EACH).map(|_| enter_poll().now_or_never().unwrap()).collect();
+        let delivery = Notify::new();
+        let (mut first, mut second) = (Box::pin(enter_poll()), Box::pin(places.enter(URL, delivery.notified())));
+        assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
+
+        delivery.notify_one();
+        assert!(poll!(&mut second).is_ready() && poll!(&mut first).is_pending());
+        let enter_requested = || places.enter(URL, ready(())).now_or_never();
+        let _requested: Vec<_> = (0..REQUESTED_PLACES_EACH).map(|_| enter_requested().unwrap()).collect();
+        assert!(enter_requested().is_none());
     }
 }

@@ -29,6 +29,10 @@ use swell_system::error_chain;
 const LISTINGS_APART: Duration = Duration::from_secs(1);
 /// News is followed by one more listing: a forge may deliver before its replicas, or the ref of a pull request, show the commit.
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
+/// How often a listing that waits looks whether it was requested meanwhile.
+const REQUEST_CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Listings count as requested for so long after a delivery: the leader that got it may have been another.
+const DELIVERY_COUNTS_FOR: Duration = Duration::from_secs(60);
 /// Time after which a step stops considering refs, so that a new delivery, perhaps of the default branch, is noticed.
 const STEP_WITHIN: Duration = Duration::from_secs(5);
 /// The delay after a failure doubles from the first to the time between polls, or to the longest where the failure may pass.
@@ -62,6 +66,21 @@ impl TriggerReconciler {
         self.listed.is_some_and(|(_, requested)| requested != trigger.requested)
     }
 
+    /// Ready once the trigger has another request than `served`, or a recent delivery.
+    async fn until_requested(&self, context: &LeaderContext, served: u64) {
+        let has_request = |trigger: Trigger| {
+            let age = trigger.delivered_at.map(|at| context.node.now().since(at).as_duration());
+            trigger.requested != served || age.is_some_and(|age| age < DELIVERY_COUNTS_FOR)
+        };
+        loop {
+            let trigger: Option<Trigger> = context.node.view().get(&key(self.name.as_str())).unwrap_or_default();
+            if trigger.is_some_and(has_request) {
+                return;
+            }
+            tokio::time::sleep(REQUEST_CHECK_EVERY).await;
+        }
+    }
+
     async fn list(
         &mut self,
         context: &LeaderContext,
@@ -71,7 +90,9 @@ impl TriggerReconciler {
     ) -> Result<(), ReconcileError> {
         let (applied, poll) = (context.node.view().applied(), Duration::from_millis(trigger.poll().0));
         self.moved.clear();
-        match context.remotes.list(pipeline, url, trigger, applied, self.listed.map(|(at, _)| at)).await {
+        let requested = self.until_requested(context, self.listed.map_or(trigger.requested, |(_, served)| served));
+        let listed = context.remotes.list(pipeline, url, trigger, applied, self.listed.map(|(at, _)| at), requested).await;
+        match listed {
             Ok(listing) => {
                 let considered: Vec<ConsideredRef> =
                     context.node.view().scan(&Scan::prefix(key(self.name.as_str())), SCAN_RECORDS_MAX)?;
