@@ -16,9 +16,7 @@ const LOOSE_OBJECT: u8 = 0x78;
 
 /// Whether objects that refs lead to are missing, or loose ones unfinished. Packs are not read: git syncs them.
 pub async fn is_damaged(git: &Git, git_dir: &Path) -> bool {
-    let objects = git_dir.join("objects");
-    let unfinished = tokio::task::spawn_blocking(move || has_unfinished_object(&objects));
-    if unfinished.await.is_ok_and(|unfinished| unfinished) {
+    if !unfinished_objects(git_dir).await.is_empty() {
         return true;
     }
     let check = git.command("checking a repository").in_repository(git_dir);
@@ -31,19 +29,35 @@ pub async fn is_damaged(git: &Git, git_dir: &Path) -> bool {
     }
 }
 
-fn has_unfinished_object(objects: &Path) -> bool {
+/// The ids of loose objects that were not written to their end. `git fsck --connectivity-only` opens no blob, and so passes over them.
+pub async fn unfinished_objects(git_dir: &Path) -> Vec<String> {
+    let objects = git_dir.join("objects");
+    tokio::task::spawn_blocking(move || list_unfinished(&objects)).await.unwrap_or_default()
+}
+
+fn list_unfinished(objects: &Path) -> Vec<String> {
     let below = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten();
     let is_named = |name: &std::ffi::OsStr, length: usize| {
         let name = name.as_encoded_bytes();
         name.len() >= length && name.iter().all(u8::is_ascii_hexdigit)
     };
     let folders = below(objects).filter(|entry| entry.file_name().len() == 2 && is_named(&entry.file_name(), 2));
-    let mut loose = folders.flat_map(|folder| below(&folder.path())).filter(|entry| is_named(&entry.file_name(), 38));
-    loose.any(|object| match first_byte(&object.path()) {
+    let mut ids = Vec::new();
+    for folder in folders {
+        let path = folder.path();
+        for object in below(&path).filter(|entry| is_named(&entry.file_name(), 38) && is_unfinished(&entry.path())) {
+            ids.push(format!("{}{}", folder.file_name().to_string_lossy(), object.file_name().to_string_lossy()));
+        }
+    }
+    ids
+}
+
+fn is_unfinished(object: &Path) -> bool {
+    match first_byte(object) {
         Ok(first) => first != Some(LOOSE_OBJECT),
         // Any other error is of this moment: it was packed meanwhile, or too many files are open.
         Err(error) => error.raw_os_error() == Some(EIO),
-    })
+    }
 }
 
 /// `None`: the file is empty.

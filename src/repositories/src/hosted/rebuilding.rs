@@ -10,7 +10,7 @@ use std::{
 
 use super::{HostedRepositories, MISSING_BYTES_MAX, following::save_position};
 use crate::RepositoryState;
-use swell_git::{GitError, files, leftovers};
+use swell_git::{GitError, damage::unfinished_objects, files, leftovers};
 use swell_model::{ids::RepositoryName, repository::CommitId};
 
 /// How often the bundles are on the disk at once: unpacked, and the one that is being unpacked as a bundle.
@@ -78,16 +78,17 @@ impl HostedRepositories {
         files::remove(&replaced).await
     }
 
-    /// The objects that git misses in a cache that may change meanwhile, one a line. What a push brings at that time may be among them.
+    /// The objects that are missing or unfinished in a cache that may change meanwhile, one a line. What a push brings at that time may be
+    /// among them.
     pub(super) async fn missing_objects(&self, git_dir: &Path) -> Result<String, GitError> {
         let check = self.git.command("checking a cache").in_repository(git_dir).stdout_bytes_max(MISSING_BYTES_MAX);
         let found = check.args(["fsck", "--connectivity-only", "--no-dangling", "--no-progress"]).run().await?;
-        if found.success {
-            return Ok(String::new());
+        let mut ids: BTreeSet<String> = unfinished_objects(git_dir).await.into_iter().collect();
+        if !found.success {
+            let said = String::from_utf8_lossy(&found.stdout).into_owned() + &found.stderr;
+            ids.extend(said.split_whitespace().filter(|word| word.parse::<CommitId>().is_ok()).map(str::to_owned));
         }
-        let said = String::from_utf8_lossy(&found.stdout).into_owned() + &found.stderr;
-        let named: BTreeSet<&str> = said.split_whitespace().filter(|word| word.parse::<CommitId>().is_ok()).collect();
-        Ok(named.into_iter().map(|id| format!("{id}\n")).collect())
+        Ok(ids.into_iter().map(|id| format!("{id}\n")).collect())
     }
 
     /// Whether a cache that nobody changes now lacks any of the objects that a check missed.

@@ -64,3 +64,17 @@ async fn check_that_did_not_end_speaks_against_no_cache() {
         assert!(!world.hosted.is_broken(&world.path("hosted/shop.git"), &Err(error)).await);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cache_with_a_file_that_a_power_cut_emptied_is_rebuilt() {
+    let world = World::new().await;
+    let work = world.work_tree("work").await;
+    ok(&work, &["push", "-q", "swell", "main"]).await;
+    let blob = ok(&work, &["rev-parse", "HEAD:readme"]).await;
+    assert_eq!(empty_loose_objects(&world.path("hosted/shop.git"), &blob), 1);
+
+    // Git could not read an object.
+    world.hosted.cache(&"shop".parse().unwrap()).suspect.store(true, Ordering::Relaxed);
+    ok(world.folder.path(), &["clone", "-q", &world.url("shop"), "copy"]).await;
+    assert_eq!(std::fs::read(world.path("copy/readme")).unwrap(), b"of work");
+}
