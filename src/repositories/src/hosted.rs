@@ -25,6 +25,7 @@ use crate::{
     GitBody, PushSink, RepositoryState, SinkError,
     cache::Cache,
     cgi,
+    housekeeping::RemoveFile,
     places::Places,
     pre_receive::{PRE_RECEIVE, PushSession},
 };
@@ -255,7 +256,7 @@ impl HostedRepositories {
 
     /// Makes the cache what is agreed now, from bundles where objects are missing, from nothing where it is lost or broken;
     /// returns its folder, a bare repository. While no ref moves it waits for nobody, starts no process and
-    /// reads one record.
+    /// reads one record. What it has begun goes on when the caller gives up, so that callers with little time do not begin again and again.
     ///
     /// Errors: `NoRepository` for a name that state does not know; `State`; `Io`; `Failed` when the bundles do not hold the refs.
     pub async fn refresh(&self, name: &RepositoryName) -> Result<PathBuf, GitError> {
@@ -269,6 +270,15 @@ impl HostedRepositories {
         if is_current(&cache, &git_dir, revision).await {
             return Ok(git_dir);
         }
+        let (hosted, repository) = (self.clone(), name.clone());
+        let task = tokio::spawn(async move { hosted.catch_up(&repository, revision).await });
+        task.await
+            .map_err(|error| GitError::State { what: format!("updating the cache of `{name}`"), detail: error.to_string() })?
+    }
+
+    /// The part of [`Self::refresh`] that may take long. `revision` is the one that its caller has read.
+    async fn catch_up(&self, name: &RepositoryName, revision: Option<u64>) -> Result<PathBuf, GitError> {
+        let (cache, git_dir) = (self.cache(name), self.git_dir(name));
         // Before the turn, as it takes a minute in a large repository: others go on meanwhile with what there is.
         let mut check = None;
         if cache.suspect.load(Ordering::Relaxed)
@@ -394,19 +404,12 @@ impl HostedRepositories {
         let digest = bundle.digest;
         // A rebuild and a merge may take in the same bundle at once.
         let path = self.incoming().join(format!("{}-{}", digest.hex(), COUNT.fetch_add(1, Ordering::Relaxed)));
-        let got = self.sink.bundle(bundle, &path).await;
-        let result = match got {
-            Ok(()) => bundle::apply(&self.git, git_dir, lender, &path).await,
-            Err(detail) => {
-                Err(GitError::State { what: format!("fetching the bundle {}", digest.short()), detail: detail.to_string() })
-            }
-        };
-        if let Err(error) = tokio::fs::remove_file(&path).await
-            && result.is_ok()
-        {
-            tracing::warn!(%error, path = %path.display(), "failed to remove a bundle");
-        }
-        result
+        let _removed_at_the_end = RemoveFile(path.clone());
+        self.sink.bundle(bundle, &path).await.map_err(|detail| GitError::State {
+            what: format!("fetching the bundle {}", digest.short()),
+            detail: detail.to_string(),
+        })?;
+        bundle::apply(&self.git, git_dir, lender, &path).await
     }
 }
 

@@ -4,6 +4,7 @@
 //! - `hosted`: the repositories that clients fetch from and push to; `cgi`: git's HTTP back end
 //! - `places`, `least_rate`: how many requests a client may have, and how slow it may be
 //! - `cache`: who may change a repository on this server's disk
+//! - `housekeeping`: keeps small what pushes leave on the disk
 //! - `pre_receive`: the hook that asks whether a push is accepted
 //! - `sink`: the [`PushSink`] that decides, and keeps what was pushed
 //! - `raft_sink`: the [`PushSink`] of a server
@@ -13,6 +14,7 @@ mod cache;
 mod cgi;
 mod commits;
 mod hosted;
+mod housekeeping;
 mod least_rate;
 mod places;
 mod pre_receive;

@@ -24,7 +24,7 @@ use tokio::{
     sync::OwnedSemaphorePermit,
 };
 
-use crate::{PushRequest, PushSink, UPDATES_MAX, cache::Cache};
+use crate::{PushRequest, PushSink, UPDATES_MAX, cache::Cache, housekeeping::RemoveFile};
 use swell_git::{
     GitError,
     bundle::{self, Quarantine},
@@ -343,18 +343,6 @@ async fn send(writer: &mut OwnedWriteHalf, verdict: &str, words: &str) {
     });
     if !matches!(written.await, Ok(Ok(()))) {
         tracing::info!(verdict, "pusher left before the answer");
-    }
-}
-
-struct RemoveFile(PathBuf);
-
-impl Drop for RemoveFile {
-    fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_file(&self.0)
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            tracing::warn!(%error, path = %self.0.display(), "failed to remove a bundle");
-        }
     }
 }
 

@@ -55,6 +55,8 @@ struct Cluster {
     refs_read: AtomicUsize,
     /// Makes pushes wait, and tells that one does.
     hold: Mutex<Option<Arc<Hold>>>,
+    /// The same for the next bundle that is asked for, once its file is written.
+    hold_bundle: Mutex<Option<Arc<Hold>>>,
 }
 
 #[derive(Default)]
@@ -135,7 +137,13 @@ impl PushSink for Cluster {
             self.fetched.lock().unwrap().push(*bundle);
             let bytes = self.bundles.lock().unwrap().get(bundle).cloned();
             let bytes = bytes.ok_or("it is lost").map_err(SinkError::failed("read a bundle"))?;
-            tokio::fs::write(destination, bytes).await.map_err(SinkError::failed("write a bundle"))
+            tokio::fs::write(destination, bytes).await.map_err(SinkError::failed("write a bundle"))?;
+            let hold = self.hold_bundle.lock().unwrap().take();
+            if let Some(hold) = hold {
+                hold.waits.notify_one();
+                hold.go.notified().await;
+            }
+            Ok(())
         })
     }
 

@@ -42,3 +42,22 @@ async fn server_that_missed_a_removal_keeps_no_object_of_that_repository() {
     world.hosted.remove_stale(|_| None).await.unwrap();
     assert!(!cache.exists());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_goes_on_taking_in_a_push_when_its_caller_gives_up() {
+    let one = World::new().await;
+    let two = World::of(Arc::clone(&one.cluster), |_| {}).await;
+    let (work, shop): (_, RepositoryName) = (one.work_tree("work").await, "shop".parse().unwrap());
+    ok(&work, &["push", "-q", "swell", "main"]).await;
+    let hold = Arc::new(Hold::default());
+    *one.cluster.hold_bundle.lock().unwrap() = Some(Arc::clone(&hold));
+    tokio::select! {
+        refreshed = two.hosted.refresh(&shop) => panic!("it needed no bundle: {refreshed:?}"),
+        () = hold.waits.notified() => {}
+    }
+    hold.go.notify_one();
+
+    two.hosted.refresh(&shop).await.unwrap();
+    assert_eq!(one.cluster.fetched.lock().unwrap().len(), 1, "it began again");
+    assert_eq!(std::fs::read_dir(two.path("hosted/.incoming")).unwrap().count(), 0);
+}
