@@ -25,7 +25,7 @@ use crate::{
     GitBody, PushSink, RepositoryState, SinkError,
     cache::Cache,
     cgi,
-    housekeeping::RemoveFile,
+    housekeeping::{RemoveFile, tidy},
     places::Places,
     pre_receive::{PRE_RECEIVE, PushSession},
 };
@@ -307,9 +307,14 @@ impl HostedRepositories {
             Some((missing, _right)) => self.is_broken(&git_dir, missing).await,
             None => false,
         };
-        self.follow(name, &git_dir, &state).await?;
+        let has_new_packs = self.follow(name, &git_dir, &state).await?;
         self.update_or_rebuild(name, &git_dir, &state, is_broken).await?;
         cache.compared(state.revision);
+        // Only now do refs lead to the new objects. Nobody waits for it.
+        if has_new_packs {
+            let (git, git_dir, name) = (self.git.clone(), git_dir.clone(), name.clone());
+            tokio::spawn(async move { tidy(&git, &git_dir, &name).await });
+        }
         Ok(git_dir)
     }
 

@@ -24,7 +24,11 @@ use tokio::{
     sync::OwnedSemaphorePermit,
 };
 
-use crate::{PushRequest, PushSink, UPDATES_MAX, cache::Cache, housekeeping::RemoveFile};
+use crate::{
+    PushRequest, PushSink, UPDATES_MAX,
+    cache::Cache,
+    housekeeping::{RemoveFile, tidy},
+};
 use swell_git::{
     GitError,
     bundle::{self, Quarantine},
@@ -121,7 +125,7 @@ impl PushSession {
                 leftovers::remove_pushes(&self.git_dir).await;
             }
             if end != PushEnd::NotAsked {
-                self.tidy().await;
+                tidy(&self.git, &self.git_dir, &self.repository).await;
             }
         });
         Ok(())
@@ -167,14 +171,6 @@ impl PushSession {
         let ended = tokio::time::timeout(END_TIMEOUT, until_end(reader)).await;
         drop(permit);
         if ended.is_ok() { PushEnd::Answered } else { PushEnd::Late }
-    }
-
-    /// Packs what many small pushes left; git decides whether there is enough.
-    async fn tidy(&self) {
-        let tidy = self.git.command("tidying up").in_repository(&self.git_dir).args(["gc", "--auto", "--quiet"]);
-        if let Err(error) = tidy.timeout(NETWORK_TIMEOUT).run_ok().await {
-            tracing::warn!(%error, repository = %self.repository, "failed to tidy the cache of a repository");
-        }
     }
 
     /// Checks what the state machine cannot, makes the bundle and stores it. Refs that move meanwhile do no harm: the bundle lacks only what

@@ -13,12 +13,12 @@ const POSITION: &str = "groundswell-position";
 
 impl HostedRepositories {
     /// Takes in the bundles that were pushed to other servers, also those whose refs are gone: their commits may still be built. The
-    /// caller may change the cache.
-    pub(super) async fn follow(&self, name: &RepositoryName, git_dir: &Path, state: &RepositoryState) -> Result<(), GitError> {
+    /// caller may change the cache. Returns whether it took any in, each of which leaves a pack.
+    pub(super) async fn follow(&self, name: &RepositoryName, git_dir: &Path, state: &RepositoryState) -> Result<bool, GitError> {
         let pushed_here = self.cache(name).pushed_here.swap(0, Ordering::Relaxed);
         let position = position(git_dir).await;
         if position == Some((state.created_at, state.next_bundle)) {
-            return Ok(());
+            return Ok(false);
         }
         let (first, pushed_here) = match position {
             // Of a removed repository of this name, whose objects anybody could ask for by their ids.
@@ -26,10 +26,11 @@ impl HostedRepositories {
             Some((_, first)) if first < state.next_bundle => (first, pushed_here),
             _ => (0, 0),
         };
+        let is_behind = first + pushed_here != state.next_bundle;
         let mut next = first;
         let taken = async {
             self.create(git_dir, &state.default_branch).await?;
-            if first + pushed_here != state.next_bundle {
+            if is_behind {
                 let mut bundles = self.bundles(name).await?;
                 bundles.retain(|bundle| (first..state.next_bundle).contains(&bundle.number));
                 self.apply_bundles(git_dir, &bundles).await?;
@@ -44,7 +45,7 @@ impl HostedRepositories {
         if let Err(error) = save_position(git_dir, state.created_at, next).await {
             tracing::warn!(%error, repository = %name, "failed to note which bundles a cache has");
         }
-        Ok(())
+        Ok(is_behind && next > first)
     }
 
     /// Removes the caches of repositories that were removed or renamed. `created_at` may be stale: it only picks those to ask about.

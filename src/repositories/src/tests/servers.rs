@@ -61,3 +61,26 @@ async fn server_goes_on_taking_in_a_push_when_its_caller_gives_up() {
     assert_eq!(one.cluster.fetched.lock().unwrap().len(), 1, "it began again");
     assert_eq!(std::fs::read_dir(two.path("hosted/.incoming")).unwrap().count(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_merges_the_packs_of_what_was_pushed_elsewhere() {
+    let one = World::new().await;
+    let two = World::of(Arc::clone(&one.cluster), |_| {}).await;
+    let (work, shop): (_, RepositoryName) = (one.work_tree("work").await, "shop".parse().unwrap());
+    let cache = two.hosted.refresh(&shop).await.unwrap();
+    // Git's own limit is 50.
+    swell_git::files::append(&cache.join("config"), "[gc]\n\tautoPackLimit = 2\n".to_owned()).await.unwrap();
+    for file in ["one", "two", "three"] {
+        commit(&work, file, file).await;
+        ok(&work, &["push", "-q", "swell", "main"]).await;
+    }
+    two.hosted.refresh(&shop).await.unwrap();
+
+    let packs = || {
+        let paths = std::fs::read_dir(cache.join("objects/pack")).unwrap().flatten().map(|entry| entry.path());
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "pack")).count()
+    };
+    until("three packs should become one", || packs() == 1).await;
+    until("git should end", || super::aborted::processes_in(two.folder.path()).is_empty()).await;
+    ok(&cache, &["cat-file", "-e", "main:one"]).await;
+}
