@@ -18,7 +18,7 @@ pub(super) struct Cache {
     pub suspect: Arc<AtomicBool>,
     /// The right to check it, and to rebuild it for what the check found.
     pub checking: Arc<Semaphore>,
-    /// Bundles of pushes that it accepted since it was last compared with state: it has their objects.
+    /// Bundles of pushes that git completed in it since it was last compared with state: it has their objects.
     pub pushed_here: Arc<AtomicU64>,
     refs: Arc<Mutex<Refs>>,
 }

@@ -21,7 +21,6 @@ use tokio::{
         UnixStream,
         unix::{OwnedReadHalf, OwnedWriteHalf},
     },
-    sync::OwnedSemaphorePermit,
 };
 
 use crate::{
@@ -34,7 +33,7 @@ use swell_git::{
     bundle::{self, Quarantine},
     command::{Git, NETWORK_TIMEOUT, local_refs},
     error::{MISSING_PARENTS, misses_objects},
-    leftovers,
+    files, leftovers,
     names::{exclude_each_other, is_ref_name, parse_or_none},
     process::Prepared,
 };
@@ -143,16 +142,14 @@ impl PushSession {
             }
         };
         let updates = request.updates.len();
-        let (mut permit, mut words) = (None, String::new());
+        let (mut permit, mut words, mut bundled) = (None, String::new(), None);
         // What takes long comes before the turn, so that others fetch and push meanwhile.
         let agreed = match self.prepare(request).await {
             Ok((push, next_steps)) => {
                 permit = Arc::clone(&self.cache.changing).acquire_owned().await.ok();
                 words = next_steps;
-                let bundles = u64::from(push.bundle.is_some());
-                self.agree(push).await.inspect(|()| {
-                    self.cache.pushed_here.fetch_add(bundles, Ordering::Relaxed);
-                })
+                let with_bundle = push.bundle.is_some().then(|| push.updates.clone());
+                self.agree(push).await.map(|()| bundled = with_bundle)
             }
             Err(why) => Err(why),
         };
@@ -163,14 +160,30 @@ impl PushSession {
         tracing::info!(repository = %self.repository, pusher = %self.pusher, updates, verdict, "push answered");
         send(&mut writer, verdict, &words).await;
         drop(writer);
-        self.wait_for_end(reader, permit).await
+        // Git now moves the objects in and changes its refs; nobody else may touch them until its processes have ended.
+        if tokio::time::timeout(END_TIMEOUT, until_end(reader)).await.is_err() {
+            return PushEnd::Late;
+        }
+        if let Some(updates) = bundled
+            && self.has_moved_refs(&updates).await
+        {
+            self.cache.pushed_here.fetch_add(1, Ordering::Relaxed);
+        }
+        drop(permit);
+        PushEnd::Answered
     }
 
-    /// Git now moves the objects in and changes its refs; nobody else may touch them until its processes have ended.
-    async fn wait_for_end(&self, reader: &mut BufReader<OwnedReadHalf>, permit: Option<OwnedSemaphorePermit>) -> PushEnd {
-        let ended = tokio::time::timeout(END_TIMEOUT, until_end(reader)).await;
-        drop(permit);
-        if ended.is_ok() { PushEnd::Answered } else { PushEnd::Late }
+    /// Whether git has written the new refs, which it does after it has moved their objects in. It has not where the pusher left. Reads the
+    /// refs' files, to start no process during the turn: one that was packed meanwhile only costs fetching the bundle.
+    async fn has_moved_refs(&self, updates: &[RefUpdate]) -> bool {
+        for update in updates {
+            let Some(new) = &update.new else { continue };
+            let written = files::read(&self.git_dir.join(&update.name)).await.unwrap_or_default();
+            if written.trim_end() != new.as_str() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Checks what the state machine cannot, makes the bundle and stores it. Refs that move meanwhile do no harm: the bundle lacks only what

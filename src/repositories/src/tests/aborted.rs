@@ -52,7 +52,11 @@ pub(super) fn processes_in(folder: &Path) -> Vec<String> {
 async fn pusher_who_leaves_ends_git_and_not_the_proposal() {
     let world = World::new().await;
     let work = world.work_tree("work").await;
-    let tip: CommitId = ok(&work, &["rev-parse", "HEAD"]).await.parse().unwrap();
+    for file in ["one", "two"] {
+        commit(&work, file, file).await;
+        ok(&work, &["push", "-q", "swell", "main"]).await;
+    }
+    let tip = commit(&work, "three", "x").await;
     let hold = Arc::new(Hold::default());
     *world.cluster.hold.lock().unwrap() = Some(Arc::clone(&hold));
     let mut push = Command::new("git");
@@ -72,4 +76,6 @@ async fn pusher_who_leaves_ends_git_and_not_the_proposal() {
     // The answer had nobody to go to, yet the ref was agreed: whoever asks next sees it, with its objects.
     ok(world.folder.path(), &["clone", "-q", &world.url("shop"), "copy"]).await;
     assert_eq!(ok(&world.path("copy"), &["rev-parse", "HEAD"]).await, tip.as_str());
+    let last = world.cluster.order.lock().unwrap()[2].digest;
+    assert_eq!(*world.cluster.fetched.lock().unwrap(), [last], "the cache has the earlier pushes");
 }
