@@ -88,6 +88,18 @@ impl GitError {
         ) || matches!(self, Self::Login(error) if matches!(**error, SecretError::Unavailable { .. }))
     }
 
+    /// Whether a damaged mirror could explain it. A git that dies of damage breaks its transfer off; a host that is away or busy is named
+    /// as the cause.
+    pub(crate) fn may_be_damage(&self) -> bool {
+        match self {
+            Self::Failed { .. } | Self::RefNotFound { .. } => true,
+            Self::Unreachable { detail, .. } => {
+                misses_objects(detail) || (detail.contains(TRANSFER_BROKE_OFF) && !says(detail, UNREACHABLE))
+            }
+            _ => false,
+        }
+    }
+
     /// Makes a function that turns an I/O error into [`Self::Io`]; `what` completes "failed to …".
     pub fn io(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
@@ -168,6 +180,8 @@ const UNREACHABLE: &[&str] = &[
 // The answer broke off, in its body or in its headers. These phrases mean nothing to a user, and are not shown.
 const BROKEN_OFF: &[&str] =
     &["RPC failed; curl", "fatal: expected ", "early EOF", "unexpected disconnect", "hung up unexpectedly"];
+/// Shown in the place of those phrases.
+const TRANSFER_BROKE_OFF: &str = "the transfer broke off";
 const MISSING_OBJECTS: &[&str] = &[
     // Of a push that arrived, whatever its unpacker met first: `unresolved deltas`, `object of unexpected type`.
     "unpacker error",
@@ -217,7 +231,7 @@ pub fn known_cause(stderr: &str) -> String {
     let mut known = [NO_REPOSITORY, DENIED, UNREACHABLE, MISSING_OBJECTS, OTHER].concat();
     known.retain(|phrase| stderr.contains(phrase));
     known.sort_by_key(|phrase| stderr.find(phrase));
-    known.extend(says(stderr, BROKEN_OFF).then_some("the transfer broke off"));
+    known.extend(says(stderr, BROKEN_OFF).then_some(TRANSFER_BROKE_OFF));
     if known.is_empty() { "git's message is in the log of the machine that ran it".to_owned() } else { known.join("; ") }
 }
 
@@ -265,6 +279,20 @@ mod tests {
         }
         assert_eq!(kind("fatal: the sky fell"), "fetching failed: git's message is in the log of the machine that ran it");
         assert_eq!(kind("fatal: cannot write 'secret': No space left on device"), "fetching failed: No space left on device");
+    }
+
+    #[test]
+    fn damage_explains_a_transfer_that_broke_off_unless_the_host_is_the_cause() {
+        for (stderr, may_be_damage) in [
+            ("fatal: the sky fell", true),
+            ("fatal: the remote end hung up unexpectedly", true),
+            ("fatal: bad object refs/heads/main\nfatal: Could not read from remote repository.", true),
+            ("fatal: unable to access 'https://host/': Failed to connect", false),
+            ("error: RPC failed; HTTP 503 curl 22 The requested URL returned error: 503\nfatal: expected 'packfile'", false),
+            ("fatal: Authentication failed", false),
+        ] {
+            assert_eq!(GitError::of_remote("https://host/x.git", "fetching", stderr).may_be_damage(), may_be_damage, "{stderr}");
+        }
     }
 
     #[test]

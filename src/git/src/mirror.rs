@@ -239,7 +239,7 @@ impl Mirror {
 
     /// Makes the mirror anew, with nothing in it, where `result` is a failure that damage explains and it is damaged. Returns whether it did.
     async fn renew_after<T>(&self, result: &Result<T, GitError>) -> Result<bool, GitError> {
-        if !matches!(result, Err(GitError::Failed { .. } | GitError::Unreachable { .. } | GitError::RefNotFound { .. })) {
+        if !matches!(result, Err(error) if error.may_be_damage()) {
             return Ok(false);
         }
         self.renew_if(is_damaged(&self.git, &self.git_dir)).await

@@ -164,3 +164,20 @@ async fn fetch_does_not_wait_for_packs_that_are_merged() {
     mirror.fetch().await.unwrap();
     assert!(!half.exists());
 }
+
+#[tokio::test]
+async fn mirror_is_not_checked_because_its_remote_is_away_or_busy() {
+    let dir = tempfile::tempdir().unwrap();
+    // It stays bound, or another test's server could get its port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let http_roots = vec![format!("http://{}", socket.local_addr().unwrap()), host("429 Too Many Requests").await.0];
+    let mirrors = mirrors(dir.path(), GitSettings { http_roots: http_roots.clone(), ..GitSettings::default() }).await;
+    for root in http_roots {
+        let mirror = mirrors.of(&format!("{root}/x"), None).await.unwrap();
+        // A check would wait for it.
+        let _merge = mirror.turns.merging.acquire().await.unwrap();
+        let fetched = tokio::time::timeout(Duration::from_secs(20), mirror.fetch()).await;
+        assert!(matches!(fetched, Ok(Err(GitError::Unreachable { .. }))), "{root}: {fetched:?}");
+    }
+}
