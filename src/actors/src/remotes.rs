@@ -141,9 +141,11 @@ impl Remotes {
 
     /// Fetches `commit` from the pipeline's source at `url`, unless the mirror has it.
     pub(super) async fn commit_files(&self, pipeline: &Pipeline, url: &str, commit: &CommitId) -> Result<CommitFiles, GitError> {
-        let _place = self.fetching.enter(url).await;
         let mirror = self.mirrors.for_pipeline(pipeline).await?.of(url, None).await?;
-        mirror.fetch_commit(commit).await?;
+        if !mirror.has(commit).await? {
+            let _place = self.fetching.enter(url).await;
+            mirror.fetch_commit(commit).await?;
+        }
         Ok(mirror.commit_files())
     }
 
@@ -162,6 +164,12 @@ mod tests {
     use futures::{FutureExt as _, poll};
 
     use super::*;
+    use swell_git::GitSettings;
+    use swell_model::{
+        apply::testing::{FILE, World},
+        tables::key,
+        trigger::testing::AnyStatus,
+    };
 
     const URL: &str = "https://forge.example/team/shop.git";
 
@@ -179,5 +187,26 @@ mod tests {
         let enter_requested = || places.enter(URL, ready(())).now_or_never();
         let _requested: Vec<_> = (0..REQUESTED_PLACES_EACH).map(|_| enter_requested().unwrap()).collect();
         assert!(enter_requested().is_none());
+    }
+
+    #[tokio::test]
+    async fn commit_that_the_mirror_has_waits_for_no_fetch_from_its_host() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("root");
+        std::fs::create_dir(&root).unwrap();
+        let script = "git init -q shop && git -C shop -c user.name=Ada -c user.email=ada@x commit -q --allow-empty -m first";
+        let mut create = std::process::Command::new("sh");
+        assert!(create.args(["-c", script]).env("GIT_CONFIG_GLOBAL", "/dev/null").current_dir(&root).status().unwrap().success());
+        let url = root.join("shop").display().to_string();
+        let settings = GitSettings { local_roots: vec![root.display().to_string()], ..GitSettings::default() };
+        let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap().with_settings(&settings).unwrap();
+        let (_, commit) = mirrors.ls_remote(&url).await.unwrap().refs.remove(0);
+        let pipeline: Pipeline = World::with_fleet(2, FILE).0.get(key("shop"));
+        let remotes = Remotes::new(mirrors, Arc::new(AnyStatus));
+        remotes.commit_files(&pipeline, &url, &commit).await.unwrap();
+
+        let _places = futures::future::join_all((0..PLACES_EACH).map(|_| remotes.fetching.enter(&url))).await;
+        let files = tokio::time::timeout(Duration::from_secs(20), remotes.commit_files(&pipeline, &url, &commit)).await;
+        assert!(matches!(files, Ok(Ok(_))), "it waited for a place");
     }
 }

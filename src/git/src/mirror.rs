@@ -303,7 +303,8 @@ impl Mirror {
         GitError::RefNotFound { reference: reference.to_owned(), url: self.url() }
     }
 
-    async fn has(&self, commit: &CommitId) -> Result<bool, GitError> {
+    /// Whether `commit` was fetched. Does not ask the remote, and waits for no fetch.
+    pub async fn has(&self, commit: &CommitId) -> Result<bool, GitError> {
         let check = self.local("looking for a commit").args(["cat-file", "-e", &format!("{commit}^{{commit}}")]);
         Ok(check.run().await?.success)
     }
