@@ -131,7 +131,7 @@ pub struct ScopeArgs {
     /// Allow it for logging in at this host; repeat it for each
     #[arg(long = "host", value_name = "HOST[:PORT]", requires = "pipelines")]
     pub hosts: Vec<String>,
-    /// Branch that builds and services must be from, such as main, release/* or refs/tags/v*; repeat it for each [default: any]
+    /// Branch that builds and services must be from, such as main or release/*; repeat it for each [default: any]
     #[arg(long = "branch", value_name = "PATTERN", requires = "pipelines")]
     pub branches: Vec<String>,
 }

@@ -23,7 +23,7 @@ pub struct SecretScope {
     /// Pipelines that may use it.
     #[schema(value_type = Vec<String>)]
     pipelines: Vec<PipelineName>,
-    /// Branches or whole refs that builds and services must be from; a final `*` matches any rest. Default: any.
+    /// Branches that builds and services must be from; a final `*` matches any rest. Default: any.
     branches: Vec<String>,
     /// Allows phases of builds to name it.
     builds: bool,

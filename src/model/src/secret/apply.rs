@@ -127,7 +127,11 @@ fn set_scope<T: Tables>(
         (is_too_large, "it names too many pipelines, branches and hosts; divide them among several secrets"),
         (
             !scope.branches.iter().all(|branch| is_word(branch) && !branch.strip_suffix('*').unwrap_or(branch).contains('*')),
-            "write branches as `main`, `release/*` or `refs/tags/v*`",
+            "write branches as `main` or `release/*`",
+        ),
+        (
+            scope.branches.iter().any(|branch| branch.starts_with("refs/") && !branch.starts_with("refs/heads/")),
+            "name only branches: servers do not follow tags or protect them, so a tag does not show where code is from",
         ),
         (
             !scope.hosts.iter().all(|host| is_word(host) && !host.contains(['/', '@', '*'])),

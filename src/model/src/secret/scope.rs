@@ -33,7 +33,7 @@ pub(super) const REFS_MAX: usize = 100;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     pub pipelines: BTreeSet<PipelineName>,
-    /// Branches or whole refs from which builds and services must be; a final `*` matches any rest. Empty: any.
+    /// Branches, by short or full name, from which builds and services must be; a final `*` matches any rest. Empty: any.
     pub branches: BTreeSet<String>,
     pub builds: bool,
     pub services: bool,

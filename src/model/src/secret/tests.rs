@@ -144,7 +144,7 @@ fn rollout_that_waits_counts_as_a_use_of_the_version_that_it_pins() {
 fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
     let ask = |git_ref: &str, cause: Cause| {
         let (mut world, _) = fleet();
-        world.ok(set(None, Scope { builds: true, branches: ["main".into(), "refs/tags/v*".into()].into(), ..shop() }));
+        world.ok(set(None, Scope { builds: true, branches: ["main".into(), "refs/heads/v*".into()].into(), ..shop() }));
         let (git_ref, resources) = (git_ref.to_owned(), Default::default());
         let request = BuildAction::Request { pipeline: name("shop"), commit: commit(1), git_ref, cause, again: false, resources };
         let Subject::Build(build) = world.ok(request).outcome.subject else { panic!("no build") };
@@ -155,9 +155,9 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
         granted.map(|granted| granted.first().map(|one| one.version.number))
     };
     assert_eq!(ask("refs/heads/main", Cause::Push).unwrap(), Some(1), "the version of when it was assigned");
-    assert_eq!(ask("refs/tags/v1", Cause::Push).unwrap(), Some(1));
+    assert_eq!(ask("refs/heads/v1", Cause::Push).unwrap(), Some(1));
     assert_eq!(ask("refs/pull/7/head", Cause::Push).unwrap(), None);
-    for other in ["refs/heads/main2", "refs/tags/main", "refs/heads/refs/tags/v1"] {
+    for other in ["refs/heads/main2", "refs/tags/main", "refs/tags/v1", "refs/heads/refs/heads/v1"] {
         assert!(refusal(ask(other, Cause::Push)).contains("--branch"), "{other}");
     }
     assert!(refusal(ask("refs/heads/main", Cause::Manual)).contains("--branch"));
@@ -204,17 +204,17 @@ fn refusal_names_the_limit_of_refs_for_which_forks_do_not_count() {
     let deploy = |others: &str, count: usize, branch: &str| {
         let (mut world, file) = fleet();
         world.ok(set(None, Scope { branches: [branch.into()].into(), ..shop() }));
-        for git_ref in (0..count).map(|number| format!("{others}/{number}/head")).chain(["refs/tags/v1".into()]) {
+        for git_ref in (0..count).map(|number| format!("{others}/{number}/head")).chain(["refs/heads/v1".into()]) {
             world.put(&ConsideredRefByCommit { pipeline: name("shop"), commit: commit(1), git_ref });
         }
         let release = world.release(1, &file);
         world.start(&release, Deploy).map(drop).map_err(|refusal| refusal.to_string())
     };
-    assert_eq!(deploy("refs/heads/a", 98, "refs/tags/v1"), Ok(()));
-    assert!(deploy("refs/heads/a", 99, "refs/tags/v1").unwrap_err().contains("only the first 100 refs"));
+    assert_eq!(deploy("refs/heads/a", 98, "v1"), Ok(()));
+    assert!(deploy("refs/heads/a", 99, "v1").unwrap_err().contains("only the first 100 refs"));
     assert!(deploy("refs/heads/a", 97, "other").unwrap_err().contains("pushed to certain branches"));
     assert_eq!(deploy("refs/heads/a", 200, "main"), Ok(()), "the build's own ref always counts");
-    assert_eq!(deploy("refs/pull", 200, "refs/tags/v1"), Ok(()));
+    assert_eq!(deploy("refs/changes", 200, "v1"), Ok(()), "these refs of forks come before branches by name");
 }
 
 #[test]
@@ -375,4 +375,17 @@ fn scope_that_cannot_be_meant_is_refused() {
         assert_eq!(world.refused(wrong), "invalid");
     }
     assert_eq!(world.refused(set(Some("prod"), shop())), "not_found");
+}
+
+#[test]
+fn scope_names_branches_and_no_other_refs() {
+    let (mut world, _) = fleet();
+    let with = |pattern: &str| set(None, Scope { branches: ["main".into(), pattern.into()].into(), ..shop() });
+    for other in ["refs/tags/v*", "refs/tags/v1", "refs/pull/*", "refs/*"] {
+        let refused = world.try_apply(with(other)).err().map(|rejection| rejection.to_string());
+        assert!(refused.is_some_and(|why| why.contains("name only branches")), "{other}");
+    }
+    for branch in ["v*", "refs/heads/v*", "refs-old/*"] {
+        world.ok(with(branch));
+    }
 }
