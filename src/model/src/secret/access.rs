@@ -267,6 +267,12 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
     Ok(found)
 }
 
+/// Whether the release of `usage` gets the value of `environment` itself, and not the general one.
+pub(super) fn gets_value_of(secret: &Secret, usage: &Usage, environment: &EnvironmentName) -> bool {
+    let chosen = choose(secret, Some(&usage.environment), |version| version.number == usage.version);
+    chosen.is_some_and(|(entry, _)| entry.environment.as_ref() == Some(environment))
+}
+
 /// Refuses a changed `secret` that a `running` release would not get: a failed rollout could not go back to that.
 pub(super) fn check_still_allowed<T: ReadTables>(tables: &T, secret: &Secret, running: Vec<Usage>) -> Result<(), RuleError> {
     for Usage { environment, release, version: pinned, .. } in running {

@@ -1,7 +1,7 @@
 //! Applies commands on secrets.
 
 use super::{
-    access::{check_still_allowed, existing, usages},
+    access::{check_still_allowed, existing, gets_value_of, usages},
     action::{NewVersion, SecretAction},
     rejection::SecretRejection,
     scope::Scope,
@@ -187,7 +187,8 @@ fn remove<T: Tables>(
     if only.is_some() && secret.entry(only).is_none() {
         return Err(invalid("environment", "it has no value of its own for this secret"));
     }
-    let used = usages(context.tables, &secret)?.into_iter().find(|usage| only.is_none_or(|only| *only == usage.environment));
+    let used =
+        usages(context.tables, &secret)?.into_iter().find(|usage| only.is_none_or(|only| gets_value_of(&secret, usage, only)));
     if let Some(usage) = used.filter(|_| !force) {
         return Err(SecretRejection::InUse {
             name: name.clone(),

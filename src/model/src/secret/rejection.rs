@@ -74,7 +74,7 @@ impl SecretRejection {
             }
             Self::NoVersion(name, _) => format!("`swell secret history {name}` lists them"),
             Self::Current(name, _) => format!("replace it first: `swell secret rotate {name}`"),
-            Self::InUse { .. } => "first deploy a release that does not need it; after `swell secret rm --force`, no further target can start this one".into(),
+            Self::InUse { .. } => "first deploy a release that does not need it; after `swell secret rm --force`, no further target can start this one, unless `--env` leaves it a general value that it may use".into(),
             Self::Source(_) => "ask an administrator to give the pipeline its source".into(),
         }
     }

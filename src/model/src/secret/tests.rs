@@ -389,3 +389,27 @@ fn scope_names_branches_and_no_other_refs() {
         world.ok(with(branch));
     }
 }
+
+#[test]
+fn value_of_an_environment_is_in_use_only_where_a_release_gets_it() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, shop()));
+    let release = world.deployed(1, &file);
+    world.ok(set(Some("production"), shop()));
+    let remove = || SecretAction::Remove { name: name("db"), environment: Some(name("production")), force: false };
+
+    let mut revoked = world.clone();
+    revoked.ok(set(None, shop()));
+    revoked.ok(revoke(1));
+    assert_eq!(given(&revoked, &release), Some(2), "it takes the place of the revoked one");
+    assert_eq!(revoked.refused(remove()), "in_use");
+
+    world.ok(remove());
+    assert_eq!(given(&world, &release), Some(1));
+}
+
+#[test]
+fn hint_for_a_secret_in_use_says_that_the_general_value_may_take_its_place() {
+    let in_use = SecretRejection::InUse { name: name("db"), pipeline: name("shop"), environment: name("production") };
+    assert!(in_use.hint().contains("general value"), "{}", in_use.hint());
+}
