@@ -1,6 +1,9 @@
 //! Checks object ids and reference names as git writes them. Knows nothing of which ones exist.
 
-use swell_model::{ids::IdError, repository::CommitId};
+use swell_model::{
+    ids::IdError,
+    repository::{CommitId, REF_NAME_BYTES_MAX},
+};
 
 /// Git writes all zeros for no object.
 pub fn parse_or_none(text: &str) -> Result<Option<CommitId>, IdError> {
@@ -8,13 +11,10 @@ pub fn parse_or_none(text: &str) -> Result<Option<CommitId>, IdError> {
     Ok(Some(id).filter(|id| id.as_str().bytes().any(|digit| digit != b'0')))
 }
 
-/// The longest reference name, in bytes: a component followed by `.lock` must fit a file name.
-const REF_BYTES_MAX: usize = 240;
-
 /// Whether git accepts this as a reference's name, or as the end of one (git-check-ref-format(1)).
 pub fn is_ref_name(name: &str) -> bool {
     let is_component = |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
-    name.len() <= REF_BYTES_MAX
+    name.len() <= REF_NAME_BYTES_MAX
         && name.split('/').all(is_component)
         && !name.starts_with('-')
         && !name.ends_with('.')

@@ -3,7 +3,7 @@
 //!
 //! - `hosted`: the repositories that clients fetch from and push to; `cgi`: git's HTTP back end
 //! - `places`, `least_rate`: how many requests a client may have, and how slow it may be
-//! - `cache`: who may change a repository on this server's disk
+//! - `cache`: who may change a repository on this server's disk; `stale_caches`: removes those of repositories that are gone
 //! - `housekeeping`: keeps small what pushes leave on the disk
 //! - `pre_receive`: the hook that asks whether a push is accepted
 //! - `sink`: the [`PushSink`] that decides, and keeps what was pushed

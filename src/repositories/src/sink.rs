@@ -11,12 +11,13 @@ use swell_model::{
     interfaces::ProposeError,
     principal::Principal,
     rejection::Rejection,
-    repository::{Bundle, BundleRange, CommitId, RefUpdate},
+    repository::{Bundle, BundleRange, CommitId, REF_UPDATES_MAX, RefUpdate},
     units::{ByteSize, Timestamp},
 };
 
 /// The most refs that one push may change: they are one command of the state machine.
 pub const UPDATES_MAX: usize = 500;
+const _: () = assert!(UPDATES_MAX <= REF_UPDATES_MAX, "the state machine would refuse a push that was stored");
 
 /// Refs of a hosted repository, as agreed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -104,7 +105,7 @@ pub trait PushSink: Send + Sync + 'static {
     fn state<'a>(&'a self, repository: &'a RepositoryName) -> BoxFuture<'a, Result<Option<RepositoryState>, SinkError>>;
 
     /// What pushes brought, the oldest first: each builds on those before it. At least what held the objects of the refs when they
-    /// were read last. Asked only where objects are missing.
+    /// were read last. Asked to take in pushes to other servers, to rebuild a cache, and to merge them.
     fn bundles<'a>(&'a self, repository: &'a RepositoryName) -> BoxFuture<'a, Result<Vec<Bundle>, SinkError>>;
 
     /// Writes a bundle's bytes, verified against its digest, to the new file `destination`.

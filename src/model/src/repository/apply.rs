@@ -19,13 +19,13 @@ use crate::{
 };
 
 /// The most refs that one push moves.
-const REF_UPDATES_MAX: usize = 1000;
+pub const REF_UPDATES_MAX: usize = 1000;
 
 /// The most refs that a repository has.
 pub(crate) const REFS_MAX: u32 = 20_000;
 
-/// The longest name of a ref, in bytes.
-const REF_NAME_BYTES_MAX: usize = 250;
+/// The longest name of a ref, in bytes. Followed by `.lock`, it must fit the name of a file.
+pub const REF_NAME_BYTES_MAX: usize = 250;
 
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RepositoryAction) -> Result<Subject, RuleError> {
     match action {
@@ -158,8 +158,8 @@ fn move_ref<T: Tables>(context: &mut Context<'_, T>, repository: &RepositoryName
     Ok(())
 }
 
-/// Returns the number of refs after `updates`. Refuses a push that creates refs beyond [`REFS_MAX`], since pipelines read all refs whenever
-/// one moves.
+/// Returns the number of refs after `updates`. Refuses a push that creates refs beyond [`REFS_MAX`], since a server reads all refs to
+/// update its cache, and a rename moves them in one command.
 fn count_refs(repository: &Repository, updates: &[RefUpdate]) -> Result<u32, RuleError> {
     // Each update is compared with its ref, so these are the refs that are created and deleted.
     let count = |is: fn(&RefUpdate) -> bool| updates.iter().filter(|update| is(update)).count() as u32;
