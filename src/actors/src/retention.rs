@@ -10,7 +10,7 @@ use swell_model::{
     cluster::Cluster,
     command::{Action, ArtifactAction},
     digest::Digest,
-    release::retention::{expired_artifacts, without_layers},
+    release::retention::{deleted_among, expired_artifacts, without_layers},
 };
 use swell_raft::Node;
 
@@ -53,7 +53,7 @@ async fn delete_expired(node: &Node, content: &Arc<dyn ContentStore>, propose: P
     Ok(may_be_more)
 }
 
-/// Deletes artifacts from state, and then their bytes.
+/// Deletes artifacts from state, and then the bytes of those that went: a retention that was raised keeps some.
 pub(super) async fn delete_artifacts(
     node: &Node,
     digests: Vec<Digest>,
@@ -64,7 +64,10 @@ pub(super) async fn delete_artifacts(
         return Ok(());
     }
     propose(ArtifactAction::Delete { digests: digests.clone() }.into()).await?;
-    let unshared = without_layers(&node.view(), digests)?;
+    let unshared = {
+        let view = node.view();
+        without_layers(&view, deleted_among(&view, digests)?)?
+    };
     for digest in &unshared {
         match content.delete(*digest).await {
             // The artifacts of a removed pipeline may be too young. The sweep takes them.
@@ -84,24 +87,24 @@ mod tests {
         apply::testing::{FILE, commit, name},
         command::{BuildAction, PipelineAction, StoredArtifact},
         interfaces::{Proposal, Proposer as _},
-        pipeline::{Retention, Source},
+        pipeline::{PipelineEdit, Retention, Source},
         pipeline_file::PipelineFile,
         principal::Principal,
         units::{ByteSize, Millis},
     };
     use swell_raft::Options;
 
-    #[tokio::test(flavor = "multi_thread")]
-    async fn all_artifacts_of_a_removed_pipeline_are_deleted_however_many_there_are() {
-        let dir = tempfile::tempdir().unwrap();
-        let node = Node::start(Options::new(dir.path().join("raft"), 1)).await.unwrap();
+    async fn apply(node: &Node, action: Action) {
+        node.propose(Proposal::new(action, Principal::system("test"))).await.unwrap();
+    }
+
+    /// Starts a server whose pipeline has `count` artifacts, and keeps none for its age.
+    async fn start(dir: &std::path::Path, count: u8) -> (Node, Arc<dyn ContentStore>) {
+        let node = Node::start(Options::new(dir.join("raft"), 1)).await.unwrap();
         let leads = async { node.leadership().wait_for(|now| now.is_leader).await.map(drop) };
         tokio::time::timeout(Duration::from_secs(20), leads).await.unwrap().unwrap();
         let options = EmbeddedOptions { lease: Millis(0), tombstone: Millis(0), ..EmbeddedOptions::default() };
-        let content: Arc<dyn ContentStore> = Arc::new(Embedded::open(dir.path().join("content"), options).await.unwrap());
-        let propose = |action: Action| -> BoxFuture<'_, _> {
-            Box::pin(node.propose(Proposal::new(action, Principal::system("retention"))))
-        };
+        let content: Arc<dyn ContentStore> = Arc::new(Embedded::open(dir.join("content"), options).await.unwrap());
         let create = PipelineAction::Create {
             name: name("shop"),
             source: Source::Remote("https://git.example/shop".into()),
@@ -110,8 +113,8 @@ mod tests {
             supersede: false,
             retention: Retention { age: Millis(0), ..Retention::default() },
         };
-        propose(create.into()).await.unwrap();
-        for number in 0..=DELETED_AT_ONCE as u8 {
+        apply(&node, create.into()).await;
+        for number in 0..count {
             let stored = content.put(stream_of(vec![number]), None).await.unwrap();
             let (digest, size) = (stored.digest, ByteSize(1));
             let artifact =
@@ -124,8 +127,34 @@ mod tests {
                 artifact,
                 file,
             };
-            propose(import.into()).await.unwrap();
+            apply(&node, import.into()).await;
         }
+        (node, content)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn artifact_that_a_longer_age_keeps_keeps_its_bytes() {
+        let dir = tempfile::tempdir().unwrap();
+        let (node, content) = start(dir.path(), 12).await;
+        let propose = |action: Action| -> BoxFuture<'_, _> {
+            Box::pin(node.propose(Proposal::new(action, Principal::system("retention"))))
+        };
+        let expired = || expired_artifacts(&node.view(), Cluster::load(&node.view()).unwrap().clock.now, 99).unwrap().len();
+        let edit = PipelineEdit { retention_age: Some(Millis::from_secs(86_400)), ..PipelineEdit::default() };
+        apply(&node, PipelineAction::Edit { name: name("shop"), edit }.into()).await;
+        assert_eq!(expired(), 2);
+        assert!(!delete_expired(&node, &content, &propose).await.unwrap());
+        assert_eq!((expired(), content.list(None, 99).await.unwrap().len()), (0, 12));
+        node.shutdown().await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn all_artifacts_of_a_removed_pipeline_are_deleted_however_many_there_are() {
+        let dir = tempfile::tempdir().unwrap();
+        let (node, content) = start(dir.path(), DELETED_AT_ONCE as u8 + 1).await;
+        let propose = |action: Action| -> BoxFuture<'_, _> {
+            Box::pin(node.propose(Proposal::new(action, Principal::system("retention"))))
+        };
         propose(PipelineAction::Remove { name: name("shop") }.into()).await.unwrap();
         assert!(delete_expired(&node, &content, &propose).await.unwrap(), "one is left");
         assert!(!delete_expired(&node, &content, &propose).await.unwrap());

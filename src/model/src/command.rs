@@ -290,7 +290,8 @@ pub enum BuildAction {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ArtifactAction {
     /// Marks artifacts as deleted, after which their bytes are removed from the content store. Proposed by the leader when retention
-    /// no longer keeps them. Rejected while an environment could go back to one.
+    /// no longer keeps them. Rejected while an environment could go back to one. One whose pipeline keeps artifacts for longer
+    /// by now stays, and expires later.
     Delete { digests: Vec<Digest> },
     /// The same whatever retention says, for artifacts that a restored backup left out.
     Abandon { digests: Vec<Digest> },

@@ -7,14 +7,26 @@ use crate::{
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     rejection::{Need, Rejection, RuleError},
-    release::{Artifact, ArtifactExpiry, ArtifactUse, delete_artifact, retention::is_evictable},
+    release::{
+        Artifact, ArtifactExpiry, ArtifactUse, delete_artifact,
+        retention::{is_evictable, kept_until},
+    },
     tables::{Record, Tables, key},
 };
 
+/// Why artifacts are to be deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DeletionCause {
+    /// They have expired, or make room at a water mark.
+    Retention,
+    /// A restored backup left their bytes out, so no retention can keep them.
+    Restore,
+}
+
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ArtifactAction) -> Result<Subject, RuleError> {
     match action {
-        ArtifactAction::Delete { digests } => delete(context, digests, true),
-        ArtifactAction::Abandon { digests } => delete(context, digests, false),
+        ArtifactAction::Delete { digests } => delete(context, digests, DeletionCause::Retention),
+        ArtifactAction::Abandon { digests } => delete(context, digests, DeletionCause::Restore),
         ArtifactAction::RecordLevel { level } => {
             let before = std::mem::replace(&mut context.cluster.content_level, *level);
             if before != *level {
@@ -25,7 +37,7 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ArtifactAc
     }
 }
 
-fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest], heeds_retention: bool) -> Result<Subject, RuleError> {
+fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest], cause: DeletionCause) -> Result<Subject, RuleError> {
     let mut subject = Subject::Cluster;
     for digest in digests {
         subject = Subject::Artifact(*digest);
@@ -39,14 +51,18 @@ fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest], heeds_ret
         if artifact.deleted_at.is_some() {
             continue;
         }
-        if heeds_retention
-            && artifact.expires_at > context.at
-            && !is_evictable(&artifact, context.cluster.content_level, context.at)
-        {
+        let heeds_age = cause == DeletionCause::Retention && !is_evictable(&artifact, context.cluster.content_level, context.at);
+        if heeds_age && artifact.expires_at > context.at {
             return Err(Rejection::Needed { subject, by: Need::Retention }.into());
         }
         let entry = ArtifactExpiry { expires_at: artifact.expires_at, digest: *digest };
         context.tables.delete::<ArtifactExpiry>(&entry.key())?;
+        let expires_at = kept_until(&*context.tables, &artifact)?;
+        if heeds_age && expires_at > context.at {
+            context.tables.put(&ArtifactExpiry { expires_at, digest: *digest })?;
+            context.tables.put(&Artifact { expires_at, ..artifact })?;
+            continue;
+        }
         context.event(subject.clone(), EventKind::ArtifactDeleted).data(DataKey::SizeBytes, artifact.size.0);
         artifact.deleted_at = Some(context.at);
         match uses {

@@ -7,8 +7,10 @@ use crate::{
     content::Level,
     digest::Digest,
     fleet::observation::Observation,
+    ids::PipelineName,
     image::StoredImage,
-    release::{Artifact, ArtifactExpiry, Release},
+    pipeline::Pipeline,
+    release::{Artifact, ArtifactByPipeline, ArtifactExpiry, Release},
     repository::Bundle,
     rollout::RolloutEvidence,
     tables::{ReadTables, Record, Scan, TablesError, key},
@@ -20,13 +22,27 @@ pub use crate::rollout::FORMER_RELEASES_KEPT;
 /// Age below which no artifact is evicted: its bytes are still leased, so no space would be freed.
 const EVICTED_AGE_MIN: Millis = Millis::from_secs(3600);
 
-/// Returns at most `limit` artifacts that nothing needs and no retention keeps at `now`. Reads no more records than it returns.
+/// Returns at most `limit` artifacts that nothing needs and that have expired at `now`. Reads no more records than it returns.
 ///
 /// # Errors
 /// When state cannot be read.
 pub fn expired_artifacts<T: ReadTables>(tables: &T, now: Timestamp, limit: usize) -> Result<Vec<Digest>, TablesError> {
     let entries: Vec<ArtifactExpiry> = tables.scan(&Scan::all(), limit)?;
     Ok(entries.into_iter().take_while(|entry| entry.expires_at <= now).map(|entry| entry.digest).collect())
+}
+
+/// Age up to which `pipeline` keeps artifacts now. Zero for a removed pipeline.
+fn age_of<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Millis, TablesError> {
+    let pipeline: Option<Pipeline> = tables.get(&key(pipeline.as_str()))?;
+    Ok(pipeline.map_or(Millis(0), |pipeline| pipeline.retention.age))
+}
+
+/// Time until which the present retention of its pipeline keeps an artifact.
+pub(super) fn kept_until<T: ReadTables>(tables: &T, artifact: &Artifact) -> Result<Timestamp, TablesError> {
+    // A new pipeline with the name of a removed one does not list the artifacts of that.
+    let is_listed = tables.get::<ArtifactByPipeline>(&ArtifactByPipeline::of(artifact).key())?.is_some();
+    let age = if is_listed { age_of(tables, &artifact.pipeline)? } else { Millis(0) };
+    Ok(artifact.created_at.plus(age))
 }
 
 /// Whether an artifact that nothing needs may be deleted before its time.
@@ -55,6 +71,21 @@ pub fn evictable_artifacts<T: ReadTables>(tables: &T, limit: usize) -> Result<Ve
     }
     digests.truncate(limit);
     Ok(digests)
+}
+
+/// Returns those of `artifacts` that are deleted in state.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn deleted_among<T: ReadTables>(tables: &T, artifacts: Vec<Digest>) -> Result<Vec<Digest>, TablesError> {
+    let mut deleted = Vec::new();
+    for digest in artifacts {
+        let artifact: Option<Artifact> = tables.get(&key(digest.hex().as_str()))?;
+        if artifact.is_none_or(|artifact| artifact.deleted_at.is_some()) {
+            deleted.push(digest);
+        }
+    }
+    Ok(deleted)
 }
 
 /// Returns those of the deleted `artifacts` whose bytes may go. A developer can upload the very bytes of an image's layer as an artifact.

@@ -32,7 +32,8 @@ pub struct Artifact {
     pub commit: CommitId,
     /// Time at which it was first stored.
     pub created_at: Timestamp,
-    /// Time until which it is kept: the longest retention of the pipelines that built it.
+    /// Time until which it is kept: the longest retention of the pipelines that built it. Moves when it is reached, if the retention
+    /// of `pipeline` has become longer.
     pub expires_at: Timestamp,
     /// Time at which its bytes were deleted. The record stays as long as its releases do.
     pub deleted_at: Option<Timestamp>,
@@ -59,7 +60,7 @@ pub struct ArtifactByPipeline {
 }
 
 impl ArtifactByPipeline {
-    fn of(artifact: &Artifact) -> Self {
+    pub(super) fn of(artifact: &Artifact) -> Self {
         Self { pipeline: artifact.pipeline.clone(), digest: artifact.digest }
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     principal::Principal,
     release::{
         Artifact, ArtifactExpiry, Release, release_key,
-        retention::{evictable_artifacts, expired_artifacts, unnamed_content},
+        retention::{deleted_among, evictable_artifacts, expired_artifacts, unnamed_content},
     },
     repository::Bundle,
     rollout::{Purpose, RollbackReason},
@@ -309,4 +309,57 @@ fn artifact_is_deleted_from_the_moment_at_which_it_expires() {
     world.now = Timestamp(oldest.expires_at.0 - 2000);
     assert_eq!(world.refused(delete(vec![oldest.digest])), "needed");
     world.ok(delete(vec![oldest.digest]));
+}
+
+/// A world in which the age was raised to `age` after the oldest artifact was built, and that artifact, which nothing needs.
+fn with_age_raised(age: Millis) -> (World, Artifact) {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    world.retain(SHORT);
+    (1..=4).for_each(|commit| drop(world.release(commit, &file)));
+    world.retain(Retention { age, ..SHORT });
+    let oldest = world.get(key(artifact(1).digest.hex().as_str()));
+    (world, oldest)
+}
+
+#[test]
+fn longer_age_holds_for_what_was_built_before() {
+    let (mut world, oldest) = with_age_raised(Millis(1_000_000));
+    let (digest, until) = (oldest.digest, oldest.created_at.plus(Millis(1_000_000)));
+    // Each command comes a second later.
+    let mut at_its_end = world.clone();
+    at_its_end.now = Timestamp(until.0 - 1000);
+    assert_eq!(at_its_end.ok(delete(vec![digest])).events.len(), 1);
+
+    assert_eq!(world.ok(delete(vec![digest])).events, []);
+    assert_eq!(world.get::<Artifact>(key(digest.hex().as_str())), Artifact { expires_at: until, ..oldest });
+    assert_eq!(world.tables.scan::<ArtifactExpiry>(&Scan::all(), 9).unwrap(), [ArtifactExpiry { expires_at: until, digest }]);
+    world.now = until;
+    assert_eq!(world.ok(delete(vec![digest])).events.len(), 1);
+}
+
+#[test]
+fn longer_age_does_not_hold_against_a_water_mark_or_a_restore() {
+    let (mut world, Artifact { digest, .. }) = with_age_raised(Millis::from_secs(86_400));
+    assert_eq!(world.clone().ok(ArtifactAction::Abandon { digests: vec![digest] }).events.len(), 1);
+    world.now = Timestamp(world.now.0 + 3_600_000);
+    world.ok(ArtifactAction::RecordLevel { level: Level::Low });
+    assert_eq!(world.ok(delete(vec![digest])).events.len(), 1);
+}
+
+#[test]
+fn age_of_a_new_pipeline_does_not_hold_for_artifacts_of_a_removed_one_of_its_name() {
+    let (mut world, Artifact { digest, .. }) = with_age_raised(Millis::from_secs(86_400));
+    let pipeline: Pipeline = world.get(key("shop"));
+    world.ok(PipelineAction::Remove { name: name("shop") });
+    world.clean_up();
+    world.put(&pipeline);
+    assert_eq!(world.ok(delete(vec![digest])).events.len(), 1);
+}
+
+#[test]
+fn artifact_counts_as_deleted_with_or_without_its_record() {
+    let (mut world, Artifact { digest, .. }) = with_age_raised(Millis(0));
+    world.ok(delete(vec![digest]));
+    let unknown = Digest::of(b"nothing");
+    assert_eq!(deleted_among(&world.tables, vec![digest, artifact(2).digest, unknown]).unwrap(), [digest, unknown]);
 }
