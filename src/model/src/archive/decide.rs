@@ -10,7 +10,7 @@ use crate::{
     event::EventSeq,
     ids::PipelineName,
     pipeline::{ConsideredRef, considered_key},
-    release::{Release, ReleaseUse, release_key, uses::history_of},
+    release::{Artifact, Release, ReleaseUse, release_key, retention::age_of, uses::history_of},
     repository::CommitId,
     rollout::{Deployment, RolloutHead, deployment_key},
     tables::{ReadTables, Scan, TablesError, key},
@@ -53,7 +53,7 @@ pub enum EntryDecision {
         /// Revision of the record; 0 for a release, which never changes.
         revision: u64,
     },
-    /// The record stays, since something refers to it or its pipeline's retention is longer now.
+    /// The record stays, since something refers to it or its pipeline's retention keeps it for longer.
     Postpone { until: Timestamp },
     /// The entry is removed: the record has left state before, or gets a new entry when it is no longer used.
     Drop,
@@ -99,7 +99,11 @@ pub fn decide_entry<T: ReadTables>(tables: &T, entry: &ArchiveEntry, now: Timest
             if is_newest || is_latest(tables, &id.pipeline, &release.git_ref, &release.commit)? {
                 return Ok(EntryDecision::Postpone { until: later });
             }
-            Ok(EntryDecision::Archive { revision: 0 })
+            // An artifact is deployed through its release. The release's own age counts: each build of the same bytes moves their expiry.
+            let until = release.created_at.plus(age_of(tables, &id.pipeline)?);
+            let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
+            let is_kept = until > now && artifact.is_some_and(|artifact| artifact.deleted_at.is_none());
+            Ok(if is_kept { EntryDecision::Postpone { until } } else { EntryDecision::Archive { revision: 0 } })
         }
     }
 }

@@ -32,7 +32,7 @@ pub fn expired_artifacts<T: ReadTables>(tables: &T, now: Timestamp, limit: usize
 }
 
 /// Age up to which `pipeline` keeps artifacts now. Zero for a removed pipeline.
-fn age_of<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Millis, TablesError> {
+pub(crate) fn age_of<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Millis, TablesError> {
     let pipeline: Option<Pipeline> = tables.get(&key(pipeline.as_str()))?;
     Ok(pipeline.map_or(Millis(0), |pipeline| pipeline.retention.age))
 }

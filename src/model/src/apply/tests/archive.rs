@@ -187,6 +187,39 @@ fn longer_history_holds_for_what_ended_before() {
     assert_eq!(count::<Build>(&world), 1);
 }
 
+/// A world in which only the age of its artifact keeps the oldest of four releases, and that release.
+fn with_age_beyond_history() -> (World, Release) {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    world.retain(Retention { age: Millis(1_000_000_000), ..history(1000) });
+    let releases: Vec<_> = (1..=4).map(|commit| world.release(commit, &file)).collect();
+    world.now = Timestamp(world.now.0 + 10_000);
+    let oldest = world.get(release_key(&releases[0]));
+    (world, oldest)
+}
+
+#[test]
+fn release_stays_in_state_while_the_age_keeps_its_artifact() {
+    let (mut world, oldest) = with_age_beyond_history();
+    archive(&mut world);
+    assert_eq!((count::<Build>(&world), count::<Release>(&world)), (1, 4));
+    world.clone().start(&oldest.id, Purpose::Deploy).unwrap();
+    let entry = ArchiveEntry { due_at: oldest.created_at.plus(Millis(1_000_000_000)), what: Archivable::Release(oldest.id) };
+    assert!(world.tables.get::<ArchiveEntry>(&entry.key()).unwrap().is_some(), "it is not due before");
+    assert_eq!(decide_entry(&world.tables, &entry, entry.due_at).unwrap(), EntryDecision::Archive { revision: 0 });
+    // The artifact is still there, as when later releases have it too.
+    world.now = entry.due_at;
+    archive(&mut world);
+    assert_eq!(count::<Release>(&world), 3);
+}
+
+#[test]
+fn release_whose_artifact_was_deleted_early_leaves_state_after_the_history() {
+    let (mut world, oldest) = with_age_beyond_history();
+    world.ok(ArtifactAction::Abandon { digests: vec![oldest.artifact] });
+    archive(&mut world);
+    assert_eq!(count::<Release>(&world), 3);
+}
+
 #[test]
 fn records_wait_until_a_segment_is_full_or_the_first_waited_long_enough() {
     let (mut world, _) = World::with_fleet(1, FILE);
