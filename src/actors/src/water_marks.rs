@@ -1,4 +1,4 @@
-//! Records in state how full the content store is, and makes room at a water mark. The model says which artifacts may go then.
+//! Records in state how full the content store is, and makes room at a water mark. The model says which artifacts and caches may go then.
 
 use std::time::{Duration, Instant};
 
@@ -10,8 +10,10 @@ use super::{
     reconciler::ReconcileError,
     retention::{DELETED_AT_ONCE, delete_artifacts},
     supervise::blocking,
+    sweep::SWEEP_AT_WATER_MARK_EVERY,
 };
 use swell_model::{
+    build::cache::{CacheAction, CacheTotals},
     cluster::Cluster,
     command::{Action, ArtifactAction},
     content::Level,
@@ -27,6 +29,19 @@ const EVICT_EVERY: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct WaterMarksTask {
     evicted_at: Option<Instant>,
+    caches_evicted_at: Option<Instant>,
+}
+
+impl WaterMarksTask {
+    /// Forgets some caches, unless the sweep has had no time to free those that were forgotten last.
+    async fn evict_caches(&mut self, context: &LeaderContext) -> Result<(), ReconcileError> {
+        let count = CacheTotals::load(&context.node.view())?.count;
+        if count > 0 && self.caches_evicted_at.is_none_or(|at| at.elapsed() >= SWEEP_AT_WATER_MARK_EVERY) {
+            context.propose(Self::NAME, CacheAction::Evict).await?;
+            self.caches_evicted_at = Some(Instant::now());
+        }
+        Ok(())
+    }
 }
 
 impl PeriodicTask for WaterMarksTask {
@@ -40,6 +55,7 @@ impl PeriodicTask for WaterMarksTask {
             tracing::warn!(from = recorded.name(), to = level.name(), "level of the content store changed");
             context.propose(Self::NAME, ArtifactAction::RecordLevel { level }).await?;
         } else if level > Level::Normal && self.evicted_at.is_none_or(|at| at.elapsed() >= EVICT_EVERY) {
+            self.evict_caches(context).await?;
             let view = context.node.view();
             let Some(digests) = blocking(move || evictable_artifacts(&view, DELETED_AT_ONCE)).await.transpose()? else {
                 return Ok(POLL_INTERVAL);

@@ -15,7 +15,7 @@ pub enum Level {
     /// Below both water marks.
     #[default]
     Normal,
-    /// At the low mark: artifacts that nothing needs are deleted before their time.
+    /// At the low mark: artifacts that nothing needs are deleted before their time, and caches are forgotten.
     Low,
     /// At the high mark: builds wait; rollouts and rollbacks go on.
     High,

@@ -16,8 +16,10 @@ use swell_model::{
         cache::{CacheAction, Lookup, NewCache},
     },
     command::{
-        Action, BuildAction, ClusterAction, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction, RolloutAction,
+        Action, ArtifactAction, BuildAction, ClusterAction, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction,
+        RolloutAction,
     },
+    content::Level,
     digest::Digest,
     event::EventSeq,
     fleet::{
@@ -234,6 +236,13 @@ const COMMANDS: &[(&str, Prepare)] = &[
         let (build, cache) = (running(world), NewCache { key: Default::default(), index: Digest::default() });
         world.ok(offer(build));
         CacheAction::Save { build, attempt: 1, cache, bytes: 1, total_bytes_max: 9 }.into()
+    }),
+    ("eviction of caches", |world, _| {
+        let (build, cache) = (running(world), NewCache { key: Default::default(), index: Digest::default() });
+        world.ok(offer(build));
+        world.ok(CacheAction::Save { build, attempt: 1, cache, bytes: 1, total_bytes_max: 9 });
+        world.ok(ArtifactAction::RecordLevel { level: Level::Low });
+        CacheAction::Evict.into()
     }),
     ("cursor of notifications", |_, _| {
         let cursor = NotificationCursor { receiver: name("chat"), delivered: name("1.0"), batch_end: name("2.0") };

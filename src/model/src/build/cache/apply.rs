@@ -13,6 +13,7 @@ use crate::{
         transition::{close_attempt, live, pass_states, save},
     },
     command::StoredArtifact,
+    content::Level,
     digest::Digest,
     event::Subject,
     ids::BuildId,
@@ -26,7 +27,7 @@ use crate::{
 /// The most caches of a cluster, however small they are.
 const COUNT_MAX: u64 = 10_000;
 
-/// The most caches that one command forgets. If that is not enough, the new one is not recorded, and the next save forgets more.
+/// The most caches that one command forgets. If that is not enough for a save, the new one is not recorded, and the next save forgets more.
 const EVICTED_AT_ONCE_MAX: usize = 200;
 
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &CacheAction) -> Result<Subject, RuleError> {
@@ -39,6 +40,15 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &CacheActio
             let of_attempt = live(context, *build, *attempt)?;
             save_cache(context.tables, of_attempt, *cache, *bytes, *total_bytes_max)?;
             Ok(Subject::Build(*build))
+        }
+        CacheAction::Evict => {
+            if context.cluster.content_level > Level::Normal {
+                let half = CacheTotals::load(&*context.tables)?.count.div_ceil(2);
+                for _ in 0..EVICTED_AT_ONCE_MAX.min(half as usize) {
+                    forget_least_recently_used(context.tables)?;
+                }
+            }
+            Ok(Subject::Cluster)
         }
     }
 }
@@ -108,11 +118,16 @@ fn save_cache<T: Tables>(
             let saved = SavedCache { pipeline: build.pipeline, owner, scope, cache, bytes, saved_by: build.id, last_use: 0 };
             return Ok(saved.put_as_used(tables)?);
         }
-        if let Some(oldest) = tables.scan::<CacheByUse>(&Scan::all(), 1)?.pop()
-            && let Some(saved) = tables.get::<SavedCache>(&oldest.cache_key())?
-        {
-            saved.remove(tables)?;
-        }
+        forget_least_recently_used(tables)?;
+    }
+    Ok(())
+}
+
+fn forget_least_recently_used<T: Tables>(tables: &mut T) -> Result<(), RuleError> {
+    if let Some(oldest) = tables.scan::<CacheByUse>(&Scan::all(), 1)?.pop()
+        && let Some(saved) = tables.get::<SavedCache>(&oldest.cache_key())?
+    {
+        saved.remove(tables)?;
     }
     Ok(())
 }

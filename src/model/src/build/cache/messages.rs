@@ -151,7 +151,7 @@ impl CacheOutcome {
     }
 }
 
-/// Actions on caches, proposed for the runner of a live attempt and rejected for any other. They append no events.
+/// Actions on caches. Those that name an attempt are proposed for its runner, and rejected unless it is live. They append no events.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CacheAction {
     /// Writes the offer to an attempt into its build, and counts the caches in it as used.
@@ -173,4 +173,6 @@ pub enum CacheAction {
         /// The proposer's limit for all caches of the cluster.
         total_bytes_max: u64,
     },
+    /// Forgets the less recently used half of the caches, up to a bound, if the content store is at a water mark. Proposed by the leader.
+    Evict,
 }

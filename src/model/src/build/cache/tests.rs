@@ -11,7 +11,8 @@ use crate::{
     apply::testing::{FILE, World, artifact, commit, name, phase_record},
     archive::apply::remove_build,
     build::{AttemptEnd, Build, BuildState, Cause, Phase, Resources},
-    command::{BuildAction, PipelineAction, RepositoryAction},
+    command::{ArtifactAction, BuildAction, PipelineAction, RepositoryAction},
+    content::Level,
     digest::Digest,
     event::Subject,
     ids::BuildId,
@@ -243,6 +244,35 @@ fn cluster_keeps_at_most_ten_thousand_caches() {
         let locks: Vec<_> = world.tables.records::<SavedCache>().map(|saved| saved.cache.key.files.0[0]).collect();
         assert_eq!((locks, CacheTotals::load(&world.tables).unwrap().count), (vec![number - 1, number], 10_000));
     }
+}
+
+#[test]
+fn water_mark_forgets_the_less_recently_used_half_of_the_caches() {
+    let world = &mut world();
+    let locks = |world: &World| Vec::from_iter(world.tables.records::<SavedCache>().map(|saved| saved.cache.key.files.0[0]));
+    for (number, lock) in [(1, 1), (2, 2), (3, 3), (4, 1)] {
+        push(world, MAIN, number, lock);
+    }
+    world.ok(CacheAction::Evict);
+    assert_eq!(locks(world), [1, 2, 3], "there is space");
+    world.ok(ArtifactAction::RecordLevel { level: Level::Low });
+    world.ok(CacheAction::Evict);
+    assert_eq!(locks(world), [1]);
+    world.ok(CacheAction::Evict);
+    assert_eq!((locks(world), CacheTotals::load(&world.tables).unwrap().bytes), (vec![], 0));
+}
+
+#[test]
+fn one_eviction_forgets_at_most_two_hundred_caches() {
+    let world = &mut world();
+    push(world, MAIN, 1, 1);
+    let saved = world.tables.records::<SavedCache>().next().unwrap().clone();
+    for number in 1..500 {
+        SavedCache { scope: format!("refs/heads/{number}"), ..saved.clone() }.put_as_used(&mut world.tables).unwrap();
+    }
+    world.ok(ArtifactAction::RecordLevel { level: Level::High });
+    world.ok(CacheAction::Evict);
+    assert_eq!(CacheTotals::load(&world.tables).unwrap().count, 300);
 }
 
 #[test]
