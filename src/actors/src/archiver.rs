@@ -29,7 +29,7 @@ use swell_model::{
     build::Build,
     cluster::Cluster,
     command::{Action, ArchiveAction, ClusterAction, Outcome},
-    event::EventSeq,
+    event::{EventSeq, Subject},
     interfaces::ProposeError,
     release::{Release, release_key},
     rollout::Rollout,
@@ -301,12 +301,16 @@ impl PeriodicTask for Archiver {
         for _ in 0..STEPS_A_PASS {
             match self.step(&propose).await {
                 Ok(true) => {}
-                Ok(false) => return Ok(POLL_INTERVAL),
+                Ok(false) => {
+                    context.task_failures.clear(Self::NAME, Subject::Archive);
+                    return Ok(POLL_INTERVAL);
+                }
                 Err(ArchiveError::Tables(error)) => return Err(error.into()),
                 Err(ArchiveError::Propose(error)) => return Err(error.into()),
                 // What is due stays where it is. Builds and rollouts go on without the archive.
                 Err(error) => {
                     tracing::warn!(%error, retry_in_s = POLL_INTERVAL.as_secs(), "failed to archive what is due");
+                    context.task_failures.count(Self::NAME, Subject::Archive, error.to_string());
                     return Ok(POLL_INTERVAL);
                 }
             }

@@ -95,7 +95,7 @@ impl Controller {
                 reconciler::spawn(Periodic::new(task), context, supervisor).await
             }
             Controller::Pipeline(name) => reconciler::spawn(PipelineReconciler::new(name.clone()), context, supervisor).await,
-            Controller::Cron(name) => reconciler::spawn(CronReconciler::new(name.clone()), context, supervisor).await,
+            Controller::Cron(name) => reconciler::spawn(CronReconciler(name.clone()), context, supervisor).await,
             Controller::Trigger(name) => reconciler::spawn(TriggerReconciler::new(name.clone()), context, supervisor).await,
             Controller::Statuses(name) => reconciler::spawn(StatusReconciler::new(name.clone()), context, supervisor).await,
             Controller::Build(id) => reconciler::spawn(BuildReconciler::new(*id), context, supervisor).await,

@@ -9,6 +9,7 @@ use super::{
 use swell_model::{
     build::{Cause, queue::expected_resources},
     command::BuildAction,
+    event::Subject,
     ids::PipelineName,
     interfaces::ProposeError,
     pipeline::Pipeline,
@@ -21,14 +22,8 @@ use swell_system::cron::next_time;
 /// The first and the longest pause before a build that is due is requested again. Between them it is as long as the build is late.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// From this many failures in a row on, people are shown the reason.
-const FAILING_FROM: u32 = 3;
-
 /// Reconciles the cron expression of one pipeline.
-pub(super) struct CronReconciler {
-    name: PipelineName,
-    failures_in_a_row: u32,
-}
+pub(super) struct CronReconciler(pub PipelineName);
 
 /// How a try to serve the schedule ended.
 enum Served {
@@ -44,19 +39,15 @@ impl Reconciler for CronReconciler {
     const NAME: &'static str = "cron";
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
+        let subject = Subject::Pipeline(self.0.clone());
         match self.serve(context).await? {
             Served::Yes(requeue) => {
-                self.failures_in_a_row = 0;
-                context.cron_failures.send_if_modified(|failures| failures.remove(&self.name).is_some());
+                context.task_failures.clear(Self::NAME, subject);
                 Ok(requeue)
             }
             Served::No { why, late } => {
-                tracing::warn!(pipeline = %self.name, error = why, "failed to request a scheduled build, trying again");
-                self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
-                if self.failures_in_a_row >= FAILING_FROM {
-                    let why = format!("failed to request a scheduled build: {why}");
-                    context.cron_failures.send_if_modified(|failures| failures.insert(self.name.clone(), why).is_none());
-                }
+                tracing::warn!(pipeline = %self.0, error = why, "failed to request a scheduled build, trying again");
+                context.task_failures.count(Self::NAME, subject, format!("failed to request a scheduled build: {why}"));
                 Ok(Requeue::After(late.clamp(RETRY_AFTER.0, RETRY_AFTER.1)))
             }
         }
@@ -64,12 +55,8 @@ impl Reconciler for CronReconciler {
 }
 
 impl CronReconciler {
-    pub fn new(name: PipelineName) -> Self {
-        Self { name, failures_in_a_row: 0 }
-    }
-
     async fn serve(&self, context: &LeaderContext) -> Result<Served, ReconcileError> {
-        let pipeline: Option<Pipeline> = context.node.view().get(&key(self.name.as_str()))?;
+        let pipeline: Option<Pipeline> = context.node.view().get(&key(self.0.as_str()))?;
         let Some(pipeline) = pipeline else { return Ok(Served::Yes(Requeue::Done)) };
         let Some(cron) = &pipeline.cron else { return Ok(Served::Yes(Requeue::OnChange)) };
         let due = match next_time(&cron.expression, &cron.time_zone, pipeline.cron_served_until.0) {
@@ -86,8 +73,8 @@ impl CronReconciler {
             Ok(found) => found,
             Err(error) => return Ok(Served::No { why: error.to_string(), late }),
         };
-        let (cause, resources) = (Cause::Schedule(Some(Timestamp(due))), expected_resources(&context.node.view(), &self.name)?);
-        let request = BuildAction::Request { pipeline: self.name.clone(), commit, git_ref, cause, again: true, resources };
+        let (cause, resources) = (Cause::Schedule(Some(Timestamp(due))), expected_resources(&context.node.view(), &self.0)?);
+        let request = BuildAction::Request { pipeline: self.0.clone(), commit, git_ref, cause, again: true, resources };
         let _permit = context.build_requests.acquire().await;
         match context.propose(Self::NAME, request).await {
             Ok(_) => Ok(Served::Yes(Requeue::After(Duration::ZERO))),

@@ -11,7 +11,6 @@ use std::{
 
 use futures::{StreamExt as _, stream};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
-use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -27,8 +26,6 @@ use swell_model::{
     build::OpenBuild,
     change::AppliedBatch,
     command::ClusterAction,
-    event::Subject,
-    ids::PipelineName,
     interfaces::{Proposal, ProposeError, Proposer},
     pipeline::Pipeline,
     principal::Principal,
@@ -96,7 +93,6 @@ pub(super) struct LeaderState {
     children: BTreeMap<Controller, Waker>,
     controllers: HashMap<ActorId, Controller>,
     failures: BTreeMap<Controller, Failed>,
-    cron_failures: watch::Receiver<BTreeMap<PipelineName, String>>,
     /// Failed, and not to be started again before then.
     restart_at: BTreeMap<Controller, Instant>,
     _tasks: [AbortOnDropHandle<()>; 3],
@@ -133,7 +129,6 @@ impl Actor for Leader {
             children: BTreeMap::new(),
             controllers: HashMap::new(),
             failures: BTreeMap::new(),
-            cron_failures: context.cron_failures.subscribe(),
             restart_at: BTreeMap::new(),
             _tasks: [
                 beside(myself.clone(), follower),
@@ -176,7 +171,7 @@ impl Actor for Leader {
                 }
                 let of_part = state.children.iter().filter(|(controller, _)| part_of(controller) == part);
                 of_part.for_each(|(_, child)| child.wake());
-                if part == 0 || state.cron_failures.has_changed().unwrap_or(false) {
+                if state.context.task_failures.take_changed() || part == 0 {
                     state.record_failures().await?;
                 }
             }
@@ -330,18 +325,16 @@ impl LeaderState {
     }
 
     /// Records which subjects' actors fail again and again, and which do so no longer.
-    async fn record_failures(&mut self) -> Result<(), ActorProcessingErr> {
+    async fn record_failures(&self) -> Result<(), ActorProcessingErr> {
         let now = Instant::now();
         let is_failing = |failed: &Failed| failed.failures.is_failing(now);
         let failing = self.failures.iter().filter(|(_, failed)| is_failing(failed));
-        let mut failing: BTreeMap<_, _> =
-            failing.map(|(controller, failed)| (controller.subject(), failed.why.clone())).collect();
-        let schedules = self.cron_failures.borrow_and_update().clone();
-        failing.extend(schedules.into_iter().map(|(name, why)| (Subject::Pipeline(name), why)));
+        let failing = failing.map(|(controller, failed)| (controller.subject(), failed.why.clone()));
+        let failing = failing.chain(self.context.task_failures.failing()).collect();
         let mut recorded = Vec::new();
         self.context.node.view().for_each(Scan::all(), |failure: ActorFailure| recorded.push(failure))?;
         let context = &*self.context;
-        let record = |(subject, why): (Subject, Option<String>)| async move {
+        let record = |(subject, why)| async move {
             // The next comparison of all actors with state tries again.
             if let Err(error) = context.propose("leader", ClusterAction::RecordActorFailure { subject, why }).await {
                 tracing::warn!(%error, "failed to record which actors fail");
@@ -379,7 +372,8 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::ids::BuildId;
+    use crate::{leader_context::tests::arguments, periodic::PeriodicTask as _, sweep::SweepTask};
+    use swell_model::{event::Subject, ids::BuildId};
 
     #[test]
     fn comparison_is_spread_over_all_of_its_parts() {
@@ -387,5 +381,35 @@ mod tests {
         (0..5000).for_each(|number| parts[part_of(&Controller::Build(BuildId(number))) as usize] += 1);
         assert_eq!(parts.iter().sum::<usize>(), 5000);
         assert!(parts.iter().all(|actors| (100..=250).contains(actors)), "{parts:?}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn sweep_that_keeps_failing_is_recorded_until_it_works_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let context = Arc::new(LeaderContext::start(arguments(dir.path()).await).unwrap());
+        begin_epoch(&context, 1).await.unwrap();
+        let state = LeaderState {
+            context: Arc::clone(&context),
+            inbox: Arc::default(),
+            children: BTreeMap::new(),
+            controllers: HashMap::new(),
+            failures: BTreeMap::new(),
+            restart_at: BTreeMap::new(),
+            _tasks: [(); 3].map(|()| AbortOnDropHandle::new(tokio::spawn(async {}))),
+        };
+        let (objects, aside) = (dir.path().join("content/objects"), dir.path().join("aside"));
+        let (mut sweep, mut recorded) = (SweepTask::default(), Vec::new());
+        std::fs::rename(&objects, &aside).unwrap();
+        for run in 1..=4 {
+            if run == 4 {
+                std::fs::rename(&aside, &objects).unwrap();
+            }
+            sweep.run(&context).await.unwrap();
+            state.record_failures().await.unwrap();
+            let failures: Vec<ActorFailure> = context.node.view().scan(&Scan::all(), 9).unwrap();
+            recorded.push(failures.first().map(|failure| failure.subject.clone()));
+        }
+        assert_eq!(recorded, [None, None, Some(Subject::Cluster), None]);
+        context.node.shutdown().await.unwrap();
     }
 }

@@ -1,7 +1,6 @@
 //! What the leader's actors work with. Whatever they propose is void once another server leads.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::Duration,
 };
@@ -11,14 +10,14 @@ use tokio::sync::{Semaphore, watch};
 
 use super::{
     absence_clock::AbsenceClock, leader_projections::LeaderProjections, push_reads::PushReads, remotes::Remotes,
-    runner_liveness::RunnerLiveness, sessions::Sessions, skipped_pushes::SkippedPushes, threads::Threads,
+    runner_liveness::RunnerLiveness, sessions::Sessions, skipped_pushes::SkippedPushes, task_failures::TaskFailures,
+    threads::Threads,
 };
 use swell_artifacts::store::ContentStore;
 use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
     command::{Action, Outcome},
-    ids::PipelineName,
     interfaces::{NotificationReceiver, Proposal, ProposeError, Proposer},
     principal::Principal,
 };
@@ -64,8 +63,7 @@ pub(super) struct LeaderContext {
     pub remotes: Arc<Remotes>,
     pub pushes: PushReads,
     pub skipped_pushes: SkippedPushes,
-    /// Why schedules cannot run. The leader records these as failures of actors, without the cost of restarting any.
-    pub cron_failures: watch::Sender<BTreeMap<PipelineName, String>>,
+    pub task_failures: TaskFailures,
     /// The right to request a build after a push.
     pub build_requests: Semaphore,
     /// Where reconcilers read and decide.
@@ -97,7 +95,7 @@ impl LeaderContext {
             absence_clock: AbsenceClock::new(),
             pushes: PushReads::new(repositories.clone(), Arc::clone(&remotes)),
             skipped_pushes: SkippedPushes::new(),
-            cron_failures: watch::Sender::new(BTreeMap::new()),
+            task_failures: TaskFailures::default(),
             build_requests: Semaphore::new(BUILD_REQUESTS_MAX),
             threads: Threads::start("reconciler", RECONCILER_THREADS)?,
             projections: RwLock::default(),

@@ -62,6 +62,7 @@ mod skipped_pushes;
 mod stragglers;
 mod supervise;
 mod sweep;
+mod task_failures;
 mod threads;
 mod trigger;
 mod water_marks;

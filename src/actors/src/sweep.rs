@@ -19,6 +19,7 @@ use swell_model::{
     cluster::Cluster,
     content::Level,
     digest::Digest,
+    event::Subject,
     interfaces::ProposeError,
     release::retention::unnamed_content,
     tables::{ReadTables as _, Scan, TablesError},
@@ -73,9 +74,12 @@ impl PeriodicTask for SweepTask {
             Err(SweepError::Tables(error)) => return Err(error.into()),
             Err(error) => {
                 tracing::warn!(%error, retry_in_s = Self::FIRST_AFTER.as_secs(), "failed to delete unreferenced content");
+                let why = format!("failed to delete unreferenced content: {error}");
+                context.task_failures.count(Self::NAME, Subject::Cluster, why);
                 return Ok(Self::FIRST_AFTER);
             }
         }
+        context.task_failures.clear(Self::NAME, Subject::Cluster);
         self.last = Some((Instant::now(), forgotten));
         Ok(POLL_INTERVAL)
     }

@@ -33,7 +33,8 @@ pub enum Topic {
     /// A service on a target crashed, fails its probes or does not start.
     FailedInstance,
     LostTarget,
-    /// A server stepped aside for a full disk, or has other events than the rest; events are lost; or the content store passed a water mark.
+    /// A server stepped aside for a full disk, or has other events than the rest; events are lost; the content store passed a water mark;
+    /// or an actor of the leader keeps failing.
     FailedServer,
     /// A rollout waits until a person promotes or aborts it.
     Approval,
@@ -65,6 +66,7 @@ impl Topic {
             EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => Some(Self::LostTarget),
             EventKind::ServerSteppedAside
             | EventKind::ServerDiverged
+            | EventKind::ActorFailed
             | EventKind::ClusterEventsLost
             | EventKind::ClusterContentLevelChanged => Some(Self::FailedServer),
             EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => Some(Self::Approval),
@@ -133,7 +135,8 @@ mod tests {
     use super::*;
     use crate::{
         apply::testing::{FILE, World, request},
-        command::FleetAction,
+        command::{ClusterAction, FleetAction},
+        event::Subject,
         fleet::observation::Progress,
         rollout::Verdict,
     };
@@ -187,6 +190,15 @@ mod tests {
         assert_eq!(topic(EventKind::InstanceRestarted, "1"), Some(Topic::Restart));
         assert_eq!(topic(EventKind::FleetInstancesChanged, "500"), Some(Topic::Restart));
         assert_eq!(topic(EventKind::FleetInstancesChanged, "0"), None);
+    }
+
+    #[test]
+    fn actor_that_keeps_failing_notifies_and_its_recovery_does_not() {
+        let mut world = World::new();
+        for why in [Some("it fails".to_owned()), None] {
+            world.ok(ClusterAction::RecordActorFailure { subject: Subject::Archive, why });
+        }
+        assert_eq!(topics(&world), [Topic::FailedServer]);
     }
 
     #[test]
