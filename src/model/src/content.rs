@@ -4,10 +4,13 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::digest::Digest;
+use crate::{digest::Digest, units::Millis};
 
 /// Copies of each object, where there are as many servers.
 pub const COPIES: usize = 3;
+
+/// Time after being put or leased during which a server does not delete an object.
+pub const LEASE: Millis = Millis::from_secs(3600);
 
 /// Usage of a disk, or of all servers' disks, against the water marks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ use serde::Deserialize;
 
 use super::{Result, S3Settings, StoreError};
 use swell_model::{
+    content::LEASE,
     digest::Digest,
     units::{ByteSize, Millis},
 };
@@ -51,7 +52,7 @@ impl EmbeddedOptions {
 impl Default for EmbeddedOptions {
     fn default() -> Self {
         Self {
-            lease: Millis::from_secs(3600),
+            lease: LEASE,
             tombstone: Millis::from_secs(3600),
             upload: Millis::from_secs(24 * 3600),
             stall: Millis::from_secs(60),

@@ -4,7 +4,7 @@ use crate::{
     archive::ArchiveSegment,
     build::{Attempt, Build},
     cluster::Cluster,
-    content::Level,
+    content::{LEASE, Level},
     digest::Digest,
     fleet::observation::Observation,
     ids::PipelineName,
@@ -20,7 +20,7 @@ use crate::{
 pub use crate::rollout::FORMER_RELEASES_KEPT;
 
 /// Age below which no artifact is evicted: its bytes are still leased, so no space would be freed.
-const EVICTED_AGE_MIN: Millis = Millis::from_secs(3600);
+const EVICTED_AGE_MIN: Millis = LEASE;
 
 /// Returns at most `limit` artifacts that nothing needs and that have expired at `now`. Reads no more records than it returns.
 ///
