@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     digest::Digest,
-    event::{DataKey, Event, EventKind, EventSeq},
+    event::{DataKey, Event, EventKind, EventSeq, Subject},
     ids::ReceiverName,
     rollout::Purpose,
     tables::{Key, Record, Table, key},
@@ -66,9 +66,10 @@ impl Topic {
             EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => Some(Self::LostTarget),
             EventKind::ServerSteppedAside
             | EventKind::ServerDiverged
-            | EventKind::ActorFailed
             | EventKind::ClusterEventsLost
             | EventKind::ClusterContentLevelChanged => Some(Self::FailedServer),
+            // Any developer can make the schedule of a pipeline fail.
+            EventKind::ActorFailed if !matches!(event.subject, Subject::Pipeline(_)) => Some(Self::FailedServer),
             EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => Some(Self::Approval),
             _ => None,
         }
@@ -136,7 +137,6 @@ mod tests {
     use crate::{
         apply::testing::{FILE, World, request},
         command::{ClusterAction, FleetAction},
-        event::Subject,
         fleet::observation::Progress,
         rollout::Verdict,
     };
@@ -198,6 +198,8 @@ mod tests {
         for why in [Some("it fails".to_owned()), None] {
             world.ok(ClusterAction::RecordActorFailure { subject: Subject::Archive, why });
         }
+        let subject = Subject::Pipeline("shop".parse().unwrap());
+        world.ok(ClusterAction::RecordActorFailure { subject, why: Some("its branch is gone".into()) });
         assert_eq!(topics(&world), [Topic::FailedServer]);
     }
 
