@@ -116,3 +116,34 @@ fn the_same_commit_built_twice_gives_the_same_digest() {
     assert!(first["artifact"].as_str().unwrap().starts_with("sha256:"));
     assert_eq!(first["artifact"], second["artifact"]);
 }
+
+#[test]
+fn fast_forward_to_a_commit_with_an_earlier_build_is_deployed_and_a_reset_is_not_built() {
+    if !isolation_is_here() {
+        return;
+    }
+    let (dev, repo) = cluster(1);
+    let url = format!("http://ada:{}@{}/git/hello", dev.token("developer"), dev.api);
+    let push = |commit: &str, branch: &str| repo.git(&["push", "--force", &url, &format!("{commit}:refs/heads/{branch}")]);
+    hurry(&repo);
+    let parent = repo.commit("the parent");
+    let head = repo.write("VERSION", "2\n").commit("the head");
+    push(&head, "feature");
+    dev.ended_build(&dev.newest_build("hello", 0));
+    push(&parent, "main");
+    assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");
+
+    push(&head, "main");
+    let build = dev.ended_build(&dev.newest_build("hello", 2));
+    assert_eq!(build["commit"], head.as_str(), "{build:#}");
+    let rollout = dev.ended_rollout("hello", 1);
+    assert_eq!(rollout["state"], "deployed", "{rollout:#}");
+    assert_eq!(rollout["release"], build["release"]);
+
+    // The reset is considered before the push that follows it.
+    push(&parent, "feature");
+    let later = repo.commit("a later one");
+    push(&later, "later");
+    assert_eq!(dev.ended_build(&dev.newest_build("hello", 3))["commit"], later.as_str());
+    assert_eq!(dev.get("/v1/builds?pipeline=hello")["items"].as_array().unwrap().len(), 4);
+}

@@ -14,7 +14,7 @@ use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::remotes::Remotes;
-use swell_git::GitError;
+use swell_git::{CommitFiles, GitError};
 use swell_model::{
     pipeline::{
         Pipeline, SkipReason, Source,
@@ -41,23 +41,24 @@ pub(super) struct PushedRange {
 /// Decisions on a push, by the path of the pipeline file.
 type Decisions = BTreeMap<String, PushDecision>;
 
-type Read = Shared<BoxFuture<'static, Result<Arc<Decisions>, Arc<GitError>>>>;
+type Read<T> = Shared<BoxFuture<'static, Result<Arc<T>, Arc<GitError>>>>;
 
 /// Reads pushes to hosted repositories and to others.
 pub(super) struct PushReads {
     repositories: HostedRepositories,
     remotes: Arc<Remotes>,
-    reads: SharedReads,
+    reads: SharedReads<Decisions>,
+    fast_forwards: SharedReads<bool>,
 }
 
 /// The reads under way, and the latest that have ended, oldest first.
 #[derive(Default)]
-struct SharedReads(Mutex<VecDeque<(PushedRange, Read)>>);
+struct SharedReads<T>(Mutex<VecDeque<(PushedRange, Read<T>)>>);
 
 impl PushReads {
     /// Reads from the caches of `repositories`, and fetches only from `remotes`.
     pub fn new(repositories: HostedRepositories, remotes: Arc<Remotes>) -> Self {
-        Self { repositories, remotes, reads: SharedReads::default() }
+        Self { repositories, remotes, reads: SharedReads::default(), fast_forwards: SharedReads::default() }
     }
 
     /// Returns the decision on a push for `pipeline`. `others` are the files of all pipelines of the repository, which
@@ -85,6 +86,15 @@ impl PushReads {
         Ok(own.get(file).cloned().unwrap_or(PushDecision::Skip(SkipReason::NoPipelineFile)))
     }
 
+    /// Whether a push only added commits to its branch.
+    ///
+    /// # Errors
+    /// When the push could not be read.
+    pub async fn is_fast_forward(&self, push: &PushedRange, pipeline: &Pipeline) -> Result<bool, Arc<GitError>> {
+        let read = || compare(self.repositories.clone(), Arc::clone(&self.remotes), pipeline.clone(), push.clone());
+        Ok(*self.fast_forwards.of(push, read).await?)
+    }
+
     fn read(
         &self,
         pipeline: &Pipeline,
@@ -95,12 +105,12 @@ impl PushReads {
     }
 }
 
-impl SharedReads {
+impl<T: Send + Sync + 'static> SharedReads<T> {
     /// What `read` finds of `push`, for all who ask. Those who wait for a read that fails share the failure, and the next who asks begins
     /// another one.
-    async fn of<F>(&self, push: &PushedRange, read: impl FnOnce() -> F) -> Result<Arc<Decisions>, Arc<GitError>>
+    async fn of<F>(&self, push: &PushedRange, read: impl FnOnce() -> F) -> Result<Arc<T>, Arc<GitError>>
     where
-        F: Future<Output = Result<Decisions, GitError>> + Send + 'static,
+        F: Future<Output = Result<T, GitError>> + Send + 'static,
     {
         let read = {
             let mut reads = self.reads();
@@ -126,18 +136,43 @@ impl SharedReads {
         found
     }
 
-    fn reads(&self) -> MutexGuard<'_, VecDeque<(PushedRange, Read)>> {
+    fn reads(&self) -> MutexGuard<'_, VecDeque<(PushedRange, Read<T>)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Runs a read in a task of its own: it goes on when whoever began it is gone, and a panic in it is a failure.
-async fn aside(
-    read: impl Future<Output = Result<Decisions, GitError>> + Send + 'static,
-) -> Result<Arc<Decisions>, Arc<GitError>> {
+async fn aside<T: Send + 'static>(
+    read: impl Future<Output = Result<T, GitError>> + Send + 'static,
+) -> Result<Arc<T>, Arc<GitError>> {
     let read = AbortOnDropHandle::new(tokio::spawn(read)).await;
     let failed = |error: JoinError| GitError::Failed { what: "reading a push".to_owned(), detail: error.to_string() };
     read.map_err(failed).flatten().map(Arc::new).map_err(Arc::new)
+}
+
+/// The commits of the source of `pipeline`, with `commit` among them.
+async fn commit_files(
+    repositories: &HostedRepositories,
+    remotes: &Remotes,
+    pipeline: &Pipeline,
+    commit: &CommitId,
+) -> Result<CommitFiles, GitError> {
+    match &pipeline.source {
+        Source::Hosted(repository) => repositories.commit_files(repository).await,
+        Source::Remote(url) => remotes.commit_files(pipeline, url, commit).await,
+    }
+}
+
+/// Whether the pushed commit descends from the one before it.
+async fn compare(
+    repositories: HostedRepositories,
+    remotes: Arc<Remotes>,
+    pipeline: Pipeline,
+    PushedRange { old, new, .. }: PushedRange,
+) -> Result<bool, GitError> {
+    let Some(old) = old else { return Ok(false) };
+    let commits = commit_files(&repositories, &remotes, &pipeline, &new).await?;
+    commits.is_ancestor(&old, &new).await
 }
 
 /// Reads at the pushed commit what the rules need to decide on it, for the pipelines with `files`.
@@ -145,13 +180,10 @@ async fn read(
     repositories: HostedRepositories,
     remotes: Arc<Remotes>,
     pipeline: Pipeline,
-    PushedRange { source, old, new }: PushedRange,
+    PushedRange { old, new, .. }: PushedRange,
     files: BTreeSet<String>,
 ) -> Result<Decisions, GitError> {
-    let commits = match &source {
-        Source::Hosted(repository) => repositories.commit_files(repository).await?,
-        Source::Remote(url) => remotes.commit_files(&pipeline, url, &new).await?,
-    };
+    let commits = commit_files(&repositories, &remotes, &pipeline, &new).await?;
     let changed = commits.changed_paths(old.as_ref(), &new).await.ok();
     let mut affected = AffectedFiles::new(files, changed);
     while let Some(unread) = affected.take_unread() {
@@ -178,7 +210,7 @@ mod tests {
 
     #[tokio::test]
     async fn push_is_read_once_for_all_pipelines_and_again_after_a_failure() {
-        let reads = SharedReads::default();
+        let reads = SharedReads::<Decisions>::default();
         let count = AtomicUsize::new(0);
         let ask = async |number: u8, fails: bool| {
             let read = || {

@@ -8,7 +8,7 @@ use swell_model::{
     command::{BuildAction, PipelineAction},
     pipeline::{
         Pipeline, SkipReason,
-        push::{MovedRef, PushDecision, decide_unread_push, decide_unreadable_push},
+        push::{MovedRef, PushDecision, decide_unread_push, decide_unreadable_push, has_earlier_build},
     },
 };
 
@@ -45,24 +45,29 @@ impl PushSteps {
         };
         let push = PushedRange { source: pipeline.source.clone(), old, new: commit.clone() };
         let others = || context.projections().pipeline_files(&pipeline.source);
+        let is_built_earlier = has_earlier_build(&context.node.view(), &name, &git_ref, &commit)?;
         let read = match decide_unread_push(&git_ref) {
-            Some(decision) => Ok(decision),
-            None => context.pushes.decision(&push, pipeline, others).await,
+            Some(decision) => Ok((decision, false)),
+            None => match context.pushes.decision(&push, pipeline, others).await {
+                Ok(decision @ PushDecision::Build(_)) if is_built_earlier => {
+                    context.pushes.is_fast_forward(&push, pipeline).await.map(|again| (decision, again))
+                }
+                read => read.map(|decision| (decision, false)),
+            },
         };
-        let decision = match read {
-            Ok(decision) => decision,
+        let (decision, again) = match read {
+            Ok(read) => read,
             Err(_) => {
                 let failures = self.failures.entry(git_ref.clone()).or_default();
                 *failures += 1;
                 let Some(decision) = decide_unreadable_push(*failures) else { return Ok(false) };
-                decision
+                (decision, false)
             }
         };
         self.failures.remove(&git_ref);
         match decision {
             PushDecision::Build(resources) => {
-                let request =
-                    BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again: false, resources };
+                let request = BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again, resources };
                 let _permit = context.build_requests.acquire().await;
                 context.propose_for(pusher, ACTOR, request).await?;
             }

@@ -76,6 +76,14 @@ impl CommitFiles {
         Ok(paths.split(|b| *b == 0).filter(|p| !p.is_empty()).map(|p| String::from_utf8_lossy(p).into_owned()).collect())
     }
 
+    /// Whether `new` has `old` in its history. False where one of them is not here.
+    ///
+    /// Errors: where git does not run to its end.
+    pub async fn is_ancestor(&self, old: &CommitId, new: &CommitId) -> Result<bool, GitError> {
+        let check = self.local("comparing commits").args(["merge-base", "--is-ancestor", old.as_str(), new.as_str()]);
+        Ok(check.run().await?.success)
+    }
+
     /// Gives `each` those of `paths` that are files of a commit, with their bytes; `None` for a file larger than `bytes_max`. Takes two
     /// processes for some hundred files. Links are not followed.
     ///

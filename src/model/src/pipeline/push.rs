@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    build::{Resources, is_fork_ref},
-    pipeline::{ConsideredRef, Pipeline, SkipReason, Source},
+    build::{BuildByCommit, Resources, is_fork_ref},
+    ids::PipelineName,
+    pipeline::{ConsideredRef, Pipeline, SkipReason, Source, considered_key},
     principal::Principal,
     repository::{CommitId, Ref, Repository},
     tables::{ReadTables, TablesError, key},
@@ -61,6 +62,23 @@ pub fn default_ref(tables: &impl ReadTables, pipeline: &Pipeline) -> Result<Opti
     Ok(repository.map(|repository| format!("refs/heads/{}", repository.default_branch)))
 }
 
+/// Whether `commit` has an earlier build than the commit that stands for `git_ref`. Releases are ordered by their builds, so its release
+/// would not replace that of the ref. That is right after a reset; a fast-forward has to build it again.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn has_earlier_build(
+    tables: &impl ReadTables,
+    pipeline: &PipelineName,
+    git_ref: &str,
+    commit: &CommitId,
+) -> Result<bool, TablesError> {
+    let build_of = |commit: &CommitId| tables.get::<BuildByCommit>(&key(pipeline.as_str()).then(commit.as_str()));
+    let considered: Option<ConsideredRef> = tables.get(&considered_key(pipeline, git_ref))?;
+    let Some(before) = considered.as_ref().and_then(ConsideredRef::built_commit) else { return Ok(false) };
+    Ok(build_of(commit)?.zip(build_of(before)?).is_some_and(|(pushed, before)| pushed.build < before.build))
+}
+
 /// The pipeline file at a pushed commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PushedFile<'a> {
@@ -114,6 +132,25 @@ mod tests {
     #[test]
     fn push_that_cannot_be_read_is_built_after_three_failures() {
         assert_eq!([1, 2, 3].map(decide_unreadable_push), [None, None, Some(PushDecision::Build(Resources::default()))]);
+    }
+
+    #[test]
+    fn commit_has_an_earlier_build_only_if_it_was_built_before_the_one_that_stands_for_the_ref() {
+        let (mut world, _) = World::with_fleet(0, FILE);
+        let main = "refs/heads/main";
+        let earlier = |world: &World, git_ref: &str| {
+            [1, 2, 3, 4].map(|number| has_earlier_build(&world.tables, &name("shop"), git_ref, &commit(number)).unwrap())
+        };
+        let file = crate::pipeline_file::PipelineFile::parse(FILE).unwrap();
+        for number in [1, 2, 3] {
+            world.release(number, &file);
+        }
+        world.request(2);
+        assert_eq!(earlier(&world, main), [true, false, false, false]);
+        assert_eq!(earlier(&world, "refs/heads/new"), [false; 4]);
+        let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
+        world.ok(PipelineAction::SkipPush { git_ref: main.into(), commit: Some(commit(5)), pipelines });
+        assert_eq!(earlier(&world, main), [true, false, false, false], "a push that changed no path does not count");
     }
 
     #[test]
