@@ -2,6 +2,7 @@
 
 use super::{
     cache::{Reuse, apply::take_unchanged},
+    known,
     release::{create_release, deploy_known},
     transition::{close_attempt, illegal, last_attempt, live, move_to, pass_states, save},
 };
@@ -9,19 +10,21 @@ use crate::{
     apply::context::{Context, Draft, invalid},
     build::assign::assign,
     pipeline::{
-        ConsideredRef, ConsideredRefByCommit, apply::consider, considered_key, push::default_ref, scheduling_apply::serve_cron,
+        ConsideredRef, ConsideredRefByCommit, Pipeline, apply::consider, considered_key, push::default_ref,
+        scheduling_apply::serve_cron,
     },
     repository::apply::is_harmless_ref,
 };
 use crate::{
     build::{
-        ATTEMPTS_MAX, AttemptEnd, Build, BuildByCommit, BuildState, Cause, LossReason, Phase, PhaseRecord, PipelineLoad,
-        QueuedByRef, Resources, is_fork_ref, queued_by_ref_prefix,
+        ATTEMPTS_MAX, AttemptEnd, Build, BuildByCommit, BuildState, Cause, LossReason, PhaseRecord, PipelineLoad, QueuedByRef,
+        Resources, is_fork_ref, queued_by_ref_prefix,
     },
     command::BuildAction,
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     ids::{BuildId, PipelineName},
+    principal::Principal,
     rejection::{RefusedStep, Rejection, RuleError},
     repository::CommitId,
     tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
@@ -129,31 +132,11 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
     let known: Option<BuildByCommit> = context.tables.get(&commit_key)?;
     if let Some(known) = known.filter(|_| !request.again) {
         let known = context.build(known.build)?;
-        let counts = match known.state {
-            // The pull request was merged: the commit is built again, with secrets and a release.
-            _ if known.is_of_fork() && !is_fork_ref(request.git_ref) => false,
-            // It had the caches of another ref, or of whoever claimed this one before it existed.
-            _ if moved_here
-                && known.reuse.is_bound_to_ref
-                && (known.git_ref != request.git_ref || known.cause == Cause::Manual)
-                && !is_fork_ref(request.git_ref) =>
-            {
-                false
-            }
-            // A newer push superseded it before it ran.
-            BuildState::Superseded => false,
-            // A push to another branch asks for a build again; a push that is delivered twice does not.
-            BuildState::Canceled | BuildState::Exhausted => !moved_here,
-            // None of its commands ran. This branch may get a secret that the other was refused.
-            BuildState::BuildFailed if failed_in_checkout(&known) => !moved_here || known.git_ref == request.git_ref,
-            _ => true,
-        };
-        // Not a build of a removed pipeline of the same name.
-        let stands = counts && known.created_at >= pipeline.created_at;
+        let stands = known::stands(&known, &pipeline, request.git_ref, moved_here);
         if stands && moved_here {
             deploy_known(context, &known, request.git_ref)?;
         }
-        if stands && is_of_default_branch && !known.is_of_default_branch && known.state == BuildState::Queued {
+        if stands && is_of_default_branch && !known.is_of_default_branch && !known.state.is_end() {
             return save(context, Build { is_of_default_branch, ..known });
         }
         if stands {
@@ -166,6 +149,17 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
         let subject = Subject::Pipeline(request.pipeline.clone());
         return Err(Rejection::TooManyOpenBuilds { subject, max }.into());
     }
+    let by = context.principal.clone();
+    queue_build(context, &pipeline, request, is_of_default_branch, by)
+}
+
+fn queue_build<T: Tables>(
+    context: &mut Context<'_, T>,
+    pipeline: &Pipeline,
+    request: Request<'_>,
+    is_of_default_branch: bool,
+    by: Principal,
+) -> Result<Subject, RuleError> {
     let id = BuildId(context.cluster.next_build);
     context.cluster.next_build += 1;
     if pipeline.supersede && *request.cause == Cause::Push {
@@ -185,7 +179,7 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
         reuse: Reuse { is_forced: request.again, ..Reuse::default() },
         artifact: None,
         release: None,
-        by: context.principal.clone(),
+        by,
         created_at: context.at,
         queued_at: context.at,
         ended_at: None,
@@ -201,9 +195,17 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
     save(context, build)
 }
 
-fn failed_in_checkout(build: &Build) -> bool {
-    let end = build.attempts.last().and_then(|attempt| attempt.end.as_ref());
-    matches!(end, Some(AttemptEnd::Failed(failure)) if failure.phase == Phase::Checkout)
+/// Queues a build for the default branch if that waits for `ended`, another ref's build that does not stand for it any more. Nothing would
+/// consider the branch again. The new build is the branch's own, so no further one follows it.
+fn queue_for_default_branch<T: Tables>(context: &mut Context<'_, T>, ended: &Build) -> Result<(), RuleError> {
+    let Some(pipeline) = context.tables.get::<Pipeline>(&key(ended.pipeline.as_str()))? else { return Ok(()) };
+    let default = default_ref(context.tables, &pipeline)?;
+    let waiting = waiting_branch(context, ended, default.as_ref())?;
+    let Some(git_ref) = waiting.filter(|waiting| Some(waiting) == default.as_ref()) else { return Ok(()) };
+    let (commit, resources) = (&ended.commit, ended.resources);
+    let request = Request { pipeline: &pipeline.name, commit, git_ref: &git_ref, cause: &Cause::Push, again: false, resources };
+    // It takes the place of `ended` among the open builds, and is no more the runner's request than that was.
+    queue_build(context, &pipeline, request, true, ended.by.clone()).map(drop)
 }
 
 /// Ends the queued builds of a ref, whose place the newer build `by` takes. One for which another branch waits passes to that.
@@ -345,7 +347,12 @@ fn end_attempt<T: Tables>(
     if build.state == BuildState::Queued {
         build.queued_at = context.at;
     }
-    save(context, build)
+    let unserved = known::fails_default_branch(&build).then(|| build.clone());
+    let subject = save(context, build)?;
+    if let Some(ended) = unserved {
+        queue_for_default_branch(context, &ended)?;
+    }
+    Ok(subject)
 }
 
 /// Writes the reason why an attempt ended without an artifact into an event.

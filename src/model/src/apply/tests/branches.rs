@@ -1,21 +1,26 @@
 //! Branches that are not like the others: protected ones, and the default one.
 
 use crate::{
-    apply::testing::{FILE, World, artifact, commit, name},
+    apply::{
+        testing::{FILE, World, artifact, commit, name},
+        tests::builds::{end, failed, take},
+    },
     build::{
-        Build, BuildState, Cause, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, assignment::may_fetch, queue::scheduler_input,
-        secrets::logins_of,
+        AttemptEnd, Build, BuildState, Cause, Phase, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, assignment::may_fetch,
+        queue::scheduler_input, secrets::logins_of,
     },
     command::{BuildAction, RepositoryAction},
     event::Subject,
     ids::BuildId,
     pipeline::{GitLogin, Pipeline, Source, SourceAccess},
     pipeline_file::PipelineFile,
+    principal::{Principal, Role},
     repository::RefUpdate,
     tables::key,
 };
 
 const MAIN: &str = "refs/heads/main";
+const TOPIC: &str = "refs/heads/topic";
 const FORK: &str = "refs/pull/7/head";
 
 /// A world whose pipeline `shop` builds the hosted repository `code`.
@@ -181,4 +186,81 @@ fn default_release_of_the_head_is_replaced_by_an_import_and_not_by_a_push_that_w
     let (git_ref, file) = (MAIN.into(), Box::new(file));
     world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(3), git_ref, artifact: artifact(3), file });
     assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(3));
+}
+
+/// The refs of the builds that wait for a runner.
+fn queued_refs(world: &World) -> Vec<String> {
+    let queue = scheduler_input(&world.tables, &[].into()).unwrap().queue;
+    queue.into_iter().map(|queued| queued.git_ref).collect()
+}
+
+#[test]
+fn default_branch_gets_one_build_of_its_own_when_the_one_that_it_waits_for_fails_in_its_checkout() {
+    for is_running in [false, true] {
+        let mut world = world();
+        let shared = build_for(&mut world, TOPIC, 1, Cause::Push);
+        if is_running {
+            take(&mut world, shared, 1);
+        }
+        assert_eq!(build_for(&mut world, MAIN, 1, Cause::Push), shared);
+        if !is_running {
+            take(&mut world, shared, 1);
+        }
+        let mut refused = world.command(end(shared, 1, failed(Phase::Checkout)));
+        refused.principal = Principal::new(Role::Runner, "r1");
+        world.propose(refused).unwrap();
+        assert_eq!(queued_refs(&world), [MAIN], "running: {is_running}");
+        let own = build_for(&mut world, MAIN, 1, Cause::Push);
+        let own: Build = world.get(key(own.0));
+        assert_eq!((own.commit, own.cause, own.by.name.as_str()), (commit(1), Cause::Push, "ada"));
+        assert!(own.is_of_default_branch && !own.reuse.is_forced);
+        take(&mut world, own.id, 1);
+        world.ok(end(own.id, 1, failed(Phase::Checkout)));
+        assert!(queued_refs(&world).is_empty(), "the branches do not take turns");
+    }
+}
+
+#[test]
+fn default_branch_gets_no_build_when_the_one_that_it_waits_for_is_canceled_or_fails_in_a_script() {
+    for (is_canceled, ending) in [(true, AttemptEnd::Canceled), (true, failed(Phase::Checkout)), (false, failed(Phase::Build))] {
+        let mut world = world();
+        let shared = build_for(&mut world, TOPIC, 1, Cause::Push);
+        build_for(&mut world, MAIN, 1, Cause::Push);
+        take(&mut world, shared, 1);
+        if is_canceled {
+            world.ok(BuildAction::Cancel { build: shared, why: None });
+        }
+        world.ok(end(shared, 1, ending));
+        assert!(queued_refs(&world).is_empty(), "canceled: {is_canceled}");
+    }
+}
+
+#[test]
+fn default_branch_gets_no_build_for_a_failed_checkout_that_it_does_not_wait_for() {
+    let mut moved_on = world();
+    let shared = build_for(&mut moved_on, TOPIC, 1, Cause::Push);
+    build_for(&mut moved_on, MAIN, 1, Cause::Push);
+    build_for(&mut moved_on, "refs/heads/other", 1, Cause::Push);
+    let next = build_for(&mut moved_on, MAIN, 2, Cause::Push);
+    moved_on.ok(BuildAction::Cancel { build: next, why: None });
+
+    let mut built = world();
+    built.release(1, &PipelineFile::parse(FILE).unwrap());
+    let by_hand = build_for(&mut built, TOPIC, 1, Cause::Manual);
+
+    for (mut world, build) in [(moved_on, shared), (built, by_hand)] {
+        take(&mut world, build, 1);
+        world.ok(end(build, 1, failed(Phase::Checkout)));
+        assert!(queued_refs(&world).is_empty(), "{build}");
+    }
+}
+
+#[test]
+fn build_that_is_being_canceled_stands_for_no_branch_that_moves_to_its_commit() {
+    let mut world = world();
+    let stopping = build_for(&mut world, TOPIC, 1, Cause::Push);
+    take(&mut world, stopping, 1);
+    world.ok(BuildAction::Cancel { build: stopping, why: None });
+    assert_eq!(build_for(&mut world, TOPIC, 1, Cause::Push), stopping, "the same push, delivered again");
+    assert_ne!(build_for(&mut world, MAIN, 1, Cause::Push), stopping);
 }

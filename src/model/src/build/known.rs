@@ -1,0 +1,43 @@
+//! Decides whether the build that a commit has stands for a ref, or the ref needs one of its own. Reads no state.
+
+use crate::{
+    build::{AttemptEnd, Build, BuildState, Cause, Phase, is_fork_ref},
+    pipeline::Pipeline,
+};
+
+/// Whether `known` answers a request to build its commit for `git_ref`. `moved_here`: a push has just moved the ref to that commit.
+pub(super) fn stands(known: &Build, pipeline: &Pipeline, git_ref: &str, moved_here: bool) -> bool {
+    match known.state {
+        // It is of a removed pipeline of the same name.
+        _ if known.created_at < pipeline.created_at => false,
+        // The pull request was merged: the commit is built again, with secrets and a release.
+        _ if known.is_of_fork() && !is_fork_ref(git_ref) => false,
+        // It had the caches of another ref, or of whoever claimed this one before it existed.
+        _ if moved_here
+            && known.reuse.is_bound_to_ref
+            && (known.git_ref != git_ref || known.cause == Cause::Manual)
+            && !is_fork_ref(git_ref) =>
+        {
+            false
+        }
+        // A newer push superseded it before it ran.
+        BuildState::Superseded => false,
+        // A push to another branch asks for a build again; a push that is delivered twice does not.
+        BuildState::Canceled | BuildState::Exhausted => !moved_here,
+        _ if known.cancel_requested => !moved_here,
+        // None of its commands ran. This branch may get a secret that the other was refused.
+        BuildState::BuildFailed if failed_in_checkout(known) => !moved_here || known.git_ref == git_ref,
+        _ => true,
+    }
+}
+
+/// Whether the default branch has waited for `build` in vain, and one of its own might get further. What a person canceled stays canceled:
+/// they may have meant to stop its deploy.
+pub(super) fn fails_default_branch(build: &Build) -> bool {
+    build.is_of_default_branch && !build.cancel_requested && failed_in_checkout(build)
+}
+
+fn failed_in_checkout(build: &Build) -> bool {
+    let end = build.attempts.last().and_then(|attempt| attempt.end.as_ref());
+    matches!(end, Some(AttemptEnd::Failed(failure)) if failure.phase == Phase::Checkout)
+}
