@@ -22,6 +22,10 @@ pub fn wait(wait: &BuildWait) -> String {
             )
         }
         BuildWait::OtherRunner { avoided } => format!("a free runner other than {avoided}, where its commit ran before"),
+        BuildWait::UntriedRunner { lost_by } => {
+            let lost_by: Vec<&str> = lost_by.iter().map(RunnerName::as_str).collect();
+            format!("a free runner other than {}, where its attempts were lost", lost_by.join(" and "))
+        }
         BuildWait::TooLarge { asked, largest } => format!("a larger runner: {}", too_large(*asked, *largest)),
         BuildWait::Busy { ahead: 0 } => "a free runner: every one that is large enough is busy".to_owned(),
         BuildWait::Busy { ahead } => {

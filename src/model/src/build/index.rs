@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    build::{AttemptEnd, Build, BuildState, LossReason, Resources},
+    build::{Attempt, AttemptEnd, Build, BuildState, LossReason, Resources},
     change::Change,
     ids::{BuildId, PipelineName, RunnerName},
     tables::{Key, Record, Table, Tables, TablesError, key},
@@ -46,6 +46,9 @@ pub struct QueuedBuild {
     pub is_of_default_branch: bool,
     /// The runner that gets it only if no other could: the one whose artifact it verifies, or else the one that lost it last.
     pub avoided: Option<RunnerName>,
+    /// The runner of each lost attempt, oldest first. One that only found its place too small does not count.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_by: Vec<RunnerName>,
     /// Whether it is in no hurry: it is never a hotfix, and waits for a busy runner rather than take the avoided one.
     pub is_repetition: bool,
 }
@@ -56,7 +59,9 @@ impl QueuedBuild {
         if build.state != BuildState::Queued || build.live_attempt().is_some() {
             return None;
         }
-        let lost = build.attempts.last().filter(|last| !matches!(last.end, Some(AttemptEnd::Lost(LossReason::NeedsMore(_)))));
+        let is_lost = |attempt: &&Attempt| !matches!(attempt.end, Some(AttemptEnd::Lost(LossReason::NeedsMore(_))));
+        let lost_by = build.attempts.iter().filter(is_lost).map(|attempt| attempt.runner.clone()).collect();
+        let lost = build.attempts.last().filter(is_lost);
         let avoided = build.verification().and_then(|first| first.runner.as_ref()).or(lost.map(|last| &last.runner)).cloned();
         let Build { id, pipeline, git_ref, resources, queued_at, is_of_default_branch, cause, .. } = build;
         let (build, pipeline, git_ref) = (*id, pipeline.clone(), git_ref.clone());
@@ -68,6 +73,7 @@ impl QueuedBuild {
             queued_at: *queued_at,
             is_of_default_branch: *is_of_default_branch,
             avoided,
+            lost_by,
             is_repetition: cause.is_repetition(),
         })
     }

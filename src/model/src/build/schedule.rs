@@ -17,6 +17,9 @@ use crate::{
 /// resources kept free for it. It never goes before a hotfix.
 const OVERDUE_AFTER: Millis = Millis::from_secs(600);
 
+/// Lost attempts after which a build waits for a runner that has not lost it. A broken runner is always free, and would get them all.
+const LOSSES_BEFORE_WAITING: usize = 2;
+
 /// Input of the scheduler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchedulerInput {
@@ -54,6 +57,8 @@ pub enum BuildWait {
     Labels { asked: BTreeMap<String, String> },
     /// Only the runner that the build avoids is free.
     OtherRunner { avoided: RunnerName },
+    /// Only runners that have lost attempts of the build are free, and one that has not is busy.
+    UntriedRunner { lost_by: BTreeSet<RunnerName> },
     /// The content store is at its high water mark.
     ContentFull,
     /// No runner is large enough, however long it waits.
@@ -88,6 +93,7 @@ impl BuildWait {
             BuildWait::NoRunner => "no-runner",
             BuildWait::Labels { .. } => "no-matching-runner",
             BuildWait::OtherRunner { .. } => "other-runner",
+            BuildWait::UntriedRunner { .. } => "untried-runner",
             BuildWait::ContentFull => "content-full",
             BuildWait::TooLarge { .. } => "too-large",
             BuildWait::Busy { .. } => "runners-busy",
@@ -145,7 +151,7 @@ impl SchedulerInput {
                     schedule.assign.push((queued.build, runner));
                 }
                 Err(wait) => {
-                    if matches!(wait, BuildWait::Busy { .. } | BuildWait::OtherRunner { .. }) {
+                    if matches!(wait, BuildWait::Busy { .. } | BuildWait::OtherRunner { .. } | BuildWait::UntriedRunner { .. }) {
                         waiting.has_reserved |= reserves;
                         ahead += 1;
                     }
@@ -189,8 +195,21 @@ impl SchedulerInput {
     }
 }
 
-/// Takes the resources of a build from the runner that built its pipeline last, or else from the one with the most free CPU. A build that
-/// `reserves` takes what there is even while that is too little.
+/// How well a runner suits a build, highest first. Fields are compared in their order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// The build fits now, and is none that would rather wait for a better runner.
+    fits_in_a_hurry: bool,
+    is_not_avoided: bool,
+    has_not_lost_it: bool,
+    fits: bool,
+    /// When it last built the pipeline, whose mirror and caches it then has. None also unless the build fits.
+    last_built: Option<Timestamp>,
+    free_cpu_millis: u32,
+}
+
+/// Takes the resources of a build from the runner of the highest [`Rank`]. A build that `reserves` takes what there is even while that is
+/// too little.
 fn place(
     free: &mut [RunnerCapacity],
     pipeline: &Pipeline,
@@ -200,11 +219,20 @@ fn place(
 ) -> Result<RunnerName, BuildWait> {
     let asked = queued.resources;
     let suits = |runner: &Runner| runner.resources.holds(asked) && pipeline.scheduling.selects(&runner.labels);
-    let is_avoided = |runner: &Runner| queued.avoided.as_ref() == Some(&runner.name);
-    let best = free.iter_mut().filter(|capacity| suits(&capacity.runner)).max_by_key(|capacity| {
-        let last_built_if_free = capacity.left.holds(asked).then(|| capacity.runner.recent.get(&pipeline.name).copied());
-        let fits_in_a_hurry = last_built_if_free.is_some() && !queued.is_repetition;
-        (fits_in_a_hurry, !is_avoided(&capacity.runner), last_built_if_free, capacity.left.cpu_millis)
+    let has_lost = |runner: &Runner| queued.lost_by.contains(&runner.name);
+    let needs_untried = queued.lost_by.len() >= LOSSES_BEFORE_WAITING
+        && free.iter().any(|capacity| suits(&capacity.runner) && !has_lost(&capacity.runner));
+    let is_candidate = |runner: &Runner| suits(runner) && !(needs_untried && has_lost(runner));
+    let best = free.iter_mut().filter(|capacity| is_candidate(&capacity.runner)).max_by_key(|capacity| {
+        let fits = capacity.left.holds(asked);
+        Rank {
+            fits_in_a_hurry: fits && !queued.is_repetition,
+            is_not_avoided: queued.avoided.as_ref() != Some(&capacity.runner.name),
+            has_not_lost_it: !has_lost(&capacity.runner),
+            fits,
+            last_built: capacity.runner.recent.get(&pipeline.name).copied().filter(|_| fits),
+            free_cpu_millis: capacity.left.cpu_millis,
+        }
     });
     let Some(best) = best else { return Err(why_none_suits(free, pipeline, asked)) };
     let fits = best.left.holds(asked);
@@ -214,8 +242,12 @@ fn place(
     if fits {
         return Ok(best.runner.name.clone());
     }
-    let idle = free.iter().find(|capacity| is_avoided(&capacity.runner) && capacity.left.holds(asked));
-    Err(idle.map_or(BuildWait::Busy { ahead }, |idle| BuildWait::OtherRunner { avoided: idle.runner.name.clone() }))
+    let idle = free.iter().filter(|capacity| suits(&capacity.runner) && capacity.left.holds(asked));
+    Err(match idle.max_by_key(|capacity| is_candidate(&capacity.runner)) {
+        None => BuildWait::Busy { ahead },
+        Some(idle) if is_candidate(&idle.runner) => BuildWait::OtherRunner { avoided: idle.runner.name.clone() },
+        Some(_) => BuildWait::UntriedRunner { lost_by: queued.lost_by.iter().cloned().collect() },
+    })
 }
 
 fn why_none_suits(runners: &[RunnerCapacity], pipeline: &Pipeline, asked: Resources) -> BuildWait {

@@ -4,8 +4,9 @@ use proptest::{collection::vec, prelude::*};
 
 use super::*;
 use crate::{
-    apply::testing::{FILE, World, name},
+    apply::testing::{FILE, World, lost, name},
     build::{messages::PoolAdvice, pool::advise_pools},
+    command::{BuildAction, FleetAction},
     tables::key,
     units::ByteSize,
 };
@@ -43,6 +44,7 @@ fn input(concurrency: u32, runners: &[u32], builds: &[(&str, &str, u32, u64)]) -
         queued_at: Timestamp(at.0 - minutes * MINUTE),
         is_of_default_branch: branch == "main",
         avoided: None,
+        lost_by: Vec::new(),
         is_repetition: false,
     });
     SchedulerInput { queue: queue.collect(), usage: usage.into(), runners: runners.collect(), at }
@@ -92,6 +94,75 @@ fn build_goes_where_its_pipeline_was_built_unless_that_is_busy_or_avoided() {
     assert_eq!(input.schedule().waits[&BuildId(0)], BuildWait::OtherRunner { avoided: name("r0") });
     input.runners.pop();
     assert_eq!(order(&input), [0]);
+}
+
+/// Runners `r0`, `r1`, … of four CPUs with so many `free`, and a build that has lost an attempt on each of `losers`.
+fn input_after_losses(free: &[u32], losers: &[&str]) -> SchedulerInput {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    let build = world.request(1);
+    for (runner, attempt) in losers.iter().zip(1..) {
+        world.ok(FleetAction::RegisterRunner { name: name(runner), info: Resources::default().into() });
+        world.ok(BuildAction::Assign { build, runner: name(runner) });
+        world.ok(BuildAction::EndAttempt { build, attempt, end: lost(), log: None });
+    }
+    let mut input = input(9, &vec![4; free.len()], &[]);
+    let queued = QueuedBuild::of(&world.get(key(build.0))).unwrap();
+    input.queue.push(QueuedBuild { build: BuildId(0), pipeline: name("a"), resources: cpus(1), queued_at: input.at, ..queued });
+    input.runners.iter_mut().zip(free).for_each(|(capacity, count)| capacity.left = cpus(*count));
+    input
+}
+
+/// The runner that the first build is assigned to, or the code of its wait.
+fn placement(input: &SchedulerInput) -> String {
+    let schedule = input.schedule();
+    schedule.waits.get(&BuildId(0)).map_or_else(|| schedule.assign[0].1.to_string(), |wait| wait.code().to_owned())
+}
+
+#[test]
+fn build_that_was_lost_twice_waits_for_a_runner_that_has_not_lost_it_if_there_is_one() {
+    let cases: [(&[u32], &[&str], &str); 8] = [
+        (&[4, 0], &["r0"], "r0"),
+        (&[4, 0], &["r0", "r0"], "untried-runner"),
+        (&[4, 4, 0], &["r0", "r1"], "untried-runner"),
+        (&[4, 4, 1], &["r0", "r1"], "r2"),
+        (&[0, 0], &["r0", "r0"], "runners-busy"),
+        (&[4], &["r0", "r0", "r0"], "r0"),
+        (&[1, 4], &["r0", "r1"], "r0"),
+        (&[0, 4], &["r0", "r1"], "r1"),
+    ];
+    for (free, losers, expected) in cases {
+        assert_eq!(placement(&input_after_losses(free, losers)), expected, "{free:?}, lost by {losers:?}");
+    }
+}
+
+#[test]
+fn lost_build_waits_for_no_runner_that_could_never_take_it() {
+    let mut input = input_after_losses(&[4, 0], &["r0", "r0"]);
+    Arc::make_mut(&mut input.runners[1].runner).resources = cpus(0);
+    assert_eq!(placement(&input), "r0");
+}
+
+#[test]
+fn build_that_waits_for_an_untried_runner_leaves_the_others_to_later_builds() {
+    let mut lossy = input_after_losses(&[1, 0], &["r0", "r0"]);
+    let later = input(9, &[], &[("a", "topic", 1, 0); 3]).queue;
+    lossy.queue.extend(later.into_iter().skip(1));
+    assert_eq!(order(&lossy), [1]);
+    assert_eq!(lossy.schedule().waits[&BuildId(2)], BuildWait::Busy { ahead: 1 });
+}
+
+#[test]
+fn verification_avoids_the_runner_that_lost_it_and_after_two_losses_prefers_even_the_first_runner() {
+    for (free, losers, expected) in [
+        (&[4, 4, 1][..], &["r1"][..], "r2"),
+        (&[4, 4], &["r1"], "r1"),
+        (&[4, 4], &["r1", "r1"], "r0"),
+        (&[4, 4, 0], &["r1", "r1"], "other-runner"),
+    ] {
+        let mut input = input_after_losses(free, losers);
+        (input.queue[0].avoided, input.queue[0].is_repetition) = (Some(name("r0")), true);
+        assert_eq!(placement(&input), expected, "{free:?}, lost by {losers:?}");
+    }
 }
 
 #[test]
