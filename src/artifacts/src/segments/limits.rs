@@ -96,22 +96,6 @@ impl SegmentReader {
         T: DeserializeOwned,
         U: Send + 'static,
     {
-        let index = self.read_index(segment, read).await;
-        if matches!(index, Err(SegmentError::Damaged { .. })) {
-            self.scrub(segment.digest).await;
-        }
-        index
-    }
-
-    async fn read_index<T, U>(
-        &mut self,
-        segment: &SegmentSummary,
-        read: impl FnOnce(T) -> Result<U> + Send + 'static,
-    ) -> Result<U>
-    where
-        T: DeserializeOwned,
-        U: Send + 'static,
-    {
         let (digest, size) = (segment.digest, segment.bytes);
         let head = self.range(digest, 0..container::head_bytes().min(size)).await?;
         container::check_head(digest, &head)?;
@@ -145,21 +129,7 @@ impl SegmentReader {
             return Err(SegmentError::Damaged { segment: digest, cause: "a part lies beyond its end".to_owned() });
         }
         let compressed = self.range(digest, place.offset..end).await?;
-        let block = blocking(move || read(container::read_block(digest, &place, &compressed)?)).await;
-        if matches!(block, Err(SegmentError::Damaged { .. })) {
-            self.scrub(digest).await;
-        }
-        block
-    }
-
-    /// Has the store set a damaged copy aside, so that the next read finds another one.
-    async fn scrub(&self, digest: Digest) {
-        let left = self.limits.time.saturating_sub(self.began.elapsed());
-        match tokio::time::timeout(left, self.content.scrub(digest)).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::warn!(segment = %digest, %error, "failed to check a damaged segment"),
-            Err(_) => tracing::warn!(segment = %digest, "timed out checking a damaged segment"),
-        }
+        blocking(move || read(container::read_block(digest, &place, &compressed)?)).await
     }
 }
 

@@ -347,23 +347,6 @@ async fn segment_that_is_cut_or_changed_is_refused() {
 }
 
 #[tokio::test]
-async fn copy_of_a_segment_that_is_found_damaged_is_set_aside() {
-    let (store, dir) = store_in_dir().await;
-    let Sealed { summary, bytes } = write(ArchiveKind::Builds, vec![record("a", 1, "x")]).unwrap();
-    let hex = summary.digest.hex();
-    // In the first block, and in what leads to the index.
-    for place in [12, bytes.len() - 1] {
-        store.put(stream_of(bytes.clone()), None).await.unwrap();
-        let mut changed = bytes.clone();
-        changed[place] ^= 1;
-        std::fs::write(dir.path().join("objects").join(&hex[..2]).join(&hex[2..]), changed).unwrap();
-        let error = read_all(&store, summary.clone()).await.unwrap_err();
-        assert!(matches!(error, SegmentError::Damaged { .. }), "changed at {place}: {error}");
-        assert_eq!(store.stat(summary.digest).await.unwrap(), None, "changed at {place}");
-    }
-}
-
-#[tokio::test]
 async fn read_beyond_its_limits_is_refused() {
     let (store, _dir) = store_in_dir().await;
     let segments = builds(&store).await;
