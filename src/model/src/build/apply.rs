@@ -112,7 +112,7 @@ struct Request<'a> {
 }
 
 /// Queues a build of a commit, unless it has one, since the same push may be delivered more than once.
-fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) -> Result<Subject, RuleError> {
+fn request_build<T: Tables>(context: &mut Context<'_, T>, mut request: Request<'_>) -> Result<Subject, RuleError> {
     let pipeline = context.pipeline(request.pipeline)?;
     if !is_harmless_ref(request.git_ref) {
         return Err(invalid("ref", format!("{:?} is no name of a branch, tag or ref", request.git_ref)));
@@ -132,7 +132,8 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
     let known: Option<BuildByCommit> = context.tables.get(&commit_key)?;
     if let Some(known) = known.filter(|_| !request.again) {
         let known = context.build(known.build)?;
-        let stands = known::stands(&known, &pipeline, request.git_ref, moved_here);
+        request.again = moved_here && known::is_repeated_for(&known, request.git_ref);
+        let stands = !request.again && known::stands(&known, &pipeline, request.git_ref, moved_here);
         if stands && moved_here {
             deploy_known(context, &known, request.git_ref)?;
         }

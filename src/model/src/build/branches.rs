@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    build::{Build, BuildByCommit, Cause},
+    build::{Build, BuildByCommit, Cause, known::is_for_fast_forward},
     pipeline::{ConsideredRef, ConsideredRefByCommit, considered_key},
     repository::CommitId,
     tables::{ReadTables, Scan, TablesError, key},
 };
 
 /// Where the ref of a build is when that ends.
-pub(super) enum RefState {
+pub(crate) enum RefState {
     /// At the build's commit, or nothing follows the ref.
     Unchanged,
     /// At this newer commit. The build's release is still deployed for the ref.
@@ -46,12 +46,12 @@ impl RefState {
 }
 
 /// The branches for which the release of `build` stands, in ascending order: its own, and those that have moved to its commit.
-pub(super) fn branches_served(tables: &impl ReadTables, build: &Build, own_ref: &RefState) -> Result<Vec<String>, TablesError> {
+pub(crate) fn branches_served(tables: &impl ReadTables, build: &Build, own_ref: &RefState) -> Result<Vec<String>, TablesError> {
     let mut refs = BTreeSet::new();
     if matches!(own_ref, RefState::Unchanged | RefState::Ahead(_)) {
         refs.insert(build.git_ref.clone());
     }
-    if !build.reuse.is_bound_to_ref {
+    if !build.reuse.is_bound_to_ref && !is_for_fast_forward(build) {
         refs.extend(other_refs_at_commit(tables, build)?);
     }
     Ok(refs.iter().filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect())

@@ -31,6 +31,17 @@ pub(super) fn stands(known: &Build, pipeline: &Pipeline, git_ref: &str, moved_he
     }
 }
 
+/// Whether `build` repeats that of its commit after a fast-forward. Its release is then for its own ref alone: other refs at the commit have
+/// had theirs, and somebody may have rolled that back.
+pub(super) fn is_for_fast_forward(build: &Build) -> bool {
+    build.cause == Cause::Push && build.reuse.is_forced
+}
+
+/// Whether a branch that has just moved to the commit of `known` needs such a build too, since it would wait for `known` in vain.
+pub(super) fn is_repeated_for(known: &Build, git_ref: &str) -> bool {
+    is_for_fast_forward(known) && !known.state.is_end() && known.git_ref != git_ref && !is_fork_ref(git_ref)
+}
+
 /// Whether the default branch has waited for `build` in vain, and one of its own might get further. What a person canceled stays canceled:
 /// they may have meant to stop its deploy.
 pub(super) fn fails_default_branch(build: &Build) -> bool {

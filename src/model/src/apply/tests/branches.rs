@@ -6,8 +6,12 @@ use crate::{
         tests::builds::{end, failed, take},
     },
     build::{
-        AttemptEnd, Build, BuildState, Cause, Phase, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, assignment::may_fetch,
-        queue::scheduler_input, secrets::logins_of,
+        AttemptEnd, Build, BuildState, Cause, Phase, PipelineLoad, Resources,
+        apply::OPEN_BUILDS_MAX,
+        assignment::may_fetch,
+        branches::{RefState, branches_served},
+        queue::scheduler_input,
+        secrets::logins_of,
     },
     command::{BuildAction, RepositoryAction},
     event::Subject,
@@ -263,4 +267,34 @@ fn build_that_is_being_canceled_stands_for_no_branch_that_moves_to_its_commit() 
     world.ok(BuildAction::Cancel { build: stopping, why: None });
     assert_eq!(build_for(&mut world, TOPIC, 1, Cause::Push), stopping, "the same push, delivered again");
     assert_ne!(build_for(&mut world, MAIN, 1, Cause::Push), stopping);
+}
+
+/// Requests the build of a push, and returns it.
+fn pushed(world: &mut World, git_ref: &str, again: bool) -> BuildId {
+    let (pipeline, commit, cause, resources) = (name("shop"), commit(1), Cause::Push, Resources::default());
+    let applied = world.ok(BuildAction::Request { pipeline, commit, git_ref: git_ref.into(), cause, again, resources });
+    let Subject::Build(build) = applied.outcome.subject else { panic!("not a build") };
+    build
+}
+
+#[test]
+fn build_after_a_fast_forward_is_for_its_own_branch_alone() {
+    let (mut world, file) = World::with_fleet(0, FILE);
+    let served =
+        |world: &World, build: BuildId| branches_served(&world.tables, &world.get(key(build.0)), &RefState::Unchanged).unwrap();
+    let first = pushed(&mut world, MAIN, false);
+    world.built(first, 1, &file);
+    let repeated = pushed(&mut world, TOPIC, true);
+    assert_eq!((served(&world, first), served(&world, repeated)), (vec!["main".into(), "topic".into()], vec!["topic".into()]));
+    let by_hand = Build { cause: Cause::Manual, ..world.get(key(repeated.0)) };
+    assert_eq!(branches_served(&world.tables, &by_hand, &RefState::Unchanged).unwrap(), ["main", "topic"]);
+
+    for git_ref in [MAIN, TOPIC, FORK] {
+        assert_eq!(pushed(&mut world, git_ref, false), repeated, "{git_ref} needs no release of it");
+    }
+    let meanwhile = pushed(&mut world, "refs/heads/second", false);
+    assert_eq!(served(&world, meanwhile), ["second"], "it would have waited in vain");
+    world.built(repeated, 1, &file);
+    world.built(meanwhile, 1, &file);
+    assert_eq!(pushed(&mut world, "refs/heads/third", false), meanwhile, "a release that exists is deployed for any branch");
 }
