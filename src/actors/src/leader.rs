@@ -409,7 +409,7 @@ mod tests {
             let failures: Vec<ActorFailure> = context.node.view().scan(&Scan::all(), 9).unwrap();
             recorded.push(failures.first().map(|failure| failure.subject.clone()));
         }
-        assert_eq!(recorded, [None, None, Some(Subject::Cluster), None]);
+        assert_eq!(recorded, [None, None, Some(Subject::Archive), None]);
         context.node.shutdown().await.unwrap();
     }
 }

@@ -1,7 +1,7 @@
 //! What the leader's actors work with. Whatever they propose is void once another server leads.
 
 use std::{
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -64,6 +64,8 @@ pub(super) struct LeaderContext {
     pub pushes: PushReads,
     pub skipped_pushes: SkippedPushes,
     pub task_failures: TaskFailures,
+    /// Sweeps of the content store that were completed.
+    pub sweeps: AtomicU64,
     /// The right to request a build after a push.
     pub build_requests: Semaphore,
     /// Where reconcilers read and decide.
@@ -96,6 +98,7 @@ impl LeaderContext {
             pushes: PushReads::new(repositories.clone(), Arc::clone(&remotes)),
             skipped_pushes: SkippedPushes::new(),
             task_failures: TaskFailures::default(),
+            sweeps: AtomicU64::new(0),
             build_requests: Semaphore::new(BUILD_REQUESTS_MAX),
             threads: Threads::start("reconciler", RECONCILER_THREADS)?,
             projections: RwLock::default(),

@@ -34,7 +34,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(24 * 3600);
 const SWEEP_EARLY_AFTER: Duration = Duration::from_secs(3600);
 
 /// The least time between two sweeps at a water mark.
-pub(super) const SWEEP_AT_WATER_MARK_EVERY: Duration = Duration::from_secs(600);
+const SWEEP_AT_WATER_MARK_EVERY: Duration = Duration::from_secs(600);
 
 /// How often the task looks whether a sweep is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -75,11 +75,13 @@ impl PeriodicTask for SweepTask {
             Err(error) => {
                 tracing::warn!(%error, retry_in_s = Self::FIRST_AFTER.as_secs(), "failed to delete unreferenced content");
                 let why = format!("failed to delete unreferenced content: {error}");
-                context.task_failures.count(Self::NAME, Subject::Cluster, why);
+                // What lasts is a segment that cannot be read. Under the cluster it would hide the failures of other actors.
+                context.task_failures.count(Self::NAME, Subject::Archive, why);
                 return Ok(Self::FIRST_AFTER);
             }
         }
-        context.task_failures.clear(Self::NAME, Subject::Cluster);
+        context.task_failures.clear(Self::NAME, Subject::Archive);
+        context.sweeps.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         self.last = Some((Instant::now(), forgotten));
         Ok(POLL_INTERVAL)
     }

@@ -1,6 +1,9 @@
 //! Records in state how full the content store is, and makes room at a water mark. The model says which artifacts and caches may go then.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::Ordering::Relaxed,
+    time::{Duration, Instant},
+};
 
 use futures::future::BoxFuture;
 
@@ -10,7 +13,6 @@ use super::{
     reconciler::ReconcileError,
     retention::{DELETED_AT_ONCE, delete_artifacts},
     supervise::blocking,
-    sweep::SWEEP_AT_WATER_MARK_EVERY,
 };
 use swell_model::{
     build::cache::{CacheAction, CacheTotals},
@@ -29,18 +31,15 @@ const EVICT_EVERY: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct WaterMarksTask {
     evicted_at: Option<Instant>,
-    caches_evicted_at: Option<Instant>,
+    /// The number of completed sweeps when caches were last forgotten.
+    caches_evicted_after: Option<u64>,
 }
 
 impl WaterMarksTask {
-    /// Forgets some caches, unless the sweep has had no time to free those that were forgotten last.
-    async fn evict_caches(&mut self, context: &LeaderContext) -> Result<(), ReconcileError> {
-        let count = CacheTotals::load(&context.node.view())?.count;
-        if count > 0 && self.caches_evicted_at.is_none_or(|at| at.elapsed() >= SWEEP_AT_WATER_MARK_EVERY) {
-            context.propose(Self::NAME, CacheAction::Evict).await?;
-            self.caches_evicted_at = Some(Instant::now());
-        }
-        Ok(())
+    /// True once between two sweeps: only a sweep frees the space of caches that were forgotten.
+    fn may_evict_caches(&mut self, context: &LeaderContext) -> bool {
+        let sweeps = context.sweeps.load(Relaxed);
+        self.caches_evicted_after.replace(sweeps) != Some(sweeps)
     }
 }
 
@@ -55,7 +54,10 @@ impl PeriodicTask for WaterMarksTask {
             tracing::warn!(from = recorded.name(), to = level.name(), "level of the content store changed");
             context.propose(Self::NAME, ArtifactAction::RecordLevel { level }).await?;
         } else if level > Level::Normal && self.evicted_at.is_none_or(|at| at.elapsed() >= EVICT_EVERY) {
-            self.evict_caches(context).await?;
+            let has_caches = CacheTotals::load(&context.node.view())?.count > 0;
+            if has_caches && self.may_evict_caches(context) {
+                context.propose(Self::NAME, CacheAction::Evict).await?;
+            }
             let view = context.node.view();
             let Some(digests) = blocking(move || evictable_artifacts(&view, DELETED_AT_ONCE)).await.transpose()? else {
                 return Ok(POLL_INTERVAL);
@@ -65,5 +67,23 @@ impl PeriodicTask for WaterMarksTask {
             self.evicted_at = Some(Instant::now());
         }
         Ok(POLL_INTERVAL)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::{leader_context::tests::arguments, sweep::SweepTask};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn caches_are_forgotten_again_only_after_a_sweep() {
+        let dir = tempfile::tempdir().unwrap();
+        let context = LeaderContext::start(arguments(dir.path()).await).unwrap();
+        let mut task = WaterMarksTask::default();
+        assert_eq!([(); 2].map(|()| task.may_evict_caches(&context)), [true, false]);
+        SweepTask::default().run(&context).await.unwrap();
+        assert_eq!([(); 2].map(|()| task.may_evict_caches(&context)), [true, false]);
+        context.node.shutdown().await.unwrap();
     }
 }

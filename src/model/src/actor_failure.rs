@@ -13,7 +13,7 @@ use crate::{
 /// An actor that keeps failing. The record is removed when it works again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActorFailure {
-    /// Subject of the actor. The cluster's is the scheduler; the leader's other actors without a subject of their own have the archive.
+    /// Subject of the actor. Those without one of their own share the cluster, and the record is of the first that failed.
     pub subject: Subject,
     /// The actor's last error.
     pub why: String,
