@@ -120,11 +120,16 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         return (!view.fetching).then_some(Step::Fetch);
     }
     for (service, settings) in missing().filter(|(_, settings)| starts_beside(settings)) {
+        if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service)) {
+            return Some(Step::Leave(old.id));
+        }
+        let must_wait = view.leaving().any(|instance| is_in_the_way(instance, release, service));
         match free_ports(view, service, settings) {
-            Ok(Some(ports)) => return Some(Step::Start { service: service.clone(), ports }),
+            Ok(Some(ports)) if !must_wait => return Some(Step::Start { service: service.clone(), ports }),
             // Those that leave have the ports.
-            Ok(None) => {
-                if let Some(blocked) = blocked(view, service, |instance| instance.service == *service) {
+            Ok(_) => {
+                let waits_for = |instance: &Instance| instance.service == *service || is_in_the_way(instance, release, service);
+                if let Some(blocked) = blocked(view, service, waits_for) {
                     return Some(blocked);
                 }
             }
@@ -160,12 +165,17 @@ fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
     })
 }
 
-/// Whether `instance` must be gone before `service` of `release` starts in place: it is of that service, or it is of another release and has
-/// one of the service's fixed ports.
+/// Whether `instance` must be gone before `service` of `release` starts. In place that is each of the service, and each of another release that
+/// has one of its fixed ports. Beside it is only the latter, and only if it started in place under another name: others may share the port.
 fn is_in_the_way(instance: &Instance, release: &DesiredRelease, service: &ServiceName) -> bool {
-    let mut wanted = release.services.get(service).into_iter().flat_map(|settings| settings.ports.values());
-    let has_fixed_port = wanted.any(|numbers| instance.ports.values().any(|port| numbers[..] == [*port]));
-    instance.service == *service || (has_fixed_port && !instance.is_of(release))
+    let Some(settings) = release.services.get(service) else { return false };
+    let has_fixed_port = settings.ports.values().any(|numbers| instance.ports.values().any(|port| numbers[..] == [*port]));
+    let (is_same_service, keeps_port) = (instance.service == *service, has_fixed_port && !instance.is_of(release));
+    if starts_beside(settings) {
+        keeps_port && !is_same_service && !starts_beside(&instance.settings)
+    } else {
+        keeps_port || is_same_service
+    }
 }
 
 /// Says that the service waits for instances none of which could be cleared away. Otherwise it need not wait for long.

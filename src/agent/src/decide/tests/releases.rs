@@ -102,3 +102,20 @@ fn renamed_service_starts_once_the_one_that_had_its_fixed_port_is_gone() {
     assert!(world.steps[..start].contains(&Step::Forget(2)), "{:?}", world.steps);
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
+
+#[test]
+fn service_that_starts_beside_gets_its_fixed_port_back_from_one_in_place() {
+    let only = |number, name: &str, start| {
+        let services = [(name.parse().unwrap(), service(start, &[9]))].into();
+        Desired::Release(Box::new(DesiredRelease { services, ..release(number, false) }))
+    };
+    let mut world = World::new();
+    for desired in [only(1, "api", Start::Beside), only(2, "web", Start::InPlace), only(1, "api", Start::Beside)] {
+        world.steps.clear();
+        world.desire(desired);
+        world.rest();
+    }
+    let start = world.steps.iter().position(|step| matches!(step, Step::Start { .. })).unwrap();
+    assert!(world.steps[..start].contains(&Step::Forget(2)), "{:?}", world.steps);
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+}
