@@ -29,7 +29,9 @@ impl Pipeline {
     /// Takes one step.
     pub(super) async fn take(&mut self, step: Step) -> Result<(), StepError> {
         let data = self.context.data_dir.clone();
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || ballast::adjust(&data)).await {
+        if std::mem::take(&mut self.is_first_step)
+            && let Ok(Err(error)) = tokio::task::spawn_blocking(move || ballast::adjust(&data)).await
+        {
             tracing::warn!(pipeline = %self.name, %error, "failed to make or remove the ballast");
         }
         match step {
