@@ -16,6 +16,8 @@ pub struct Candidate {
     pub endpoint: Arc<Endpoint>,
     /// Counts of the release.
     pub meter: Arc<ReleaseMeter>,
+    /// Whether its target is lost.
+    pub is_lost: bool,
 }
 
 /// The instances of one service.
@@ -29,16 +31,18 @@ pub struct Candidates {
 
 impl Candidates {
     /// Chooses an instance that is not among `tried`, if there is one; `None` only without any instance. Ejected instances are used
-    /// when no other is left, so the last one stays in use.
+    /// when no other is left, so the last one stays in use. A retry avoids lost targets: most of them may be gone.
     pub fn pick(&self, tried: &[SocketAddr], now_ms: u64) -> Option<&Candidate> {
         let fresh = |c: &Candidate| !tried.contains(&c.endpoint.address);
         let usable = |c: &Candidate| fresh(c) && !c.endpoint.is_ejected(now_ms);
-        less_loaded_of_two(&self.near, usable)
-            .or_else(|| less_loaded_of_two(&self.far, usable))
-            .or_else(|| less_loaded_of_two(&self.near, fresh))
-            .or_else(|| less_loaded_of_two(&self.far, fresh))
-            .or_else(|| less_loaded_of_two(&self.near, |_| true))
-            .or_else(|| less_loaded_of_two(&self.far, |_| true))
+        self.pick_among(|c| usable(c) && (tried.is_empty() || !c.is_lost))
+            .or_else(|| self.pick_among(usable))
+            .or_else(|| self.pick_among(fresh))
+            .or_else(|| self.pick_among(|_| true))
+    }
+
+    fn pick_among(&self, allowed: impl Fn(&Candidate) -> bool) -> Option<&Candidate> {
+        less_loaded_of_two(&self.near, &allowed).or_else(|| less_loaded_of_two(&self.far, &allowed))
     }
 
     /// All instances, those of the own zone first.
@@ -86,7 +90,7 @@ mod tests {
 
     fn candidate(port: u16) -> Candidate {
         let endpoint = Arc::new(Endpoint::new(([127, 0, 0, 1], port).into()).unwrap());
-        Candidate { release: Arc::new("shop@1".parse().unwrap()), endpoint, meter: Arc::default() }
+        Candidate { release: Arc::new("shop@1".parse().unwrap()), endpoint, meter: Arc::default(), is_lost: false }
     }
 
     fn eject(candidate: &Candidate) {

@@ -264,7 +264,8 @@ impl TableHandle {
                     tracing::warn!(target_name = %instance.target, address = %instance.address, "instance left out, its address cannot be in a URI");
                     continue;
                 };
-                let candidate = Candidate { release: Arc::clone(&shared), endpoint, meter: Arc::clone(&meter) };
+                let candidate =
+                    Candidate { release: Arc::clone(&shared), endpoint, meter: Arc::clone(&meter), is_lost: instance.is_lost };
                 let is_near = !self.0.zone.is_empty() && instance.zone == self.0.zone;
                 if is_near { candidates.near.push(candidate) } else { candidates.far.push(candidate) }
             }

@@ -18,7 +18,10 @@ use tokio::{
 };
 
 use super::support::*;
-use swell_model::{routing::table::InstanceState, units::Millis};
+use swell_model::{
+    routing::table::{Instance, InstanceState},
+    units::Millis,
+};
 
 /// Clients that ask as fast as they can until stopped; a tenth are POSTs.
 struct Load {
@@ -104,6 +107,17 @@ async fn no_get_fails_when_an_instance_is_killed() {
     let ejected =
         format!("swell_gateway_instance_ejected{{service=\"shop/prod/web\",release=\"shop@1\",address=\"{address}\"}} 1");
     assert!(metrics.contains(&ejected), "{metrics}");
+}
+
+#[tokio::test]
+async fn no_request_fails_while_most_targets_are_lost_and_gone() {
+    let alive = Upstream::named("alive").await;
+    // Nothing listens at the first port.
+    let gone = (1..=8).map(|host| Instance { is_lost: true, ..instance(([127, 0, 0, host], 1).into(), "a") });
+    let gateway = Running::start(table(1, vec![route(SERVICE, gone.chain([instance(alive.address, "b")]).collect())])).await;
+    for _ in 0..10 {
+        assert_eq!(gateway.get("/").await, (200, "alive".to_owned()));
+    }
 }
 
 /// Takes each request whole and hangs up without a word.

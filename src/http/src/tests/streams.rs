@@ -343,6 +343,7 @@ async fn gateway_session_requires_hello_first() {
 async fn route_table_larger_than_agent_frame_reaches_gateway() {
     let server = Server::start().await;
     let instance = |number: u32| Instance {
+        is_lost: false,
         target: format!("web-{number}").parse().unwrap(),
         zone: "eu-1a".into(),
         address: ([10, (number >> 16) as u8, (number >> 8) as u8, number as u8], 20_000).into(),

@@ -109,7 +109,7 @@ fn route(instance: &InstanceObserved, target: &Target, release: Option<&Release>
     // Without the release's record, the only port of the instance is the one.
     let port = named.or_else(|| instance.ports.values().next())?;
     let address = SocketAddr::new(target.info.address, *port);
-    Some(Instance { target: target.info.name.clone(), zone: target.info.zone.clone(), address, state })
+    Some(Instance { target: target.info.name.clone(), zone: target.info.zone.clone(), address, state, is_lost: false })
 }
 
 /// Leaves out the instances of cordoned and lost targets, by [`RoutedStandings`].
@@ -120,7 +120,8 @@ fn reachable(by_release: ByRelease) -> BTreeMap<ReleaseId, Vec<Instance>> {
     let kept = |(release, candidates): (ReleaseId, Vec<Candidate>)| {
         let kept =
             candidates.into_iter().filter(|(_, standing)| routed.contains(*standing) || !is_enforced(Check::LostInstancesLeave));
-        let instances: Vec<Instance> = kept.map(|(instance, _)| instance).collect();
+        let instances: Vec<Instance> =
+            kept.map(|(instance, standing)| Instance { is_lost: standing.is_lost(), ..instance }).collect();
         (!instances.is_empty()).then_some((release, instances))
     };
     by_release.into_iter().filter_map(kept).collect()

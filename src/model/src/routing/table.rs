@@ -195,6 +195,9 @@ pub struct Instance {
     pub zone: String,
     pub address: SocketAddr,
     pub state: InstanceState,
+    /// Whether its target is lost. A gateway retries a request at an instance whose target is not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lost: bool,
 }
 
 /// How fit a target is for traffic, the best first.
@@ -207,6 +210,11 @@ pub enum Standing {
 }
 
 impl Standing {
+    /// Whether the target is lost, cordoned or not.
+    pub fn is_lost(self) -> bool {
+        self >= Self::Lost
+    }
+
     /// The standing of a target.
     pub const fn of(is_cordoned: bool, is_lost: bool) -> Self {
         match (is_cordoned, is_lost) {
@@ -233,7 +241,7 @@ impl RoutedStandings {
         let (mut best, mut lost, mut all) = (Standing::CordonedAndLost, 0_usize, 0_usize);
         for standing in serving {
             best = best.min(standing);
-            lost += usize::from(standing >= Standing::Lost);
+            lost += usize::from(standing.is_lost());
             all += 1;
         }
         Self { best, are_most_lost: 2 * lost > all }
@@ -287,6 +295,7 @@ mod tests {
 
     fn table(index: u64) -> RouteTable {
         let instance = Instance {
+            is_lost: false,
             target: "host-1".parse().unwrap(),
             zone: "a".into(),
             address: "10.0.0.1:8080".parse().unwrap(),

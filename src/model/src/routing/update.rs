@@ -216,6 +216,7 @@ mod tests {
 
     fn route(instances: u8) -> Arc<ServiceRoute> {
         let instance = |number| Instance {
+            is_lost: false,
             target: format!("host-{number}").parse().unwrap(),
             zone: "a".into(),
             address: ([10, 0, 0, number], 8080).into(),

@@ -266,10 +266,19 @@ impl Subset {
         instances.sort_by_key(|instance| (instance.release, instance.target));
     }
 
-    /// Keeps the `count` instances with the lowest scores, without sorting all the others.
+    /// Keeps the `count` instances with the lowest scores, without sorting all the others. One of each release is among them, so that a canary
+    /// gets requests; if possible one that is not lost, so that a retry has somewhere to go.
     fn keep_first(&self, instances: &mut Vec<Candidate<'_>>, count: usize) {
         if count < instances.len() {
-            instances.select_nth_unstable_by_key(count, |instance| (self.score(instance.target), instance.address));
+            let lowest = |of_release: &[Candidate<'_>]| {
+                of_release.iter().map(|instance| (instance.standing.is_lost(), self.score(instance.target))).min()
+            };
+            let releases = instances.chunk_by(|one, next| one.release == next.release);
+            let firsts: Vec<u64> = releases.filter_map(lowest).map(|(_, score)| score).collect();
+            instances.select_nth_unstable_by_key(count, |instance| {
+                let score = self.score(instance.target);
+                (!firsts.contains(&score), score, instance.address)
+            });
             instances.truncate(count);
         }
     }

@@ -64,6 +64,7 @@ pub struct Candidate<'r> {
     place: &'r TargetAddress,
     pub address: SocketAddr,
     pub state: InstanceState,
+    pub standing: Standing,
 }
 
 impl<'r> Candidate<'r> {
@@ -74,7 +75,13 @@ impl<'r> Candidate<'r> {
 
     fn instance(&self) -> Instance {
         let TargetAddress { name, zone, .. } = self.place;
-        Instance { target: name.clone(), zone: zone.clone(), address: self.address, state: self.state }
+        Instance {
+            target: name.clone(),
+            zone: zone.clone(),
+            address: self.address,
+            state: self.state,
+            is_lost: self.standing.is_lost(),
+        }
     }
 }
 
@@ -213,16 +220,15 @@ impl Routes {
             let candidate = |(target, observed): (u32, &Observed)| {
                 let place = self.targets.get(target as usize)?.as_ref()?;
                 let address = SocketAddr::new(place.address, observed.port(port)?);
-                Some(Candidate { target, release, place, address, state: observed.state })
+                let standing = Standing::of(place.is_cordoned, self.lost.contains(target));
+                Some(Candidate { target, release, place, address, state: observed.state, standing })
             };
             let is_own = |(_, observed): &(u32, &Observed)| *observed.environment() == service.environment;
             list.extend(by_target.filter(is_own).filter_map(candidate));
         }
-        let standing =
-            |candidate: &Candidate<'_>| Standing::of(candidate.place.is_cordoned, self.lost.contains(candidate.target));
         let serving = list.iter().filter(|candidate| candidate.state == InstanceState::Serving);
-        let routed = RoutedStandings::of(serving.map(standing));
-        list.retain(|candidate| routed.contains(standing(candidate)));
+        let routed = RoutedStandings::of(serving.map(|candidate| candidate.standing));
+        list.retain(|candidate| routed.contains(candidate.standing));
         choose(&mut list);
         for of_release in list.chunk_by(|one, next| one.release == next.release) {
             route.releases.insert(of_release[0].release.clone(), of_release.iter().map(Candidate::instance).collect());

@@ -354,6 +354,22 @@ fn wave_gets_the_share_of_a_gateways_instances_that_it_has_of_the_fleet() {
 }
 
 #[test]
+fn every_gateway_has_the_canary_and_an_instance_that_is_not_lost() {
+    let (templates, mut routes) = large(4000);
+    let mut tables = MemoryTables::new();
+    let mut recording = RecordingTables::new(&mut tables);
+    templates.write(&mut recording, &Operation::Observe { target: 7, instances: vec![(true, 1, false, false, 0)] });
+    routes.update(&AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
+    routes.set_lost_targets(&(1..4000).collect());
+    for gateway in 0..5 {
+        let table = first_table(&routes, &format!("edge-{gateway}"), "nowhere");
+        let instances: Vec<_> = table.services().values().flat_map(|route| route.releases.values().flatten()).collect();
+        let is_lost = |target| instances.iter().find(|instance| instance.target == info(target).name).map(|found| found.is_lost);
+        assert_eq!((instances.len(), is_lost(0), is_lost(7)), (INSTANCES_MAX, Some(false), Some(true)));
+    }
+}
+
+#[test]
 fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_obeyed() {
     let (templates, mut routes) = large(400);
     let mut gateway = Gateway::connect(RouteTable::default());
