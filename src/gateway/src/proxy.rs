@@ -324,8 +324,9 @@ impl Proxy {
             Ok(response) => response,
             Err(failure) => {
                 // Any client can call its request gRPC.
-                let is_wrong_protocol =
-                    outgoing.grpc && failure != Failure::NotConnected && candidate.endpoint.speaks_only_http1();
+                let is_wrong_protocol = outgoing.grpc
+                    && matches!(failure, Failure::Reset | Failure::Garbled)
+                    && candidate.endpoint.speaks_only_http1();
                 if failure != Failure::Client && !is_wrong_protocol {
                     self.count_failure(candidate, failure);
                 }

@@ -77,7 +77,7 @@ async fn http2_connection_is_closed_once_it_has_no_request() {
     })
     .await;
     let mut config = config();
-    (config.limits.header_read_timeout, config.limits.idle_timeout) = (Millis(400), Millis(400));
+    config.limits.header_read_timeout = Millis(400);
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[slow.address])).unwrap();
     let (mut sender, connection) = connect(&gateway, 65_535).await;
