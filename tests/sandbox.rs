@@ -200,6 +200,15 @@ async fn a_container_compiles_and_runs_a_program() {
 }
 
 #[tokio::test]
+async fn container_opens_its_output_by_name() {
+    needs_isolation!();
+    let place = Place::new();
+    let record = place.run(&place.container("echo a > /dev/stdout && echo b > /dev/stderr")).await;
+    assert_eq!(record.outcome, Outcome::Exited(0), "{}", place.printed(Stream::Stderr));
+    assert_eq!((place.stdout().as_str(), place.printed(Stream::Stderr).as_str()), ("a\n", "b\n"));
+}
+
+#[tokio::test]
 async fn the_sandbox_is_closed() {
     needs_isolation!();
     let place = Place::new();

@@ -11,7 +11,7 @@ use std::{
     io,
     os::{
         fd::{AsRawFd, OwnedFd},
-        unix::fs::{DirBuilderExt, lchown, symlink},
+        unix::fs::{DirBuilderExt, fchown, lchown, symlink},
     },
     path::{Component, Path, PathBuf},
 };
@@ -66,7 +66,7 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secr
         secrets.write(&source, container.id_base).map_err(not_written)?;
         staged.binds.push(ResolvedBind { source, destination: SECRETS_FOLDER.into(), read_only: true });
     }
-    let pipe = || pipe2(OFlag::O_CLOEXEC).map_err(|errno| failure(format!("creating a pipe: {errno}")));
+    let pipe = || output_pipe(container.id_base).map_err(|error| failure(format!("creating a pipe: {error}")));
     let (stdout, child_stdout) = pipe()?;
     let (stderr, child_stderr) = pipe()?;
     // The container's root cannot change its user, so the last of its ids is free.
@@ -85,6 +85,14 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secr
     let relay = relay.map_err(|error| failure(format!("opening its network: {error}")))?;
     container.start().map_err(|error| failure(chain(&error)))?;
     Ok(Child { pid, stdout, stderr, relay })
+}
+
+/// The reading and the writing end of a pipe that `owner` can open anew, as `> /dev/stderr` does. By opening it for reading, a build
+/// only takes back what it wrote itself: whatever reaches the shim is masked.
+fn output_pipe(owner: u32) -> io::Result<(OwnedFd, OwnedFd)> {
+    let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
+    fchown(&writer, Some(owner), None)?;
+    Ok((reader, writer))
 }
 
 fn failure(why: String) -> Failure {
