@@ -537,6 +537,16 @@ async fn phases_that_are_not_given_are_skipped() {
 }
 
 #[tokio::test]
+async fn archive_with_other_owners_is_unpacked_by_plain_tar() {
+    needs_isolation!();
+    let place = Place::new("[package]\nrun = 'touch f; tar --owner=1000 -cf a.tar f; tar -xf a.tar -C $OUT'\n").await;
+    let build = place.build().await;
+    let log = place.log_text(&build).await;
+    assert_eq!(build.state, BuildState::ReadyToDeploy, "{log}");
+    place.close().await;
+}
+
+#[tokio::test]
 async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_is_lost() {
     needs_isolation!();
     let place = Place::new("[build]\nrun = \"make\"\nmemroy = \"1GiB\"\n").await;

@@ -100,8 +100,12 @@ async fn build_reaches_nothing_of_its_runner_or_of_the_attempt_beside_it() {
     };
     let (_, build) = tokio::join!(place.attempts.run(place.job(neighbor), stopped), abuse);
     let log = place.log_text(&build).await;
-    let seen =
-        ["descriptors: 0 1 2.", "processes: .", "variables: CI HOME LC_ALL OUT PATH SOURCE_DATE_EPOCH TZ.", "suid mounts: ."];
+    let seen = [
+        "descriptors: 0 1 2.",
+        "processes: .",
+        "variables: CI HOME LC_ALL OUT PATH SOURCE_DATE_EPOCH TAR_OPTIONS TZ.",
+        "suid mounts: .",
+    ];
     let expected = REFUSED.iter().map(|(call, error)| format!("{call}: {error}")).chain(seen.map(str::to_owned));
     assert_eq!(expected.filter(|line| !log.contains(line)).collect::<Vec<_>>(), [""; 0], "{log}");
 

@@ -195,6 +195,8 @@ impl Run {
             ("SOURCE_DATE_EPOCH", committed_at_s.to_string()),
             ("TZ", "UTC".to_owned()),
             ("LC_ALL", "C.UTF-8".to_owned()),
+            // As root, GNU tar restores owners, and fails because a build cannot change them.
+            ("TAR_OPTIONS", "--no-same-owner".to_owned()),
             ("PATH", DEFAULT_PATH.to_owned()),
             ("HOME", home),
         ];
