@@ -60,6 +60,10 @@ impl Upstream {
             Some(address) => vec![address],
             None => resolve(destination.to_string()).await,
         };
+        self.connect_to_any(destination, addresses).await
+    }
+
+    async fn connect_to_any(&self, destination: &Destination, addresses: Vec<IpAddr>) -> Result<TcpStream, EgressOutcome> {
         let mut failure = None;
         for address in addresses {
             if let Err(refusal) = self.judge(destination, address).await {
