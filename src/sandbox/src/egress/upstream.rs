@@ -12,7 +12,8 @@ use percent_encoding::percent_decode_str;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, lookup_host},
-    sync::OnceCell,
+    sync::{OnceCell, Semaphore},
+    task::JoinSet,
     time::timeout,
 };
 
@@ -27,8 +28,14 @@ use swell_model::{
 /// Time for a connection, with its look-ups and its proxy.
 const CONNECT_WITHIN: Duration = Duration::from_secs(60);
 
-/// Time for one address, before the next is tried.
+/// Time for one address.
 const ADDRESS_WITHIN: Duration = Duration::from_secs(5);
+
+/// Time after which the next address is tried beside those that have not answered (RFC 8305, 5).
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
+
+/// Sockets for such tries, beyond one for each connection. With the relay's others they fit the usual limit of 1,024 descriptors.
+const SPARE_SOCKETS_MAX: usize = 64;
 
 /// The longest answer of a proxy.
 const ANSWER_BYTES_MAX: usize = 16 << 10;
@@ -37,11 +44,13 @@ pub(super) struct Upstream {
     settings: NetworkSettings,
     /// Each machine with its addresses. One that has none is looked up again for each connection.
     protected: Vec<(String, OnceCell<Vec<IpAddr>>)>,
+    spare_sockets: Semaphore,
 }
 
 impl Upstream {
     pub fn new(settings: NetworkSettings, protected: Vec<String>) -> Self {
-        Self { settings, protected: protected.into_iter().map(|machine| (machine, OnceCell::new())).collect() }
+        let protected = protected.into_iter().map(|machine| (machine, OnceCell::new())).collect();
+        Self { settings, protected, spare_sockets: Semaphore::new(SPARE_SOCKETS_MAX) }
     }
 
     pub async fn connect(&self, destination: &Destination) -> Result<TcpStream, EgressOutcome> {
@@ -65,15 +74,32 @@ impl Upstream {
 
     async fn connect_to_any(&self, destination: &Destination, addresses: Vec<IpAddr>) -> Result<TcpStream, EgressOutcome> {
         let mut failure = None;
-        for address in addresses {
+        let (mut tries, mut spares) = (JoinSet::new(), Vec::new());
+        for address in alternate_families(addresses) {
             if let Err(refusal) = self.judge(destination, address).await {
                 failure.get_or_insert(refusal);
                 continue;
             }
-            if let Ok(Ok(stream)) = timeout(ADDRESS_WITHIN, TcpStream::connect((address, destination.port))).await {
+            failure = Some(EgressOutcome::Unreachable);
+            if tries.len() > spares.len() {
+                tokio::select! {
+                    spare = self.spare_sockets.acquire() => spares.push(spare),
+                    ended = tries.join_next() => {
+                        if let Some(Ok(Some(stream))) = ended {
+                            return Ok(stream);
+                        }
+                    }
+                }
+            }
+            tries.spawn(try_address(address, destination.port));
+            if let Ok(Some(Ok(Some(stream)))) = timeout(NEXT_ADDRESS_AFTER, tries.join_next()).await {
                 return Ok(stream);
             }
-            failure = Some(EgressOutcome::Unreachable);
+        }
+        while let Some(ended) = tries.join_next().await {
+            if let Ok(Some(stream)) = ended {
+                return Ok(stream);
+            }
         }
         Err(failure.unwrap_or(EgressOutcome::Unreachable))
     }
@@ -107,6 +133,17 @@ async fn resolve(host_and_port: String) -> Vec<IpAddr> {
     lookup_host(host_and_port).await.into_iter().flatten().map(|socket| socket.ip()).collect()
 }
 
+/// IPv6 and IPv4 addresses in turn, from the family of the first on, and within a family in the resolver's order (RFC 8305, 4).
+fn alternate_families(addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+    let first_is_ipv6 = addresses.first().is_some_and(IpAddr::is_ipv6);
+    let (first, second): (Vec<IpAddr>, Vec<IpAddr>) = addresses.iter().partition(|address| address.is_ipv6() == first_is_ipv6);
+    (0..addresses.len()).flat_map(|index| [first.get(index), second.get(index)]).flatten().copied().collect()
+}
+
+async fn try_address(address: IpAddr, port: u16) -> Option<TcpStream> {
+    timeout(ADDRESS_WITHIN, TcpStream::connect((address, port))).await.ok()?.ok()
+}
+
 /// Whether this machine has `address`; in doubt it has. Nothing is sent. Binding alone would succeed with `ip_nonlocal_bind`.
 fn is_local(address: IpAddr) -> bool {
     let used = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect((address, 9)));
@@ -127,4 +164,100 @@ async fn tunnel(proxy: &Proxy, destination: &Destination) -> io::Result<TcpStrea
     }
     let is_open = answer.ends_with(b"\r\n\r\n") && (answer.starts_with(b"HTTP/1.1 2") || answer.starts_with(b"HTTP/1.0 2"));
     if is_open { Ok(stream) } else { Err(ErrorKind::ConnectionRefused.into()) }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    const ANSWERING: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 1));
+    const SILENT: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+    const REFUSING: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 3));
+
+    /// A host with a listener at `ANSWERING`, and at `SILENT` one whose backlog is full.
+    struct Host {
+        destination: Destination,
+        silent: TcpListener,
+        _answering: TcpListener,
+        _waiting: TcpStream,
+    }
+
+    impl Host {
+        async fn new() -> Self {
+            let answering = TcpListener::bind((ANSWERING, 0)).await.unwrap();
+            let port = answering.local_addr().unwrap().port();
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind((SILENT, port).into()).unwrap();
+            let silent = socket.listen(0).unwrap();
+            let waiting = TcpStream::connect((SILENT, port)).await.unwrap();
+            Self {
+                destination: Destination { host: "a.test".to_owned(), port },
+                silent,
+                _answering: answering,
+                _waiting: waiting,
+            }
+        }
+
+        fn upstream(&self, allowed: &[IpAddr]) -> Upstream {
+            let allow = allowed.iter().map(|address| format!("{address}:{}", self.destination.port).try_into().unwrap());
+            Upstream::new(NetworkSettings { allow: Some(allow.collect()), ..NetworkSettings::default() }, Vec::new())
+        }
+
+        async fn reach(&self, upstream: &Upstream, addresses: &[IpAddr]) -> Result<IpAddr, EgressOutcome> {
+            let stream = upstream.connect_to_any(&self.destination, addresses.to_vec()).await?;
+            Ok(stream.peer_addr().unwrap().ip())
+        }
+    }
+
+    #[tokio::test]
+    async fn silent_addresses_do_not_hold_up_one_that_answers() {
+        let host = Host::new().await;
+        let upstream = host.upstream(&[SILENT, ANSWERING]);
+        let reached = timeout(ADDRESS_WITHIN, host.reach(&upstream, &[SILENT, SILENT, ANSWERING])).await;
+        assert_eq!(reached, Ok(Ok(ANSWERING)));
+    }
+
+    #[tokio::test]
+    async fn slow_address_is_reached_after_later_ones_failed_or_were_not_allowed() {
+        let host = Host::new().await;
+        let upstream = host.upstream(&[SILENT, REFUSING]);
+        let mut reached = Box::pin(host.reach(&upstream, &[SILENT, ANSWERING, REFUSING]));
+        assert!(timeout(Duration::from_millis(600), &mut reached).await.is_err());
+        // The kernel repeats its request after a second, and finds the backlog free.
+        host.silent.accept().await.unwrap();
+        assert_eq!(reached.await, Ok(SILENT));
+    }
+
+    #[tokio::test]
+    async fn next_address_waits_while_no_socket_is_spare() {
+        let host = Host::new().await;
+        let upstream = host.upstream(&[SILENT, ANSWERING, REFUSING]);
+        let spares = upstream.spare_sockets.acquire_many(SPARE_SOCKETS_MAX as u32).await.unwrap();
+        assert_eq!(host.reach(&upstream, &[REFUSING, ANSWERING]).await, Ok(ANSWERING));
+        let mut reached = Box::pin(host.reach(&upstream, &[SILENT, ANSWERING]));
+        assert!(timeout(NEXT_ADDRESS_AFTER * 2, &mut reached).await.is_err());
+        drop(spares);
+        assert_eq!(reached.await, Ok(ANSWERING));
+        assert_eq!(upstream.spare_sockets.available_permits(), SPARE_SOCKETS_MAX);
+    }
+
+    #[test]
+    fn families_alternate_from_that_of_the_first_address() {
+        let parse = |text: &str| text.split(' ').map(|address| address.parse().unwrap()).collect::<Vec<IpAddr>>();
+        assert_eq!(alternate_families(parse("::1 ::2 ::3 1.0.0.1")), parse("::1 1.0.0.1 ::2 ::3"));
+        assert_eq!(alternate_families(parse("1.0.0.1 1.0.0.2 ::1 ::2 ::3")), parse("1.0.0.1 ::1 1.0.0.2 ::2 ::3"));
+    }
+
+    #[tokio::test]
+    async fn host_is_unreachable_only_if_an_address_was_allowed() {
+        let host = Host::new().await;
+        let upstream = host.upstream(&[REFUSING]);
+        assert_eq!(host.reach(&upstream, &[ANSWERING]).await, Err(EgressOutcome::ProtectedAddress));
+        assert_eq!(host.reach(&upstream, &[ANSWERING, REFUSING, ANSWERING]).await, Err(EgressOutcome::Unreachable));
+    }
 }
