@@ -143,7 +143,7 @@ pub fn unpack(reader: impl Read, dest: &Path, limits: &Limits) -> Result<Unpacke
     partial_name.push(name);
     partial_name.push(".partial");
     let partial = parent.join(partial_name);
-    remove_tree(&partial).map_err(io("remove what an interrupted attempt left at", &partial))?;
+    remove_in_place(&partial).map_err(io("remove what an interrupted attempt left at", &partial))?;
     let expected_size = limits.expected.map_or(0, |(_, size)| size);
     match disk_space::check_space(parent, expected_size) {
         Ok(()) => {}
@@ -162,7 +162,9 @@ pub fn unpack(reader: impl Read, dest: &Path, limits: &Limits) -> Result<Unpacke
     Ok(unpacked)
 }
 
-fn remove_tree(path: &Path) -> io::Result<()> {
+/// Needs no free space, so it cleans up after an archive that filled the disk; `swell_system::removal` moves folders, which may take
+/// some. The modes and depths for which that is made do not occur here.
+fn remove_in_place(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
         Ok(_) => fs::remove_file(path),
@@ -176,7 +178,7 @@ struct RemoveOnDrop(Option<PathBuf>);
 impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
         if let Some(path) = self.0.take()
-            && let Err(error) = remove_tree(&path)
+            && let Err(error) = remove_in_place(&path)
         {
             tracing::warn!(path = %path.display(), %error, "failed to remove an unfinished folder");
         }
