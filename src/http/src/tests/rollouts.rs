@@ -243,6 +243,19 @@ async fn harmful_archive_is_refused_and_makes_no_release() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn first_deploy_is_shown_as_one_batch() {
+    let server = fleet(6).await;
+    let file = FILE.replace("waves = [1, \"50%\", \"100%\"]", "strategy = \"rolling\"\nmax_unavailable = 1");
+    let (status, build) = push(&server, 1, &file, packed(server.dir.path(), "release 1")).await;
+    assert_eq!(status, StatusCode::CREATED, "{build}");
+    let asked = json!({ "pipeline": "shop", "environment": "production" });
+    let (_, plan) = server.post("/v1/plans", asked.clone()).await;
+    assert_eq!((&plan["settings"]["batched"], &plan["timing"]["min_duration_ms"]), (&json!(false), &json!(10_000)), "{plan}");
+    server.done("/v1/rollouts", asked).await;
+    assert_eq!(start_or_reject(&server, "r1").await["timing"], plan["timing"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn plan_matches_rollout_that_can_be_paused_resumed_and_aborted() {
     let server = fleet(6).await;
     let (status, body) = server.post("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" })).await;

@@ -104,7 +104,7 @@ impl PlanView {
     ) -> Result<Self, TablesError> {
         let (plan, settings) = (&planned.plan, &planned.settings);
         let deploy = release.file.deploy_to(environment);
-        let timing = Timing::of(&release.file, &deploy).within(settings);
+        let timing = Timing::of(&release.file, &deploy).within(settings, planned.stable.as_ref());
         let mut waves = Vec::new();
         let mut connected = 0;
         for (place, wave) in plan.waves.iter().enumerate() {
@@ -142,7 +142,7 @@ impl PlanView {
                 }
                 .to_owned(),
                 in_place: settings.in_place,
-                batched: settings.batched,
+                batched: timing.batched,
                 bake_ms: settings.bake.0,
                 batch_deadline_ms: settings.batch_deadline.0,
                 max_unavailable: plan.max_unavailable,

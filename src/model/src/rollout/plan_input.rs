@@ -311,10 +311,13 @@ pub(crate) fn planned_settings<T: ReadTables>(
     plan: &Plan,
 ) -> Result<Settings, TablesError> {
     let mut settings = settings(tables, release, environment, deployment, purpose, plan.total)?;
-    if release.file.deploy_to(&environment.name).deadline.is_none() {
+    let deploy = release.file.deploy_to(&environment.name);
+    if deploy.deadline.is_none() {
+        let stable = deployment.and_then(|deployment| deployment.stable.as_ref());
+        let timing = Timing::of(&release.file, &deploy).within(&settings, stable);
         let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
         let size = artifact.map(|artifact| artifact.size).unwrap_or_default();
-        settings.batch_deadline.0 += delivery_time(size, plan, settings.batched).0;
+        settings.batch_deadline.0 += delivery_time(size, plan, timing.batched).0;
     }
     Ok(settings)
 }

@@ -23,15 +23,16 @@ use crate::{
     ids::{ReleaseId, RolloutId},
     pipeline_file::PipelineFile,
     rejection::Rejection,
+    release::Artifact,
     rollout::{
         BlockReason, DeploymentByPipeline, EndReason, OpenRollout, Purpose, Rollout, RolloutState, Verdict, WaitReason,
         assignment::desired,
         decide::{Conditions, awaits_members},
-        plan::Plan,
+        plan::{Plan, Timing},
         plan_input::planned,
     },
     tables::key,
-    units::Millis,
+    units::{ByteSize, Millis},
 };
 
 const PRODUCTION: &str = "production";
@@ -333,4 +334,25 @@ fn pipeline_lists_an_environment_while_its_first_rollout_there_waits() {
     start(&mut world, &release, Purpose::Deploy, None);
     let listed: DeploymentByPipeline = world.get(key("shop").then(PRODUCTION));
     assert_eq!(listed.environment.as_str(), PRODUCTION);
+}
+
+#[test]
+fn first_deploy_has_time_to_deliver_to_its_whole_wave_and_a_later_one_to_a_batch() {
+    let text = FILE.replace("waves = [1, \"50%\", \"100%\"]", "strategy = \"rolling\"\nmax_unavailable = 2");
+    let (mut world, file) = World::with_fleet(20, &text);
+    let without_delivery = Timing::of(&file, &file.deploy_to(&name(PRODUCTION))).batch_deadline;
+    for (commit, at_once) in [(1, 20), (2, 2)] {
+        let release = world.release(commit, &file);
+        let stored: Artifact = world.get(key(artifact(commit).digest.hex().as_str()));
+        // A second for each target.
+        world.put(&Artifact { size: ByteSize(100_000_000), ..stored });
+        let id = world.start(&release, Purpose::Deploy).unwrap();
+        let action = decide(&world, id, &set(0..20), &set([]), 0).action.unwrap();
+        let RolloutAction::AssignTargets { targets, .. } = action else { panic!("{action:?}") };
+        assert_eq!(targets.len(), at_once);
+        assert_eq!(world.rollout(id).settings.batch_deadline, Millis(without_delivery.0 + at_once * 1000));
+        if commit == 1 {
+            world.complete(id);
+        }
+    }
 }

@@ -4,6 +4,7 @@ use roaring::RoaringBitmap;
 
 use crate::rollout::plan::Plan;
 use crate::{
+    ids::ReleaseId,
     pipeline_file::{Deploy, PipelineFile, Strategy},
     rollout::Settings,
     units::{Amount, ByteSize, Millis},
@@ -61,9 +62,11 @@ impl Timing {
         }
     }
 
-    /// Replaces what `settings` of a rollout say, which respect the environment's policy and the release that runs there.
-    pub fn within(self, settings: &Settings) -> Self {
+    /// Replaces what `settings` of a rollout say, which respect the environment's policy and the release that runs there. Without a
+    /// `stable` release no instance has to stop, and [`super::next_batch`] changes a whole wave at once, since none of its targets serves.
+    pub fn within(self, settings: &Settings, stable: Option<&ReleaseId>) -> Self {
         let Settings { bake, in_place, batched, batch_deadline, .. } = *settings;
+        let (in_place, batched) = if stable.is_some() { (in_place, batched) } else { (false, false) };
         Self { bake, in_place, batched, batch_deadline, ..self }
     }
 
