@@ -109,7 +109,7 @@ pub struct PlannedWave {
 /// Waves are cumulative. Their shares are rounded up, so that each has a target; a wave that would add none is dropped. `max_unavailable`
 /// is a share of all targets, rounded down to at least one. `max_failures` is a share of the targets that are changed when the wave has
 /// passed, rounded down: a share of all targets would let a whole canary fail. Where regions are changed one after the other, waves are
-/// shares of the region, and smaller regions come first, so that a bad release reaches fewer users.
+/// shares of the region, and smaller regions come first, so that a bad release reaches fewer users. Those without a connected target come last.
 ///
 /// The first wave has targets of as many zones as possible, preferably connected ones that serve, since only those tell whether the release
 /// works. Later waves have targets of each zone in proportion. Within a zone the order is random, by the seed.

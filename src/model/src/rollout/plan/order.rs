@@ -6,6 +6,9 @@ use roaring::RoaringBitmap;
 
 use crate::rollout::plan::{PlanInput, PlanTarget};
 
+/// The class of a target whose agent is not connected.
+const DISCONNECTED: u8 = 2;
+
 /// A target to be ordered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Candidate {
@@ -29,7 +32,7 @@ pub(crate) fn zones(targets: &[PlanTarget]) -> Vec<(ZoneName<'_>, RoaringBitmap)
 }
 
 /// Groups the targets that go through the waves together, in the order of the groups: all of them, or one region after the other, smaller
-/// ones first and then by name.
+/// ones first and then by name. Regions without a connected target come last, since a first wave there could not be judged.
 pub(crate) fn regions(input: &PlanInput, zones: &[(ZoneName<'_>, RoaringBitmap)]) -> Vec<(Option<String>, Vec<Candidate>)> {
     let zone_numbers: BTreeMap<ZoneName<'_>, usize> =
         zones.iter().enumerate().map(|(number, (name, _))| (*name, number)).collect();
@@ -38,14 +41,14 @@ pub(crate) fn regions(input: &PlanInput, zones: &[(ZoneName<'_>, RoaringBitmap)]
         let class = match (target.connected, target.serves_healthy) {
             (true, true) => 0,
             (true, false) => 1,
-            (false, _) => 2,
+            (false, _) => DISCONNECTED,
         };
         let zone = zone_numbers.get(&(target.region.as_str(), target.zone.as_str())).copied().unwrap_or_default();
         let region = input.by_region.then_some(target.region.as_str());
         regions.entry(region).or_default().push(Candidate { index: target.index, class, zone });
     }
     let mut regions: Vec<_> = regions.into_iter().collect();
-    regions.sort_by_key(|(_, candidates)| candidates.len());
+    regions.sort_by_key(|(_, candidates)| (candidates.iter().all(|candidate| candidate.class == DISCONNECTED), candidates.len()));
     regions.into_iter().map(|(region, candidates)| (region.map(str::to_owned), candidates)).collect()
 }
 

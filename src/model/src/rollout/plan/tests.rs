@@ -76,6 +76,25 @@ fn one_region_is_finished_before_the_next() {
 }
 
 #[test]
+fn region_without_a_connected_target_comes_last() {
+    let regions = |connected_in_small: u32| {
+        let mut targets: Vec<_> = (0..2)
+            .map(|index| PlanTarget {
+                connected: index < connected_in_small,
+                serves_healthy: false,
+                ..target(index, "small", "a")
+            })
+            .collect();
+        targets.extend((2..5).map(|index| target(index, "medium", "a")));
+        targets.extend((5..9).map(|index| target(index, "big", "a")));
+        let planned = plan(&PlanInput { strategy: Strategy::Rolling, by_region: true, ..canary(targets) }).unwrap();
+        planned.waves.into_iter().map(|wave| wave.region.unwrap()).collect::<Vec<_>>()
+    };
+    assert_eq!(regions(0), ["medium", "big", "small"]);
+    assert_eq!(regions(1), ["small", "medium", "big"], "one is enough, whether it serves or not");
+}
+
+#[test]
 fn the_first_wave_tells_something() {
     let mut targets = fleet(12, 3);
     for target in &mut targets {
