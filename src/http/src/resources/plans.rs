@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 use super::{releases, rollbacks};
 use crate::{app::App, input::Body, problem::Problem, views::plan::PlanView};
 use swell_model::{
-    cluster::Cluster,
     ids::{EnvironmentName, PipelineName, ReleaseId},
     pipeline::{Pipeline, Source},
     repository::CommitId,
@@ -39,7 +38,7 @@ pub struct CreatePlan {
 }
 
 /// Computes the waves, gates, least duration and blocking reason of a rollout without starting it. Its `digest` is for `if_plan`: it
-/// is valid until the plan changes, for example because another rollout starts.
+/// is valid until the plan changes, for example because a target joins or disconnects.
 #[utoipa::path(
     post, path = "/v1/plans", operation_id = "createPlan", tag = "rollouts",
     request_body = CreatePlan, responses((status = OK, body = PlanView)),
@@ -57,9 +56,7 @@ pub async fn create(State(app): State<App>, Body(wanted): Body<CreatePlan>) -> R
                 return Err(Problem::unprocessable("`environment` is missing", "name one; `swell env ls` lists environments"));
             }
         };
-        // The number that the rollout would get: it selects the same canary targets when it starts.
-        let seed = Cluster::load(view)?.next_rollout;
-        let planned = planned(view, &environment, &release, purpose, seed)?;
+        let planned = planned(view, &environment, &release, purpose)?;
         let release = releases::of(view, &release)?;
         let pipeline: Option<Pipeline> = view.get(&key(pipeline.as_str()))?;
         Ok((PlanView::new(view, &planned, &environment, &release, purpose)?, pipeline, release.commit))

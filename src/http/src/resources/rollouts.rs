@@ -21,7 +21,6 @@ use crate::{
 use swell_artifacts::segments::records::Order;
 use swell_model::{
     archive::ArchiveKind,
-    cluster::Cluster,
     command::{Outcome, RolloutAction},
     digest::Digest,
     event::Subject,
@@ -169,9 +168,7 @@ pub fn plannable(
         check_plannable(view, &environment, &release, purpose)?;
         return Ok((environment, release));
     };
-    // The number that the rollout will get, unless another one is started just now.
-    let seed = Cluster::load(view)?.next_rollout;
-    let now = planned(view, &environment, &release, purpose, seed)?.digest(&release);
+    let now = planned(view, &environment, &release, purpose)?.digest(&release);
     if expected != now {
         let subject = Subject::Environment(environment);
         return Err(Rejection::PlanChanged { subject, now: now.to_string() }.into());

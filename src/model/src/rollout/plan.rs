@@ -39,7 +39,8 @@ pub struct PlanTarget {
 /// Targets and settings from which a plan is made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanInput {
-    /// Seed of the random order in which targets are taken. The rollout's number, so that each plan for it has the same waves.
+    /// Seed of the random order in which targets are taken. The release's number: each plan for a rollout has the same waves, also one
+    /// that is made before the rollout has a number, and the next release begins on other targets.
     pub rollout_seed: u64,
     /// All targets of the environment, in any order.
     pub targets: Vec<PlanTarget>,

@@ -149,13 +149,12 @@ pub fn check_plannable<T: ReadTables>(
     Plannable::of(tables, environment, release, purpose).map(drop)
 }
 
-/// Plans a rollout of `release` to `environment`. Changes nothing. `seed` is the [`PlanInput::rollout_seed`].
+/// Plans a rollout of `release` to `environment`. Changes nothing.
 pub fn planned<T: ReadTables>(
     tables: &T,
     environment: &EnvironmentName,
     release: &ReleaseId,
     purpose: Purpose,
-    seed: u64,
 ) -> Result<PlannedRollout, RuleError> {
     let Plannable { environment, release, deployment, targets } = Plannable::of(tables, environment, release, purpose)?;
     let connected = connected(tables)?;
@@ -163,7 +162,7 @@ pub fn planned<T: ReadTables>(
     let deploy = release.file.deploy_to(&environment.name);
     let stable = deployment.as_ref().and_then(|deployment| deployment.stable.clone());
     let shape = plan_shape(&deploy, &environment, purpose, targets.len() as u32);
-    let input = PlanInput { rollout_seed: seed, targets, ..shape };
+    let input = PlanInput { rollout_seed: release.id.number, targets, ..shape };
     let plan = plan(&input).map_err(|error| refused(&Subject::Environment(environment.name.clone()), error))?;
     let settings = planned_settings(tables, &release, &environment, deployment.as_ref(), purpose, &plan)?;
     let blocked = blocked(&environment, deployment.as_ref(), purpose);

@@ -189,7 +189,7 @@ fn rollback_deadline_is_that_of_the_slower_release() {
     let (mut world, _) = World::with_fleet(4, FILE);
     world.deployed(1, &slow);
     let release = world.release(2, &fast);
-    let settings = planned(&world.tables, &name("production"), &release, Purpose::Deploy, 1).unwrap().settings;
+    let settings = planned(&world.tables, &name("production"), &release, Purpose::Deploy).unwrap().settings;
     assert!(settings.rollback_deadline > Millis::from_secs(600), "{settings:?}");
 }
 

@@ -29,7 +29,7 @@ use crate::{
         assignment::desired,
         decide::{Conditions, awaits_members},
         plan::{Plan, Timing},
-        plan_input::planned,
+        plan_input::{plan_digest, planned},
     },
     tables::key,
     units::{ByteSize, Millis},
@@ -89,9 +89,7 @@ fn deploy_is_not_planned_while_agents_return_to_a_new_leader() {
 fn deploy_with_if_plan_is_canceled_when_the_plan_changed() {
     let (mut world, file) = World::with_fleet(6, FILE);
     let release = world.release(1, &file);
-    let shown = |world: &World, number| {
-        planned(&world.tables, &name(PRODUCTION), &release, Purpose::Deploy, number).unwrap().digest(&release)
-    };
+    let shown = |world: &World| planned(&world.tables, &name(PRODUCTION), &release, Purpose::Deploy).unwrap().digest(&release);
     let unknown = |environment: &str, release: &str| RolloutAction::Create {
         environment: name(environment),
         release: name(release),
@@ -101,18 +99,51 @@ fn deploy_with_if_plan_is_canceled_when_the_plan_changed() {
     };
     assert_eq!(world.refused(unknown("nowhere", &release.to_string())), "not_found");
     assert_eq!(world.refused(unknown(PRODUCTION, "shop@9")), "not_found");
-    let before = shown(&world, 1);
+    let before = shown(&world);
     world.ok(FleetAction::Cordon { name: name("web-0"), why: "disk".into() });
     let other = start(&mut world, &release, Purpose::Deploy, Some(before));
     world.begin(other);
     assert_eq!((world.rollout(other).state, refused_for(&world, other)), (RolloutState::Canceled, "plan_changed"));
-    let same = shown(&world, 2);
+    let same = shown(&world);
     let same = start(&mut world, &release, Purpose::Deploy, Some(same));
     world.begin(same);
     assert_eq!(world.rollout(same).state, RolloutState::Deploying);
     let (mut empty, file) = World::with_fleet(0, FILE);
     let release = empty.release(1, &file);
     assert_eq!(empty.start(&release, Purpose::Deploy).unwrap_err().code(), "no_targets");
+}
+
+#[test]
+fn deploy_with_if_plan_begins_after_a_rollout_was_created_elsewhere() {
+    let (mut world, file) = World::with_fleet(20, FILE);
+    let release = world.release(1, &file);
+    world.ok(EnvironmentAction::Create { name: name("staging"), selector: Default::default(), policy: Default::default() });
+    let shown = plan_digest(&plan_of(&world, &release), None, &release);
+    world.ok(RolloutAction::Create {
+        environment: name("staging"),
+        release: release.clone(),
+        purpose: Purpose::Deploy,
+        why: None,
+        if_plan: None,
+    });
+    let id = start(&mut world, &release, Purpose::Deploy, Some(shown));
+    world.begin(id);
+    assert_eq!(world.rollout(id).state, RolloutState::Deploying, "{:?}", world.rollout(id).end_reason);
+}
+
+#[test]
+fn another_release_has_other_waves() {
+    let (mut world, file) = World::with_fleet(20, FILE);
+    let (first, second) = (world.release(1, &file), world.release(2, &file));
+    assert_ne!(plan_of(&world, &first), plan_of(&world, &second));
+}
+
+/// The plan by which a deploy of `release` would begin now.
+fn plan_of(world: &World, release: &ReleaseId) -> Plan {
+    let mut world = world.clone();
+    let id = start(&mut world, release, Purpose::Deploy, None);
+    let RolloutAction::Start { plan, .. } = world.plan(id) else { panic!("no plan") };
+    *plan
 }
 
 /// A pipeline file by which one zone is changed in place at a time, and one region after the other.

@@ -308,7 +308,7 @@ fn policy_limits_hold_whatever_strategy_the_file_names() {
         let text = FILE.replace("production", "strict").replace("waves = [1, \"50%\", \"100%\"]\n", "");
         let file = PipelineFile::parse(&format!("{text}{deploy}\n")).unwrap();
         let release = world.release(deploy.len() as u8, &file);
-        let planned = planned(&world.tables, &name("strict"), &release, Purpose::Deploy, 1).unwrap();
+        let planned = planned(&world.tables, &name("strict"), &release, Purpose::Deploy).unwrap();
         assert_eq!(planned.plan.waves[0].targets.len(), 1, "{deploy}");
         assert!(planned.plan.waves.len() > 1 && planned.settings.bake == Millis(60_000) && planned.settings.canary, "{deploy}");
     }
@@ -321,7 +321,7 @@ fn policy_changes_no_plan_whose_first_wave_is_within_it() {
         let edit = EnvironmentEdit { max_first_wave: Some(Amount::Count(most)), ..EnvironmentEdit::default() };
         world.ok(EnvironmentAction::Edit { name: name(PRODUCTION), edit });
         let release = world.release(1, &with(deploy));
-        let planned = planned(&world.tables, &name(PRODUCTION), &release, Purpose::Deploy, 1).unwrap();
+        let planned = planned(&world.tables, &name(PRODUCTION), &release, Purpose::Deploy).unwrap();
         assert_eq!((planned.plan.waves[0].targets.len(), planned.settings.canary), (first, canary), "{deploy}");
     }
 }

@@ -150,7 +150,7 @@ pub fn awaits_members<T: ReadTables>(
 /// [`TablesError`] when state cannot be read.
 pub fn start_or_reject<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<RolloutAction, TablesError> {
     let id = rollout.id;
-    match planned(tables, &rollout.environment, &rollout.release, rollout.purpose, id.0) {
+    match planned(tables, &rollout.environment, &rollout.release, rollout.purpose) {
         Ok(planned) => Ok(RolloutAction::Start { rollout: id, plan: Box::new(planned.plan), basis: planned.basis }),
         Err(RuleError::Rejected(rejection)) => Ok(RolloutAction::Reject { rollout: id, rejection: Box::new(rejection) }),
         Err(RuleError::Tables(error)) => Err(error),
