@@ -76,7 +76,9 @@ impl AffectedFiles {
             self.dependency_steps += steps;
             steps = self.dependency_steps;
         }
-        if steps > PathFilter::STEPS_MAX || filter.concerns(changed) {
+        // The file says how to build and what to run, so it counts as one of its own `paths`.
+        let is_itself_changed = || changed.iter().any(|changed| changed == path) && !filter.ignores(path);
+        if steps > PathFilter::STEPS_MAX || filter.concerns(changed) || is_itself_changed() {
             return;
         }
         for dependency in file.depends_on {
@@ -139,6 +141,21 @@ mod tests {
             AffectedFiles::new(["a".to_owned()].into(), None).decisions()["a"],
             PushDecision::Skip(SkipReason::NoPipelineFile)
         );
+    }
+
+    #[test]
+    fn change_of_a_pipeline_file_concerns_it_unless_it_is_ignored() {
+        let is_built = |ignored: &str, changed: &str| {
+            let mut affected = AffectedFiles::new(["shop.toml".to_owned()].into(), Some(vec![changed.to_owned()]));
+            let text = format!("paths = ['shop/**']\npaths_ignore = ['{ignored}']\ndepends_on = ['money.toml']");
+            affected.add("shop.toml", PushedFile::Text(&text));
+            affected.add("money.toml", PushedFile::Text("paths = ['money/**']"));
+            matches!(affected.decisions()["shop.toml"], PushDecision::Build(_))
+        };
+        assert!(is_built("*.md", "shop.toml"));
+        assert!(is_built("*.md", "money.toml"), "it concerns the file that is depended on");
+        assert!(!is_built("*.md", "blog.toml"));
+        assert!(!is_built("*.toml", "shop.toml"));
     }
 
     /// Whether the first of numbered files is built after a change of the folder `changed`, and the number of files that were read.

@@ -49,8 +49,12 @@ impl PathFilter {
             return true;
         }
         let is_wanted = |path: &String| self.wanted.as_ref().is_none_or(|globs| globs.is_match(path));
-        let is_ignored = |path: &String| self.ignored.as_ref().is_some_and(|globs| globs.is_match(path));
-        changed.iter().any(|path| is_wanted(path) && !is_ignored(path))
+        changed.iter().any(|path| is_wanted(path) && !self.ignores(path))
+    }
+
+    /// Whether `path` matches one of `paths_ignore`.
+    pub(crate) fn ignores(&self, path: &str) -> bool {
+        self.ignored.as_ref().is_some_and(|globs| globs.is_match(path))
     }
 }
 
