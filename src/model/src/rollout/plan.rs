@@ -46,6 +46,8 @@ pub struct PlanInput {
     pub targets: Vec<PlanTarget>,
     /// Strategy of the rollout. Only a canary has several waves; the others change all targets in one.
     pub strategy: Strategy,
+    /// A wave that the environment's policy puts before `waves`. It does not count towards [`WAVES_MAX`], which bounds the pipeline file.
+    pub policy_wave: Option<Amount>,
     /// Number or share of the targets that are changed when each wave has passed. The last is 100%.
     pub waves: Vec<Amount>,
     /// How many targets may be unavailable at once because of the rollout.
@@ -163,7 +165,7 @@ fn check(input: &PlanInput) -> Result<u32, PlanError> {
 /// The number of targets, of a region with `count`, that are changed when each wave has passed.
 fn bounds(input: &PlanInput, count: u32) -> Vec<u32> {
     match input.strategy {
-        Strategy::Canary => input.waves.iter().map(|wave| wave.rounded_up(count)).collect(),
+        Strategy::Canary => input.policy_wave.iter().chain(&input.waves).map(|wave| wave.rounded_up(count)).collect(),
         Strategy::BlueGreen | Strategy::Rolling => vec![count],
     }
 }

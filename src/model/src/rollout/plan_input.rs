@@ -266,13 +266,14 @@ pub(crate) fn plan_shape(deploy: &Deploy, environment: &Environment, purpose: Pu
     let all = Amount::Share(BasisPoints::ALL);
     let mut waves = deploy.waves.clone();
     let mut strategy = deploy.strategy;
+    let mut policy_wave = None;
     if purpose == Purpose::Rollback {
         waves = vec![all];
         strategy = Strategy::Rolling;
     } else if let Some(most) = environment.policy.max_first_wave {
         let first = waves.first().filter(|_| strategy == Strategy::Canary).copied().unwrap_or(all);
         if first.rounded_up(total) > most.rounded_up(total) {
-            waves.insert(0, most);
+            policy_wave = Some(most);
             // Whatever the strategy, its first wave is judged before the others.
             strategy = Strategy::Canary;
         }
@@ -281,6 +282,7 @@ pub(crate) fn plan_shape(deploy: &Deploy, environment: &Environment, purpose: Pu
         rollout_seed: 0,
         targets: Vec::new(),
         strategy,
+        policy_wave,
         waves,
         max_unavailable: if purpose == Purpose::Rollback { deploy.rollback.max_unavailable } else { deploy.max_unavailable },
         max_failures: deploy.max_failures,

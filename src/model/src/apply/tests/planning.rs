@@ -17,11 +17,11 @@ use crate::{
     digest::Digest,
     event::Subject,
     fleet::{
-        ObservedSets, PortLeases, TARGET_GRACE, Target, TargetInfo, chunk::TargetChunk, chunk_values::ChunkValues,
-        observation::Progress,
+        EnvironmentEdit, ObservedSets, PortLeases, TARGET_GRACE, Target, TargetInfo, chunk::TargetChunk,
+        chunk_values::ChunkValues, observation::Progress,
     },
     ids::{ReleaseId, RolloutId},
-    pipeline_file::PipelineFile,
+    pipeline_file::{PipelineFile, WAVES_MAX},
     rejection::Rejection,
     release::Artifact,
     rollout::{
@@ -32,7 +32,7 @@ use crate::{
         plan_input::{plan_digest, planned},
     },
     tables::key,
-    units::{ByteSize, Millis},
+    units::{Amount, ByteSize, Millis},
 };
 
 const PRODUCTION: &str = "production";
@@ -386,4 +386,15 @@ fn first_deploy_has_time_to_deliver_to_its_whole_wave_and_a_later_one_to_a_batch
             world.complete(id);
         }
     }
+}
+
+#[test]
+fn file_with_the_most_waves_gets_the_first_wave_of_the_policy_too() {
+    let counts: Vec<String> = (2..=WAVES_MAX).map(|count| count.to_string()).collect();
+    let (mut world, file) = World::with_fleet(WAVES_MAX as u32 + 1, &FILE.replace("1, \"50%\"", &counts.join(", ")));
+    let edit = EnvironmentEdit { max_first_wave: Some(Amount::Count(1)), ..EnvironmentEdit::default() };
+    world.ok(EnvironmentAction::Edit { name: name(PRODUCTION), edit });
+    let release = world.release(1, &file);
+    let id = world.start(&release, Purpose::Deploy).unwrap();
+    assert_eq!(world.rollout(id).plan.sizes(), [1; WAVES_MAX + 1], "{:?}", world.rollout(id).end_reason);
 }
