@@ -44,7 +44,7 @@ impl SubjectFilter {
             return Err(Problem::invalid("`subject` is not a filter of subjects", hint));
         }
         let only = match wanted.as_slice() {
-            [only] => subject(only),
+            [only] => only.parse().ok(),
             _ => None,
         };
         Ok(Self { wanted, only })
@@ -69,21 +69,6 @@ impl SubjectFilter {
         let is_wanted =
             |wanted: &String| if wanted.ends_with('/') { subject.starts_with(wanted.as_str()) } else { subject == *wanted };
         self.wanted.iter().any(is_wanted)
-    }
-}
-
-/// The subject of builds and rollouts, which most streams follow.
-fn subject(text: &str) -> Option<Subject> {
-    match text.split_once('/')? {
-        ("token", id) => Some(Subject::Token(id.parse().ok()?)),
-        ("secret", name) => Some(Subject::Secret(name.parse().ok()?)),
-        ("build", id) => Some(Subject::Build(id.parse().ok()?)),
-        ("rollout", id) => Some(Subject::Rollout(id.parse().ok()?)),
-        ("forge", name) => Some(Subject::Forge(name.parse().ok()?)),
-        ("pipeline", name) => Some(Subject::Pipeline(name.parse().ok()?)),
-        ("environment", name) => Some(Subject::Environment(name.parse().ok()?)),
-        ("target", name) => Some(Subject::Target(name.parse().ok()?)),
-        _ => None,
     }
 }
 

@@ -1,13 +1,13 @@
 //! The subject of an event, an answer or a rejection. Knows nothing of what is said about it.
 
-use std::fmt;
+use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     digest::Digest,
     ids::{
-        BuildId, EnvironmentName, ForgeName, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, SecretName,
+        BuildId, EnvironmentName, ForgeName, IdError, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, SecretName,
         TargetName, TokenId,
     },
 };
@@ -57,6 +57,74 @@ impl fmt::Display for Subject {
             Subject::Target(name) => write!(f, "target/{name}"),
             Subject::Runner(name) => write!(f, "runner/{name}"),
             Subject::Rollout(id) => write!(f, "rollout/{id}"),
+        }
+    }
+}
+
+impl FromStr for Subject {
+    type Err = IdError;
+
+    /// Accepts only what [`Display`](fmt::Display) writes, since indexes have subjects by that text.
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        let subject = parse(text).filter(|subject| subject.to_string() == text);
+        subject.ok_or_else(|| IdError { text: text.to_owned(), expected: "a subject, such as `build/b42`" })
+    }
+}
+
+fn parse(text: &str) -> Option<Subject> {
+    // It names all subjects of a kind.
+    if text.ends_with('/') {
+        return None;
+    }
+    Some(match text.split_once('/').unwrap_or((text, "")) {
+        ("cluster", _) => Subject::Cluster,
+        ("archive", _) => Subject::Archive,
+        ("scheduler", _) => Subject::Scheduler,
+        ("token", id) => Subject::Token(id.parse().ok()?),
+        ("secret", name) => Subject::Secret(name.parse().ok()?),
+        ("repository", name) => Subject::Repository(name.parse().ok()?),
+        ("forge", name) => Subject::Forge(name.parse().ok()?),
+        ("pipeline", name) => Subject::Pipeline(name.parse().ok()?),
+        ("build", id) => Subject::Build(id.parse().ok()?),
+        ("artifact", digest) => Subject::Artifact(digest.parse().ok()?),
+        ("image", name) => Subject::Image(name.to_owned()),
+        ("release", id) => Subject::Release(id.parse().ok()?),
+        ("environment", name) => Subject::Environment(name.parse().ok()?),
+        ("target", name) => Subject::Target(name.parse().ok()?),
+        ("runner", name) => Subject::Runner(name.parse().ok()?),
+        ("rollout", id) => Subject::Rollout(id.parse().ok()?),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subject_of_every_kind_is_read_as_it_is_written() {
+        let artifact = Subject::Artifact(Digest::default()).to_string();
+        let named = ["secret", "repository", "forge", "pipeline", "image", "environment", "target", "runner"];
+        let others = [
+            "cluster",
+            "archive",
+            "scheduler",
+            "token/t3f9a0c51d27e",
+            "build/b42",
+            "release/shop@12",
+            "rollout/r7",
+            "image/a/b:1",
+        ];
+        for text in named.map(|kind| format!("{kind}/shop")).into_iter().chain(others.map(str::to_owned)).chain([artifact]) {
+            assert_eq!(text.parse::<Subject>().map(|subject| subject.to_string()), Ok(text));
+        }
+    }
+
+    #[test]
+    fn kind_or_other_spelling_is_no_subject() {
+        let bare_digest = format!("artifact/{}", Digest::default().hex());
+        for text in ["", "image", "image/", "image/a/", "cluster/a", "build/r7", "fleet/a", bare_digest.as_str()] {
+            assert!(text.parse::<Subject>().is_err(), "{text}");
         }
     }
 }

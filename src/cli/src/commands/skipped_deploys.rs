@@ -20,7 +20,9 @@ pub async fn text(client: &Client, release: Option<&str>) -> String {
 }
 
 async fn lines(client: &Client, release: &str) -> Result<String> {
-    let found = client.list(&["v1", "events"], &[("subject", format!("release/{release}"))], EVENTS_MAX).await?;
+    let mut query = vec![("subject", format!("release/{release}"))];
+    query.extend(build_start(client, release).await?.map(|seq| ("after", seq)));
+    let found = client.list(&["v1", "events"], &query, EVENTS_MAX).await?;
     let mut skipped: Vec<Event> = views::read_all(&found)?;
     let kind = EventKind::ReleaseDeploySkipped.to_string();
     skipped.retain(|event| event.kind == kind);
@@ -40,6 +42,14 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
         out += &format!("{release} was not deployed{place} automatically: {why}\n");
     }
     Ok(out)
+}
+
+/// The first event of the build that made `release`. The archive knows which segments have a build, but asks each about a release.
+async fn build_start(client: &Client, release: &str) -> Result<Option<String>> {
+    let shown = client.get(&["v1", "releases", release], &[]).await?;
+    let Some(build) = shown["build"].as_str() else { return Ok(None) };
+    let first = client.list(&["v1", "events"], &[("subject", format!("build/{build}"))], 1).await?;
+    Ok(first.first().and_then(|event| event["seq"].as_str()).map(str::to_owned))
 }
 
 /// Whether the release runs there, or a rollout has tried it.

@@ -110,3 +110,12 @@ async fn name_in_place_of_an_id_is_answered_with_where_to_find_the_id() {
         assert!(said.err.contains("`swell status` shows those in progress"), "{said:?}");
     }
 }
+
+#[tokio::test]
+async fn events_of_a_release_are_searched_only_from_its_build_on() {
+    let server = answering(vec![("/v1/releases/shop@12", json!({ "id": "shop@12", "build": "b3" }))]).await;
+    typed(&server.addr, &["status", "shop@12"]).run().await;
+    let asked = server.seen_at("GET", "/v1/events");
+    let of_release = asked.iter().find(|seen| seen.query.contains("subject=release")).unwrap();
+    assert!(of_release.query.contains("after=4.0"), "{asked:?}");
+}

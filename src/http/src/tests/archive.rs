@@ -20,6 +20,7 @@ use swell_model::{
     command::{ArchiveAction, BuildAction, ClusterAction, PipelineAction},
     event::{EventSeq, Subject},
     pipeline::{Retention, Source},
+    server::ServerAction,
     tables::{Key, ReadTables, Scan, key},
     units::Millis,
 };
@@ -195,4 +196,20 @@ async fn new_pipeline_does_not_list_the_archived_builds_of_a_former_one_of_its_n
     let own = canceled(&server, "shop", 2).await;
     archive(&server, &own[..1]).await;
     assert_eq!(listed(&server, "/v1/builds?pipeline=shop").await, [own[1], own[0]].map(|id| id.to_string()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_page_has_the_events_of_a_release_however_many_others_are_archived_before_them() {
+    let server = rollouts::fleet_with(Options::default(), 0).await;
+    // More than one request decodes.
+    for _ in 0..21 {
+        futures::future::join_all((0..100).map(|_| server.apply(ServerAction::RecordTransfer { server: 1 }))).await;
+    }
+    let release = rollouts::release(&server, 1).await;
+    let released_at = *server.node.last_event().borrow();
+    server.pipeline("site").await;
+    while seal_events(&server).await < released_at {}
+    let subject = format!("release/{release}");
+    let (_, page) = server.get(&format!("/v1/events?subject={subject}")).await;
+    assert_eq!(page["items"][0]["subject"], subject, "{page}");
 }
