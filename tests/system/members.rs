@@ -233,3 +233,16 @@ fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
     servers.inject(3, "member::further_levels", 0);
     assert_refuses(&mut servers.server_command(3), &["supports feature level", "run a version"]);
 }
+
+#[test]
+fn server_without_a_majority_is_not_ready_until_it_has_one_again() {
+    let servers = Servers::start(Setup::default());
+    wait_for_voters(&servers, 1, &[1, 2, 3]);
+    let last = servers.leader();
+    let (client, others) = (servers.at(last), servers.others(last));
+    others.iter().for_each(|server| servers.kill(*server));
+    client.wait_until("it is not ready", |client| client.request(Method::GET, "/readyz", |request| request).unwrap().0 == 503);
+    assert_says(&client.get("/metrics").to_string(), &["swell_leader_known 0"]);
+    servers.restart(others[0]);
+    servers.wait_ready(last);
+}

@@ -29,7 +29,8 @@ pub async fn text(app: &App) -> Result<String, Problem> {
             let status = node.status();
             let leads = status.leader == Some(status.node_id);
             out.one("swell_leader", "gauge", "Whether this server leads.", f64::from(u8::from(leads)));
-            out.one("swell_leader_known", "gauge", "Whether a leader is known.", f64::from(u8::from(status.leader.is_some())));
+            let has_leader = status.leader.is_some() && *node.in_touch().borrow();
+            out.one("swell_leader_known", "gauge", "Whether a leader with a majority is known.", f64::from(u8::from(has_leader)));
             out.one("swell_raft_term", "gauge", "Raft term.", status.term as f64);
             out.one("swell_applied_index", "gauge", "Last applied log index.", view.applied() as f64);
             out.one("swell_log_index", "gauge", "Last log index accepted.", status.last_log.unwrap_or_default() as f64);

@@ -58,8 +58,10 @@ pub async fn ready(State(app): State<App>, Params(query): Params<ReadyQuery>) ->
     let status = app.read(move |_| Ok(node.status())).await?;
     let usage = app.content.usage().await;
     let check = |name: &str, ok: bool, detail: String| CheckView { name: name.to_owned(), ok, detail };
+    // Consensus names its last leader until there is another.
+    let leader = status.leader.filter(|_| *app.node.in_touch().borrow());
     let mut checks = vec![
-        check("leader", status.leader.is_some(), status.leader.map_or("none".to_owned(), |leader| format!("server {leader}"))),
+        check("leader", leader.is_some(), leader.map_or("none".to_owned(), |leader| format!("server {leader}"))),
         check("raft", status.stopped.is_none(), status.stopped.unwrap_or_else(|| "running".to_owned())),
         check("content", usage.is_ok(), usage.map_or_else(|error| error.to_string(), free_space)),
     ];
