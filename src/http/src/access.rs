@@ -72,7 +72,7 @@ pub async fn guard(State(app): State<App>, matched: MatchedPath, request: Reques
     request.extensions_mut().insert(share);
     // Sessions and streams over WebSockets keep it for as long as they last.
     request.extensions_mut().insert(slot.clone());
-    let authenticated = Authenticated::begin(&app, rule.class, &request);
+    let authenticated = Authenticated::begin(&app, rule, &request);
     let mut response = answer(&app, rule, request, next).await;
     if let Some(authenticated) = authenticated {
         response = authenticated.answered(&app, response);

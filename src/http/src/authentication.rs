@@ -8,7 +8,7 @@ use base64::Engine as _;
 use hyper::{HeaderMap, Method, StatusCode, Uri, header::AUTHORIZATION, http::request::Parts};
 
 use super::{
-    access_rules::Needs,
+    access_rules::{Needs, Rule},
     app::{App, existing},
     caller::{Caller, unauthorized},
     denials::anonymous,
@@ -129,17 +129,18 @@ pub struct Authenticated {
     sender: Principal,
     method: Method,
     uri: Uri,
-    /// None for reads and changes, which end within the request time-out.
+    /// None for reads and changes that end within the request time-out.
     token_use: Option<(TokenUse, Arc<Peer>)>,
 }
 
 impl Authenticated {
     /// Lets a long request end with its token. None if the request needed no token.
-    pub fn begin(app: &App, class: RequestClass, request: &Request) -> Option<Self> {
+    pub fn begin(app: &App, rule: &Rule, request: &Request) -> Option<Self> {
         let Caller(sender) = request.extensions().get::<Caller>()?.clone();
         let (token, peer) = (sender.origin.as_ref()?.token?, request.extensions().get::<Arc<Peer>>()?);
-        let is_long = !matches!(class, RequestClass::Read | RequestClass::Change | RequestClass::Certificates);
-        let token_use = is_long.then(|| (app.token_uses.begin(token, peer, class.needs_majority()), Arc::clone(peer)));
+        let is_long =
+            rule.streams || !matches!(rule.class, RequestClass::Read | RequestClass::Change | RequestClass::Certificates);
+        let token_use = is_long.then(|| (app.token_uses.begin(token, peer, rule.class.needs_majority()), Arc::clone(peer)));
         Some(Self { sender, method: request.method().clone(), uri: request.uri().clone(), token_use })
     }
 

@@ -121,7 +121,7 @@ pub fn rules() -> Vec<Rule> {
             method: method.clone(),
             path: endpoint.path.to_owned(),
             needs: endpoint.needs,
-            streams: true,
+            streams: endpoint.streams,
             class: endpoint.class,
         };
         rules.extend(endpoint.methods.iter().map(rule));

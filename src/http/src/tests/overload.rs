@@ -183,3 +183,17 @@ async fn idle_connection_gives_way_to_a_new_one() {
     let closed = tokio::time::timeout(WITHOUT_WAITING, idle.read_to_end(&mut rest)).await;
     assert!(closed.is_ok(), "the idle connection is still open");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn runner_keeps_no_place_with_a_body_that_never_comes() {
+    let server = Server::with(Options { request_timeout: Duration::from_millis(200), ..Options::default() }).await;
+    let mut stalled = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
+    let token = server.token(Role::Runner);
+    let head = format!(
+        "POST /v1/attempts/b1/1/secrets HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\ncontent-length: 9\r\n\r\n"
+    );
+    stalled.write_all(head.as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    tokio::time::timeout(WITHOUT_WAITING, stalled.read_exact(&mut status)).await.expect("the request is ended").unwrap();
+    assert_eq!(&status, b"HTTP/1.1 504");
+}
