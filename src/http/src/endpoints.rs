@@ -276,7 +276,7 @@ pub fn undocumented() -> Vec<Undocumented> {
             path: "/v1/attempts/{build}/{attempt}/uploads/{kind}/{digest}",
             needs: Needs::OneOf(&[Role::Runner]),
             streams: true,
-            class: RequestClass::Transfer,
+            class: RequestClass::Results,
             routes: routing::post(attempts::upload).get(attempts::upload_offset),
         },
         Undocumented {

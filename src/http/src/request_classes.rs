@@ -37,6 +37,8 @@ pub enum RequestClass {
     Content,
     /// Pushes, uploads and fetches of git, which take as long as they are large.
     Transfer,
+    /// Artifacts and logs that runners upload, of which a busy cluster has many at once.
+    Results,
     /// Caches of builds, which give up on them within seconds.
     Caches,
     /// Layers of images, which every runner may fetch at once, and for minutes.
@@ -64,6 +66,7 @@ impl RequestClass {
         Self::Runners,
         Self::Content,
         Self::Transfer,
+        Self::Results,
         Self::Caches,
         Self::Layers,
         Self::Secrets,
@@ -90,7 +93,11 @@ impl RequestClass {
             | RequestClass::Runners
             | RequestClass::Content
             | RequestClass::Output => 5,
-            RequestClass::Watch | RequestClass::Transfer | RequestClass::Caches | RequestClass::Layers => 10,
+            RequestClass::Watch
+            | RequestClass::Transfer
+            | RequestClass::Results
+            | RequestClass::Caches
+            | RequestClass::Layers => 10,
         }
     }
 
@@ -105,6 +112,7 @@ impl RequestClass {
             RequestClass::Runners => "sessions of runners",
             RequestClass::Content => "downloads",
             RequestClass::Transfer => "uploads",
+            RequestClass::Results => "uploads of runners",
             RequestClass::Caches => "transfers of caches",
             RequestClass::Layers => "downloads of layers",
             RequestClass::Secrets => "requests for secrets",
@@ -168,7 +176,8 @@ pub struct Machine {
 /// Deliveries of forges under way. Their descriptors are among those that a server keeps for other files.
 const HOOKS: usize = 128;
 
-/// Transfers of caches and layers under way, and requests of agents for secrets. Their descriptors are among those too.
+/// Transfers of results, caches and layers under way, and requests of agents for secrets. Their descriptors are among those too.
+const RESULTS: usize = 64;
 const CACHES: usize = 64;
 const LAYERS: usize = 32;
 const SECRETS: usize = 64;
@@ -240,6 +249,7 @@ impl Limits {
             RequestClass::Runners => self.runners,
             RequestClass::Content => self.contents,
             RequestClass::Transfer => self.transfers,
+            RequestClass::Results => RESULTS,
             RequestClass::Caches => CACHES,
             RequestClass::Layers => LAYERS,
             RequestClass::Secrets => SECRETS,

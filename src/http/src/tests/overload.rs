@@ -154,7 +154,7 @@ async fn caches_and_layers_take_no_place_of_a_push() {
     let limits = Limits { transfers: 0, ..Limits::default() };
     let server = Server::with(Options { limits, ..Options::default() }).await;
     let digest = Digest::default();
-    for path in ["caches/get".to_owned(), format!("layers/{digest}/{digest}/0")] {
+    for path in ["caches/get".to_owned(), format!("layers/{digest}/{digest}/0"), format!("uploads/log/{digest}")] {
         let (status, body) = answer(server.request(Method::POST, &format!("/v1/attempts/b1/1/{path}"), Role::Runner)).await;
         assert_problem(status, &body, "stale_attempt");
     }
