@@ -38,7 +38,7 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The page size that lists request.
 pub const PAGE_ITEMS: usize = 500;
 /// The most pages of one list: ten times those of the largest fleet.
-const PAGES_MAX: usize = 1000;
+pub const PAGES_MAX: usize = 1000;
 
 /// A client for the servers of one cluster, with one token. It stays with a server for as long as that one answers.
 #[derive(Debug, Clone)]
@@ -144,9 +144,24 @@ impl Client {
 
     /// The first `limit` items of a list, over as many pages as needed. Fails if the list goes on after [`PAGES_MAX`].
     pub async fn list(&self, path: &[&str], query: &[(&str, String)], limit: usize) -> Result<Vec<Value>> {
+        if let (items, None) = self.search(path, query, limit, PAGES_MAX).await? {
+            return Ok(items);
+        }
+        let detail = format!("the list /{} does not end after {PAGES_MAX} pages", path.join("/"));
+        Err(Failure::new(Exit::Failed, "list_too_long", detail).hint("ask for fewer items, with a filter or a lower --limit"))
+    }
+
+    /// Up to `limit` items from the first `pages` pages of a list. Where those are too few and the list goes on, also the cursor of the rest.
+    pub async fn search(
+        &self,
+        path: &[&str],
+        query: &[(&str, String)],
+        limit: usize,
+        pages: usize,
+    ) -> Result<(Vec<Value>, Option<String>)> {
         let mut items = Vec::new();
         let mut cursor: Option<String> = None;
-        for _ in 0..PAGES_MAX {
+        for _ in 0..pages {
             let mut query = query.to_vec();
             query.push(("limit", (limit - items.len()).clamp(1, PAGE_ITEMS).to_string()));
             if let Some(cursor) = cursor.take() {
@@ -160,12 +175,11 @@ impl Client {
                 Some(next) if items.len() < limit => cursor = Some(next.to_owned()),
                 _ => {
                     items.truncate(limit);
-                    return Ok(items);
+                    return Ok((items, None));
                 }
             }
         }
-        let detail = format!("the list /{} does not end after {PAGES_MAX} pages", path.join("/"));
-        Err(Failure::new(Exit::Failed, "list_too_long", detail).hint("ask for fewer items, with a filter or a lower --limit"))
+        Ok((items, cursor))
     }
 
     /// Sends a GET whose answer is a stream. The time limit is for its head; the caller bounds the body.

@@ -12,7 +12,7 @@ pub const LIMIT_DEFAULT: usize = 50;
 /// The largest page size.
 pub const LIMIT_MAX: usize = 500;
 /// How many records one request decodes for a filter that few of them match. The page may then be short, with a cursor.
-const DECODED_MAX: usize = 2000;
+pub const DECODED_MAX: usize = 2000;
 /// How many records are read at once where a page was not full after the first ones.
 const CHUNK: usize = 500;
 

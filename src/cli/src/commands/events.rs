@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::{
-    client::{Client, PAGE_ITEMS},
+    client::{Client, PAGE_ITEMS, PAGES_MAX},
     context::Context,
     failure::{Exit, Result},
     human,
@@ -41,7 +41,12 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
     let found = match &args.after {
         Some(after) => {
             query.push(("after", after.clone()));
-            client.list(&["v1", "events"], &query, args.limit).await?
+            let (found, rest) = client.search(&["v1", "events"], &query, args.limit, PAGES_MAX).await?;
+            // A stream goes on by itself.
+            if let Some(rest) = rest.filter(|_| !args.follow) {
+                context.output.error_line(format!("warning: later events were not searched; go on with --after {rest}"));
+            }
+            found
         }
         None => tail(&client, &query, newest, args.limit).await?,
     };

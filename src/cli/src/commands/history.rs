@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::or_dash;
 use crate::{
-    client::Client,
+    client::{Client, PAGE_ITEMS},
     context::Context,
     failure::{Exit, Result},
     follow::short_ref,
@@ -12,6 +12,9 @@ use crate::{
     output::table,
     views::{self, Build, Rollout},
 };
+
+/// Pages that are searched beyond the full ones that `--limit` takes. The server looks at up to 2,000 entries for each.
+const SEARCHED_PAGES: usize = 10;
 
 /// `swell history [PIPELINE]`
 #[derive(Debug, clap::Args)]
@@ -30,12 +33,13 @@ pub struct HistoryArgs {
 pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
     let client = context.client()?;
     let mut query: Vec<(&str, String)> = args.pipeline.clone().map(|name| ("pipeline", name)).into_iter().collect();
-    let builds = match args.env {
-        Some(_) => Vec::new(),
-        None => client.list(&["v1", "builds"], &query, args.limit).await?,
+    let pages = args.limit / PAGE_ITEMS + SEARCHED_PAGES;
+    let (builds, older_builds) = match args.env {
+        Some(_) => (Vec::new(), None),
+        None => client.search(&["v1", "builds"], &query, args.limit, pages).await?,
     };
     query.extend(args.env.clone().map(|name| ("environment", name)));
-    let rollouts = client.list(&["v1", "rollouts"], &query, args.limit).await?;
+    let (rollouts, older_rollouts) = client.search(&["v1", "rollouts"], &query, args.limit, pages).await?;
     let mut items: Vec<(u64, &str, &Value)> = Vec::new();
     items.extend(builds.iter().map(|value| (created_at(value), "build", value)));
     items.extend(rollouts.iter().map(|value| (created_at(value), "rollout", value)));
@@ -51,6 +55,9 @@ pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
         json!({ "items": items.iter().map(|(_, kind, value)| json!({ "kind": kind, *kind: value })).collect::<Vec<_>>() });
     let header = ["ID", "AGE", "ACTION", "STATE", "RELEASE", "REF/ENV", "BY"];
     context.output.result(&value, || table(header, rows, "no builds or rollouts; push, or run `swell build PIPELINE`"))?;
+    if older_builds.or(older_rollouts).is_some() {
+        context.output.error_line("warning: older entries were not searched; name a pipeline, or raise --limit by thousands");
+    }
     Ok(Exit::Done)
 }
 

@@ -119,3 +119,17 @@ async fn events_of_a_release_are_searched_only_from_its_build_on() {
     let of_release = asked.iter().find(|seen| seen.query.contains("subject=release")).unwrap();
     assert!(of_release.query.contains("after=4.0"), "{asked:?}");
 }
+
+#[tokio::test]
+async fn search_of_a_long_history_ends_and_says_what_it_left_out() {
+    let server = Fake::start(|seen| match seen.path.as_str() {
+        "/v1/rollouts" | "/v1/events" => Reply::Json(200, json!({ "items": [], "next": "7.0" })),
+        _ => fine(seen),
+    })
+    .await;
+    let said = typed(&server.addr, &["history", "--env", "production"]).run().await;
+    assert!(said.exit == Exit::Done && said.err.contains("older entries were not searched"), "{said:?}");
+    assert_eq!(server.seen_at("GET", "/v1/rollouts").len(), 10);
+    let said = typed(&server.addr, &["events", "--subject", "runner/", "--after", "0.0"]).run().await;
+    assert!(said.exit == Exit::Done && said.err.contains("--after 7.0"), "{said:?}");
+}

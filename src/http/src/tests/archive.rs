@@ -213,3 +213,14 @@ async fn first_page_has_the_events_of_a_release_however_many_others_are_archived
     let (_, page) = server.get(&format!("/v1/events?subject={subject}")).await;
     assert_eq!(page["items"][0]["subject"], subject, "{page}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn filtered_list_looks_at_more_archived_records_than_its_limit() {
+    let server = Server::start().await;
+    let (shop, site) = (canceled(&server, "shop", 7).await, canceled(&server, "site", 2).await);
+    archive(&server, &[&shop[..6], &site[..1]].concat()).await;
+    for filter in ["state=build-failed", "state=build-failed&pipeline=shop"] {
+        let (status, page) = server.get(&format!("/v1/builds?{filter}&limit=1")).await;
+        assert_eq!((status, &page["items"], &page["next"]), (StatusCode::OK, &json!([]), &Value::Null), "{filter}");
+    }
+}
