@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use futures::{StreamExt as _, stream};
 use tokio::runtime::Handle;
 
 use crate::error::Result;
 use swell_artifacts::{
     segments::{Limits, SegmentReader, list},
-    store::ContentStore,
+    store::{ContentStore, StoreError},
 };
 use swell_model::{
     archive::ArchiveSegment,
@@ -18,6 +19,9 @@ use swell_model::{
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan},
 };
 use swell_storage::View;
+
+/// How many objects are asked for at once: each answer may take a round trip to a bucket or another server.
+const STATS_AT_ONCE: usize = 32;
 
 /// Describes the moment that `view` shows.
 pub fn recovery_point(view: &View) -> Result<RecoveryPoint> {
@@ -45,9 +49,40 @@ pub(crate) fn essential_objects(view: &View, content: &Arc<dyn ContentStore>) ->
 
 /// Counts the objects that the cluster of `view` needs and `content` lacks.
 pub fn count_missing_objects(view: &View, content: &Arc<dyn ContentStore>) -> Result<u64> {
-    let (objects, mut missing) = essential_objects(view, content)?;
-    for digest in objects {
-        missing += u64::from(Handle::current().block_on(content.stat(digest))?.is_none());
+    let (objects, unreadable) = essential_objects(view, content)?;
+    let is_stored = move |digest: Digest| async move { content.stat(digest).await.map(|stored| stored.is_some()) };
+    Ok(unreadable + Handle::current().block_on(count_missing(objects, is_stored))?)
+}
+
+async fn count_missing<F>(objects: BTreeSet<Digest>, is_stored: impl FnMut(Digest) -> F) -> Result<u64>
+where
+    F: Future<Output = std::result::Result<bool, StoreError>>,
+{
+    let mut answers = stream::iter(objects).map(is_stored).buffer_unordered(STATS_AT_ONCE);
+    let mut missing = 0;
+    while let Some(answer) = answers.next().await {
+        missing += u64::from(!answer?);
     }
     Ok(missing)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::{sync::Barrier, time::timeout};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn missing_objects_are_looked_for_many_at_a_time() {
+        let objects = (0..2 * STATS_AT_ONCE).map(|number| Digest::of(&number.to_le_bytes())).collect();
+        let (together, stored) = (&Barrier::new(STATS_AT_ONCE), Digest::of(&0_usize.to_le_bytes()));
+        let is_stored = move |digest: Digest| async move {
+            together.wait().await;
+            Ok::<_, StoreError>(digest == stored)
+        };
+        let missing = timeout(Duration::from_secs(5), count_missing(objects, is_stored)).await.unwrap().unwrap();
+        assert_eq!(missing, 2 * STATS_AT_ONCE as u64 - 1);
+    }
 }
