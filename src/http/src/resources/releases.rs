@@ -65,8 +65,7 @@ pub async fn list(State(app): State<App>, Params(query): Params<ReleaseFilter>) 
         Ok((Part { items, more_below: last.map(|last| last.id) }, has_archive))
     });
     let (live, has_archive) = live.await?;
-    // Older releases of a pipeline are archived before younger ones, but for those that are still in use.
-    let part = if has_archive && (live.more_below.is_none() || matches!(order, Order::PipelineAndNumber { .. })) {
+    let part = if has_archive && !is_gapless(&live, &order) {
         let mut read = archive::page::<Release>(&app, ArchiveKind::Releases, &order, limit).await?;
         let since = archive::listed_since(&app, &order)?;
         read.records.retain(|release| release.created_at >= since);
@@ -81,6 +80,16 @@ pub async fn list(State(app): State<App>, Params(query): Params<ReleaseFilter>) 
         Ok(Json(Page { items, next: last.map(|last| last.to_string()), as_of: view.applied() }))
     })
     .await
+}
+
+/// Whether state has every number of a page of one pipeline, so that the archive adds nothing. A release that is in use stays in state when
+/// younger ones leave; the newest always stays.
+fn is_gapless(live: &Part<Release, ReleaseId>, order: &Order) -> bool {
+    let (Order::Number { before, .. }, Some(first), Some(last)) = (order, live.items.first(), &live.more_below) else {
+        return false;
+    };
+    let end = if *before == u64::MAX { first.id.number + 1 } else { *before };
+    last.number + live.items.len() as u64 == end
 }
 
 /// Shows a release with its pipeline file, also one that is in the archive.

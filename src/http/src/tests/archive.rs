@@ -17,9 +17,10 @@ use swell_model::{
     archive::{Archivable, ArchiveEntry, ArchiveKind, SealedEntry},
     build::{Build, Cause, Resources},
     cluster::Cluster,
-    command::{ArchiveAction, BuildAction, ClusterAction, PipelineAction},
+    command::{ArchiveAction, ArtifactAction, BuildAction, ClusterAction, PipelineAction},
     event::{EventSeq, Subject},
     pipeline::{Retention, Source},
+    release::{Release, release_key},
     server::ServerAction,
     tables::{Key, ReadTables, Scan, key},
     units::Millis,
@@ -95,9 +96,14 @@ async fn seal_events(server: &Server) -> EventSeq {
 
 /// The ids of a list, page by page.
 async fn listed(server: &Server, path: &str) -> Vec<String> {
+    listed_by(server, path, 2).await
+}
+
+/// The same with pages of `limit` items.
+async fn listed_by(server: &Server, path: &str, limit: usize) -> Vec<String> {
     let (mut ids, mut cursor) = (Vec::new(), String::new());
     loop {
-        let (status, page) = server.get(&format!("{path}&limit=2{cursor}")).await;
+        let (status, page) = server.get(&format!("{path}&limit={limit}{cursor}")).await;
         assert_eq!(status, StatusCode::OK, "{page}");
         ids.extend(page["items"].as_array().unwrap().iter().map(|item| item["id"].as_str().unwrap().to_owned()));
         match page["next"].as_str() {
@@ -222,5 +228,37 @@ async fn filtered_list_looks_at_more_archived_records_than_its_limit() {
     for filter in ["state=build-failed", "state=build-failed&pipeline=shop"] {
         let (status, page) = server.get(&format!("/v1/builds?{filter}&limit=1")).await;
         assert_eq!((status, &page["items"], &page["next"]), (StatusCode::OK, &json!([]), &Value::Null), "{filter}");
+    }
+}
+
+/// Archives a release of a pipeline without history, after its build.
+async fn archive_release(server: &Server, id: &str) {
+    let key_of_release = release_key(&id.parse().unwrap());
+    let release: Release = server.node.view().get(&key_of_release).unwrap().unwrap();
+    archive(server, &[release.build]).await;
+    server.apply(ArtifactAction::Abandon { digests: vec![release.artifact] }).await;
+    let due: Vec<ArchiveEntry> = server.node.view().scan(&Scan::all(), 1000).unwrap();
+    let entry = due.into_iter().find(|entry| entry.what == Archivable::Release(release.id.clone())).unwrap();
+    let record = ArchivedRecord::new(release.id.pipeline.clone(), release.id.number, release.created_at, &release).unwrap();
+    let segment = put(server, write(ArchiveKind::Releases, vec![record]).unwrap()).await;
+    server.apply(ArchiveAction::ArchiveRecords { entries: vec![SealedEntry { entry, revision: 0 }], segment }).await;
+    assert!(server.node.view().get::<Release>(&key_of_release).unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archived_releases_are_listed_between_those_in_state_at_every_limit() {
+    let server = Server::start().await;
+    canceled(&server, "shop", 0).await;
+    server.done("/v1/environments", json!({ "name": "production" })).await;
+    let mut releases = Vec::new();
+    for number in 1..=7 {
+        releases.push(rollouts::release(&server, number).await);
+    }
+    for release in &releases[3..5] {
+        archive_release(&server, release).await;
+    }
+    releases.reverse();
+    for limit in 1..=8 {
+        assert_eq!(listed_by(&server, "/v1/releases?pipeline=shop", limit).await, releases, "limit {limit}");
     }
 }
