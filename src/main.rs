@@ -21,6 +21,8 @@ fn main() -> ExitCode {
         Err(exit) => return exit.into(),
     };
     if matches!(&command, Command::Runner(args) if args.command.is_none()) {
+        // Executed as /proc/self/exe, it would be listed as `exe`.
+        nix::sys::prctl::set_name(c"swell").ok();
         // Fails only where containers do too, which the runner finds out and says.
         volume::keep_mounts_to_this_process().ok();
     }

@@ -29,7 +29,9 @@ pub struct ChildProcess {
 impl ChildProcess {
     fn start(&self) -> Result<Child> {
         let mut command = Command::new(&self.program);
+        // Lists of processes show it under the name of its parent.
         command
+            .arg0(std::env::args_os().next().unwrap_or_default())
             .args(&self.arguments)
             .env_remove("SWELL_CONFIG")
             .env_remove("SWELL_DATA")

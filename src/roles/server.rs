@@ -128,7 +128,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     let runner = match &options.runner {
         Some(runner) => {
             let token_file = local_tokens::keep(&member, &data, Role::Runner, member.info.name.as_str(), &stop).await?;
-            Some(runner_process(runner, &folder("runner"), local, &token_file)?)
+            Some(runner_process(runner, &folder("runner"), local, &token_file))
         }
         None => None,
     };
@@ -210,7 +210,7 @@ fn loopback_beside(api: SocketAddr) -> Result<Option<tokio::net::TcpListener>> {
 }
 
 /// The command of the runner beside a server that listens on `server`. Its server, folder and token override those of its file.
-fn runner_process(options: &RunnerOptions, data: &Path, mut server: SocketAddr, token_file: &Path) -> Result<ChildProcess> {
+fn runner_process(options: &RunnerOptions, data: &Path, mut server: SocketAddr, token_file: &Path) -> ChildProcess {
     if server.ip().is_unspecified() {
         server.set_ip(if server.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
     }
@@ -219,8 +219,9 @@ fn runner_process(options: &RunnerOptions, data: &Path, mut server: SocketAddr, 
     arguments.extend(options.config.as_ref().map(|file| format!("--config={}", file.display())));
     arguments.extend(options.json.then(|| "--json".to_owned()));
     arguments.extend(options.allow_unisolated.then(|| "--allow-unisolated".to_owned()));
-    let program = std::env::current_exe().context("failed to find the path of this program")?;
-    Ok(ChildProcess { name: "runner".to_owned(), program, arguments, environment: Vec::new(), niceness: RUNNER_NICENESS })
+    // After an upgrade the path of this program leads nowhere, or to another version.
+    let program = PathBuf::from("/proc/self/exe");
+    ChildProcess { name: "runner".to_owned(), program, arguments, environment: Vec::new(), niceness: RUNNER_NICENESS }
 }
 
 #[cfg(test)]
@@ -234,6 +235,13 @@ mod tests {
     use super::*;
 
     const PATIENCE: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn runner_is_started_from_the_running_program_whatever_became_of_its_file() {
+        let options = RunnerOptions { config: None, json: false, allow_unisolated: false };
+        let runner = runner_process(&options, Path::new("data"), "127.0.0.1:1".parse().unwrap(), Path::new("token"));
+        assert_eq!(runner.program, Path::new("/proc/self/exe"));
+    }
 
     /// A small disk, until dropped.
     struct Disk(tempfile::TempDir);
