@@ -246,3 +246,19 @@ fn server_without_a_majority_is_not_ready_until_it_has_one_again() {
     servers.restart(others[0]);
     servers.wait_ready(last);
 }
+
+#[test]
+fn repeated_transfer_of_leadership_transfers_once() {
+    let servers = Servers::start(Setup::default());
+    wait_for_voters(&servers, 1, &[1, 2, 3]);
+    let client = servers.at(1);
+    let transfer = || {
+        let repeatable = |request: reqwest::RequestBuilder| request.header("idempotency-key", "transfer-once").json(&json!({}));
+        client.request(Method::POST, "/v1/cluster/leader", repeatable).unwrap()
+    };
+    let first = transfer();
+    assert_eq!(first.0, 200, "{first:?}");
+    wait_for_voters(&servers, 1, &[1, 2, 3]);
+    assert_eq!(transfer(), first);
+    assert_eq!(first.1["leader"], servers.id(servers.leader()));
+}

@@ -17,6 +17,7 @@ use crate::{
 use swell_backup::count_missing_objects;
 use swell_model::{
     apply::dry_run,
+    event::{DataKey, EventSeq, Subject},
     ids::ServerName,
     rejection::Rejection,
     server::{ServerAction, ServerRejection, Servers, majority::successor},
@@ -155,14 +156,29 @@ pub async fn transfer(
     let wanted = request.to.map(|name| find(&servers, &name)).transpose()?;
     let healthy = app.node.survey().await?.healthy();
     let before = app.node.leadership().borrow().leader.unwrap_or_default();
-    let leader = successor(&servers, before, wanted, &healthy).map_err(Rejection::from)?;
-    app.propose(caller, guards, ServerAction::RecordTransfer { server: leader }).await?;
+    let chosen = successor(&servers, before, wanted, &healthy).map_err(Rejection::from)?;
+    let outcome = app.propose(caller, guards, ServerAction::RecordTransfer { server: chosen }).await?;
+    // A retry completes the first transfer, which may have failed, and begins no other.
+    let leader =
+        if outcome.replayed { recorded_successor(&app, outcome.index).await?.or(wanted).unwrap_or(before) } else { chosen };
     app.node.transfer_leadership(leader).await.map_err(|error| {
         let detail = format!("server {leader} did not take over: {error}");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "transfer_failed", detail, "see `swell cluster status`, and try again")
             .retryable()
     })?;
     Ok(Json(TransferView { leader }))
+}
+
+/// The server that the transfer at the log index `index` named, if this server has its event.
+async fn recorded_successor(app: &App, index: u64) -> Result<Option<u64>, Problem> {
+    let events = app.node.events();
+    app.read_latest(move |_| {
+        let next_entry = EventSeq { index: index + 1, ordinal: 0 };
+        let found = events.by_subject(&Subject::Cluster, Some(next_entry), true, 1).map_err(Problem::internal)?;
+        let event = found.first().filter(|event| event.seq.index == index);
+        Ok(event.and_then(|event| event.data.get(&DataKey::Server)?.parse::<u64>().ok()))
+    })
+    .await
 }
 
 /// Feature level of the cluster.
