@@ -111,7 +111,7 @@ async fn check_content_is_found(app: &App, silent: &ServerName) -> Result<(), Pr
     };
     let detail = format!("server `{silent}` may have the only copy of a push or an artifact: {cause}");
     let hint = "start it, so that its content is copied; if its disk is lost, remove it with --force";
-    Err(Problem::new(StatusCode::CONFLICT, "last-copy", detail, hint))
+    Err(Problem::new(StatusCode::CONFLICT, "last_copy", detail, hint))
 }
 
 async fn until_removed(app: &App, server: u64) -> Result<bool, Problem> {

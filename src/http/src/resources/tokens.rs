@@ -25,10 +25,9 @@ use swell_model::{
     rejection::Rejection,
     tables::{Key, ReadTables, key},
     token::{Credential, Grant, TargetGrant, Token, TokenAction, TokenByName, TokenState, default_lifetime},
-    units::{Millis, Timestamp},
+    units::Millis,
 };
 use swell_security::tokens;
-use swell_system::clock::unix_ms;
 
 /// A token of a person or machine.
 #[derive(Debug, Serialize, ToSchema)]
@@ -123,8 +122,8 @@ pub struct TokenFilter {
 pub async fn list(State(app): State<App>, Params(query): Params<TokenFilter>) -> Result<Json<Page<TokenView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<Cursor> = page::cursor(&query.cursor)?;
+    let now = app.node.now();
     app.read(move |view| {
-        let now = Timestamp(unix_ms());
         let scan = page::scan(query.holder.as_deref().map_or_else(Key::all, key), after.map(|cursor| cursor.0));
         let (items, last) = page::collect_indexed(view, scan, limit, |listed: &TokenByName| {
             let has_role = |token: &Token| query.role.is_none_or(|role| role == token.grant.role);
@@ -300,7 +299,7 @@ pub async fn revoke(
 fn shown(app: &App, id: TokenId, secret: Option<String>) -> Result<Answer<TokenView>, Problem> {
     app.read_here(|view| {
         let token: Token = existing(view, &key(id.0), || Subject::Token(id))?;
-        let state = token.shown_state(view, Timestamp(unix_ms()))?;
+        let state = token.shown_state(view, app.node.now())?;
         Ok(Answer::read(view, TokenView { token: secret, ..TokenView::new(&token, state) }, None))
     })
 }
