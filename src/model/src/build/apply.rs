@@ -242,11 +242,15 @@ fn waiting_branch<T: Tables>(
 ) -> Result<Option<String>, RuleError> {
     let commit_key = key(build.pipeline.as_str()).then(build.commit.as_str());
     let newest: Option<BuildByCommit> = context.tables.get(&commit_key)?;
-    if build.is_of_fork() || newest.is_none_or(|newest| newest.build != build.id) {
+    let Some(newest) = newest.filter(|_| !build.is_of_fork() && !known::is_for_fast_forward(build)) else { return Ok(None) };
+    // A later build serves all branches at the commit, but one for a fast-forward only its own.
+    let later = (newest.build != build.id).then(|| context.build(newest.build)).transpose()?;
+    if later.as_ref().is_some_and(|later| !known::is_for_fast_forward(later)) {
         return Ok(None);
     }
     let mut here: Vec<ConsideredRefByCommit> = context.tables.scan(&Scan::prefix(commit_key), SCAN_RECORDS_MAX)?;
     here.retain(|here| here.git_ref != build.git_ref && !is_fork_ref(&here.git_ref));
+    here.retain(|here| later.as_ref().is_none_or(|later| later.git_ref != here.git_ref));
     here.sort_by_key(|here| Some(&here.git_ref) != default);
     for ConsideredRefByCommit { git_ref, .. } in here {
         let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &git_ref))?;

@@ -298,3 +298,19 @@ fn build_after_a_fast_forward_is_for_its_own_branch_alone() {
     world.built(meanwhile, 1, &file);
     assert_eq!(pushed(&mut world, "refs/heads/third", false), meanwhile, "a release that exists is deployed for any branch");
 }
+
+#[test]
+fn build_after_a_fast_forward_passes_to_no_other_branch_and_hides_no_build_that_one_waits_for() {
+    let state = |world: &World, build: BuildId| {
+        let build: Build = world.get(key(build.0));
+        (build.state, build.git_ref)
+    };
+    let mut world = World::with_fleet(0, FILE).0;
+    let first = pushed(&mut world, TOPIC, false);
+    assert_eq!(pushed(&mut world, MAIN, false), first);
+    let repeated = pushed(&mut world, "refs/heads/beta", true);
+    world.ok(request("topic", 2));
+    assert_eq!(state(&world, first), (BuildState::Queued, MAIN.to_owned()), "beta has a build of its own");
+    world.ok(request("beta", 3));
+    assert_eq!(state(&world, repeated).0, BuildState::Superseded);
+}
