@@ -13,11 +13,11 @@ const REMOVED_BELOW_BYTES: u64 = BALLAST_BYTES / 4;
 /// Well above what removing it frees, so that it is not made again at once.
 const MADE_ABOVE_BYTES: u64 = BALLAST_BYTES * 4;
 
-/// Removes the ballast of the data folder `data` if its disk is full, and makes it if there is space.
-pub(super) fn adjust(data: &Path) -> io::Result<()> {
+/// Removes the ballast of the data folder `data` if its disk is full and it `may_remove`, and makes it if there is space.
+pub(super) fn adjust(data: &Path, may_remove: bool) -> io::Result<()> {
     let (path, space) = (data.join(FILE), disk_space::of(data)?);
     let bytes = fs::metadata(&path).ok().map(|metadata| metadata.len());
-    if space.free < REMOVED_BELOW_BYTES && bytes.is_some() {
+    if may_remove && space.free < REMOVED_BELOW_BYTES && bytes.is_some() {
         tracing::warn!(path = %path.display(), "disk is full, removing the ballast");
         fs::remove_file(&path)?;
     } else if space.available > MADE_ABOVE_BYTES && bytes != Some(BALLAST_BYTES) {

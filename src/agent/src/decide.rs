@@ -63,6 +63,13 @@ pub(super) fn next(view: &View<'_>) -> Next {
     step.map_or(Next::Wait(alarm.at), Next::Do)
 }
 
+/// Whether `step` may have the last space of a full disk: it leads back to a release that has served here, or to none. A new release, or one
+/// that is started again, may be what fills the disk.
+pub(super) fn may_use_ballast(view: &View<'_>, step: &Step) -> bool {
+    let has_served = |release: &DesiredRelease| view.journal.activated.contains(&release.artifact);
+    !matches!(step, Step::Restart(_)) && view.desired.release().is_none_or(has_served)
+}
+
 fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Option<Step> {
     let is_desired = |instance: &Instance| instance.is_of(release) && release.services.contains_key(&instance.service);
     if let Some(instance) = view.leaving().find(|instance| returns(view, instance)) {

@@ -37,7 +37,7 @@
 //! | `identity/` | the key and certificate of an agent that joined, the servers that it knows, and the key of its secrets |
 //! | `incarnation` | the agent's id and how often it was started |
 //! | `desired` | the last desired state, with its state version |
-//! | `ballast` | 1 MiB that is removed when another release is desired on a full disk, and made again when one is desired with space |
+//! | `ballast` | 1 MiB that is removed before a step back to an earlier release on a full disk, and made again before any step with space |
 //! | `current/PIPELINE` | link to the folder of the release that is active |
 //! | `pipelines/PIPELINE/journal` | which instances there are and why |
 //! | `pipelines/PIPELINE/secrets` | sealed values of the releases that run or should |

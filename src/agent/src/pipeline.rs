@@ -103,8 +103,6 @@ pub(super) struct Pipeline {
     pub(super) fetching: Option<(Digest, CancellationToken)>,
     pub(super) fetch_failures: u32,
     pub(super) hold_until: u64,
-    /// Whether no step was taken toward what is desired. Only that one may have the ballast: else a release that fills the disk would.
-    pub(super) is_first_step: bool,
     /// Steps that failed in a row and that no single instance is to blame for.
     pub(super) failed_steps: u32,
     pub(super) last_step_error: String,
@@ -149,7 +147,6 @@ pub(super) async fn run(
         fetching: None,
         fetch_failures: 0,
         hold_until: 0,
-        is_first_step: true,
         failed_steps: 0,
         last_step_error: String::new(),
         ports_elsewhere: BTreeSet::new(),
@@ -279,7 +276,7 @@ impl Pipeline {
         let name = desired.release().map(|release| release.release.to_string());
         tracing::info!(pipeline = %self.name, target = %self.context.host.info.name, release = name.as_deref(), "desired release changed");
         // Whatever failed so far failed with something else.
-        (self.hold_until, self.fetch_failures, self.is_first_step, self.desired) = (0, 0, true, desired);
+        (self.hold_until, self.fetch_failures, self.desired) = (0, 0, desired);
     }
 
     async fn on_probe_event(&mut self, (id, run): (u64, u64), event: ProbeEvent) {

@@ -28,10 +28,8 @@ use swell_system::{files::failed, removal::remove_tree};
 impl Pipeline {
     /// Takes one step.
     pub(super) async fn take(&mut self, step: Step) -> Result<(), StepError> {
-        let data = self.context.data_dir.clone();
-        if std::mem::take(&mut self.is_first_step)
-            && let Ok(Err(error)) = tokio::task::spawn_blocking(move || ballast::adjust(&data)).await
-        {
+        let (data, may_remove) = (self.context.data_dir.clone(), decide::may_use_ballast(&self.view(), &step));
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || ballast::adjust(&data, may_remove)).await {
             tracing::warn!(pipeline = %self.name, %error, "failed to make or remove the ballast");
         }
         match step {

@@ -119,3 +119,16 @@ fn service_that_starts_beside_gets_its_fixed_port_back_from_one_in_place() {
     assert!(world.steps[..start].contains(&Step::Forget(2)), "{:?}", world.steps);
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
+
+#[test]
+fn ballast_is_for_the_way_back() {
+    let mut world = World::new();
+    let desired = |number| Desired::Release(Box::new(release(number, false)));
+    let may_use = |world: &World| [Step::Switch, Step::Restart(1)].map(|step| may_use_ballast(&world.view(), &step));
+    world.desire(desired(1));
+    world.rest();
+    world.desire(desired(2));
+    assert_eq!(may_use(&world), [false, false]);
+    world.desire(desired(1));
+    assert_eq!(may_use(&world), [true, false]);
+}
