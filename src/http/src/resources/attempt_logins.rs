@@ -1,6 +1,7 @@
 //! `/v1/attempts/{build}/{attempt}/logins`: the deploy keys and tokens with which a runner checks out. Knows nothing of git.
 
 use axum::extract::State;
+use futures::future::try_join_all;
 
 use super::attempts::{runner_of, stale};
 use crate::{app::App, caller::Caller, input::At, problem::Problem};
@@ -24,10 +25,8 @@ pub async fn open(State(app): State<App>, caller: Caller, At(attempt): At<Attemp
         Ok((build.pipeline, logins))
     });
     let (pipeline, logins) = read.await?;
-    let mut opened = OpenLogins::new();
-    for login in logins {
-        let value = app.secrets.open(&login.secret, login.purpose(&pipeline)).await?;
-        opened.push((login, value));
-    }
+    // At once: while Vault does not answer, each takes seconds.
+    let values = try_join_all(logins.iter().map(|login| app.secrets.open(&login.secret, login.purpose(&pipeline)))).await?;
+    let opened: OpenLogins = logins.into_iter().zip(values).collect();
     rmp_serde::to_vec_named(&opened).map_err(Problem::internal)
 }
