@@ -138,6 +138,8 @@ fn token_of_a_runner_reaches_only_its_own_attempts_and_only_while_they_are_live(
     dev.ok(&["repo", "create", "secret"]);
     push_build(&dev, "shop", TOO_LARGE_FOR_DEV);
     let build = owner.take_build();
+    // At once: an attempt that is not acknowledged in time is lost.
+    assert_eq!(owner.report(&AttemptReport::Acknowledged { unisolated: None }), ACCEPTED);
 
     assert_eq!(owner.hello(PROTOCOL_VERSION).1, ServerToRunner::Refused(RunnerRefusal::NameInUse));
     assert_eq!(other.hello(0).1, ServerToRunner::Refused(RunnerRefusal::Version { server: PROTOCOL_VERSION }));
@@ -185,7 +187,6 @@ fn reach_for_content_through_a_cache(intruder: &Intruder) {
 
 /// Tries to make a release of what is none, then makes a real one. Returns its artifact.
 fn succeed_after_forgeries(owner: &Intruder, build: &Build) -> Digest {
-    assert_eq!(owner.report(&AttemptReport::Acknowledged { unisolated: None }), ACCEPTED);
     for phase in Phase::ALL {
         let (started_at, skipped) = (Timestamp(0), false);
         let record =
