@@ -60,7 +60,7 @@ async fn overview_shows_releases_open_rollouts_and_builds() {
     BUILD  PIPELINE  COMMIT        STATE   WAITING FOR  REQUESTED
     b9     shop      012345678901  queued  a runner     2h ago
     ");
-    assert_eq!(server.seen_at("GET", "/v1/builds")[0].query, "state=open&limit=50");
+    assert_eq!(server.seen_at("GET", "/v1/builds")[0].query, "state=open&limit=51", "one more than is shown");
     assert_eq!(server.seen().len(), 4, "however many environments there are");
 }
 

@@ -249,6 +249,8 @@ async fn archive_release(server: &Server, id: &str) {
 async fn archived_releases_are_listed_between_those_in_state_at_every_limit() {
     let server = Server::start().await;
     canceled(&server, "shop", 0).await;
+    let edit = swell_model::pipeline::PipelineEdit { retention_releases: Some(1), ..Default::default() };
+    server.apply(PipelineAction::Edit { name: "shop".parse().unwrap(), edit }).await;
     server.done("/v1/environments", json!({ "name": "production" })).await;
     let mut releases = Vec::new();
     for number in 1..=7 {

@@ -110,7 +110,7 @@ fn service_that_starts_beside_gets_its_fixed_port_back_from_one_in_place() {
         Desired::Release(Box::new(DesiredRelease { services, ..release(number, false) }))
     };
     let mut world = World::new();
-    for desired in [only(1, "api", Start::Beside), only(2, "web", Start::InPlace), only(1, "api", Start::Beside)] {
+    for desired in [only(1, "shop", Start::Beside), only(2, "web", Start::InPlace), only(1, "shop", Start::Beside)] {
         world.steps.clear();
         world.desire(desired);
         world.rest();
