@@ -52,3 +52,23 @@ fn failed_in_checkout(build: &Build) -> bool {
     let end = build.attempts.last().and_then(|attempt| attempt.end.as_ref());
     matches!(end, Some(AttemptEnd::Failed(failure)) if failure.phase == Phase::Checkout)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        apply::testing::{FILE, World},
+        tables::key,
+        units::Timestamp,
+    };
+
+    #[test]
+    fn build_from_before_its_pipeline_was_created_does_not_stand() {
+        let mut world = World::with_fleet(0, FILE).0;
+        let id = world.request(1);
+        let known = Build { created_at: Timestamp(10), ..world.get(key(id.0)) };
+        let stands_with =
+            |at| stands(&known, &Pipeline { created_at: Timestamp(at), ..world.get(key("shop")) }, &known.git_ref, false);
+        assert_eq!([9, 10, 11].map(stands_with), [true, true, false]);
+    }
+}
