@@ -70,6 +70,8 @@ pub struct Checks {
     /// The baking wave of each rollout, and the time since which it bakes.
     baking: BTreeMap<RolloutId, (u32, Timestamp)>,
     aborted: BTreeSet<RolloutId>,
+    /// The failed targets that a person accepted when they last forced a rollout on.
+    accepted: BTreeMap<RolloutId, RoaringBitmap>,
     /// Releases that were rolled back in an environment and not cleared since.
     bad: BTreeSet<(EnvironmentName, ReleaseId)>,
     releases: BTreeMap<ReleaseId, Release>,

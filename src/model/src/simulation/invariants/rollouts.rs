@@ -36,6 +36,9 @@ impl Checks {
         if let Action::Rollout(RolloutAction::Abort { rollout, .. }) = &command.action {
             self.aborted.insert(*rollout);
         }
+        if let Action::Rollout(RolloutAction::Promote { rollout, force: true, why: Some(_) }) = &command.action {
+            self.accepted.insert(*rollout, history.rollout(*rollout).sets.accepted);
+        }
         let changed = state::changed_rollouts(applied);
         for id in &changed {
             self.rollout(history, command, &history.rollout(*id))?;
@@ -113,7 +116,7 @@ impl Checks {
         }
     }
 
-    /// 5: a wave passes only with healthy targets, by their reports, and the leader passes it only after its bake, by true time.
+    /// 5: a wave passes only with targets that are healthy, by their reports, or that a person accepted, and the leader passes it only after its bake, by true time.
     fn verdict(&mut self, history: &History, command: &Command, rollout: &Rollout) -> Check {
         let id = rollout.id;
         let Action::Rollout(RolloutAction::RecordVerdict { wave, gate, verdict: Verdict::Pass, .. }) = &command.action else {
@@ -136,6 +139,7 @@ impl Checks {
         let free = self.disturbances.get(&place_of(rollout)).map(|book| book.free.clone()).unwrap_or_default();
         let bad: RoaringBitmap = (&wave & &rollout.sets.changed).into_iter().filter(unhealthy).collect();
         let bad = if rollout.purpose == Purpose::Rollback { bad - &self.lost } else { bad } - free;
+        let bad = bad - self.accepted.get(&id).map(|accepted| accepted & &rollout.sets.accepted).unwrap_or_default();
         if bad.len() > u64::from(max_failures) && rollout.stable.is_some() {
             return Err(format!("5: a wave of {id} passed although {bad:?} are not healthy: {:?}", rollout.sets));
         }
