@@ -249,18 +249,18 @@ async fn archive_release(server: &Server, id: &str) {
 async fn archived_releases_are_listed_between_those_in_state_at_every_limit() {
     let server = Server::start().await;
     canceled(&server, "shop", 0).await;
-    let edit = swell_model::pipeline::PipelineEdit { retention_releases: Some(1), ..Default::default() };
+    let edit = swell_model::pipeline::PipelineEdit { retention_releases: Some(3), ..Default::default() };
     server.apply(PipelineAction::Edit { name: "shop".parse().unwrap(), edit }).await;
     server.done("/v1/environments", json!({ "name": "production" })).await;
     let mut releases = Vec::new();
-    for number in 1..=7 {
+    for number in 1..=8 {
         releases.push(rollouts::release(&server, number).await);
     }
     for release in &releases[3..5] {
         archive_release(&server, release).await;
     }
     releases.reverse();
-    for limit in 1..=8 {
+    for limit in 1..=9 {
         assert_eq!(listed_by(&server, "/v1/releases?pipeline=shop", limit).await, releases, "limit {limit}");
     }
 }
