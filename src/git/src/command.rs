@@ -285,6 +285,11 @@ impl Invocation {
         if output.success { Ok(output.stdout) } else { Err(GitError::Failed { what, detail: known_cause(&output.stderr) }) }
     }
 
+    /// Runs to tell whether `new` has `old` in its history. False where git does not have one of them.
+    pub async fn is_ancestor(self, old: &CommitId, new: &CommitId) -> Result<bool, GitError> {
+        Ok(self.args(["merge-base", "--is-ancestor", old.as_str(), new.as_str()]).run().await?.success)
+    }
+
     /// Like [`Self::run_ok`], with standard input from `input` or standard output to `output`.
     pub async fn run_with_files(self, input: Option<File>, output: Option<File>) -> Result<(), GitError> {
         let what = self.what.clone();

@@ -80,8 +80,7 @@ impl CommitFiles {
     ///
     /// Errors: where git does not run to its end.
     pub async fn is_ancestor(&self, old: &CommitId, new: &CommitId) -> Result<bool, GitError> {
-        let check = self.local("comparing commits").args(["merge-base", "--is-ancestor", old.as_str(), new.as_str()]);
-        Ok(check.run().await?.success)
+        self.local("comparing commits").is_ancestor(old, new).await
     }
 
     /// Gives `each` those of `paths` that are files of a commit, with their bytes; `None` for a file larger than `bytes_max`. Takes two

@@ -256,8 +256,7 @@ impl PushSession {
                 continue;
             };
             let check = self.git.command("comparing commits").in_repository(&self.git_dir).envs(quarantine.env.iter().cloned());
-            let check = check.args(["merge-base", "--is-ancestor", old.as_str(), new.as_str()]);
-            update.is_forced = !check.run().await.map_err(|error| self.broken(error))?.success;
+            update.is_forced = !check.is_ancestor(old, new).await.map_err(|error| self.broken(error))?;
         }
         Ok(())
     }
