@@ -36,10 +36,18 @@ pub(super) struct WaterMarksTask {
 }
 
 impl WaterMarksTask {
-    /// True once between two sweeps: only a sweep frees the space of caches that were forgotten.
-    fn may_evict_caches(&mut self, context: &LeaderContext) -> bool {
-        let sweeps = context.sweeps.load(Relaxed);
-        self.caches_evicted_after.replace(sweeps) != Some(sweeps)
+    /// Runs `evict` until it has succeeded once since the last sweep: only a sweep frees the space of caches that were forgotten.
+    async fn once_between_sweeps<T, E>(
+        &mut self,
+        context: &LeaderContext,
+        evict: impl Future<Output = Result<T, E>>,
+    ) -> Result<(), E> {
+        let sweeps = Some(context.sweeps.load(Relaxed));
+        if self.caches_evicted_after != sweeps {
+            evict.await?;
+            self.caches_evicted_after = sweeps;
+        }
+        Ok(())
     }
 }
 
@@ -54,9 +62,8 @@ impl PeriodicTask for WaterMarksTask {
             tracing::warn!(from = recorded.name(), to = level.name(), "level of the content store changed");
             context.propose(Self::NAME, ArtifactAction::RecordLevel { level }).await?;
         } else if level > Level::Normal && self.evicted_at.is_none_or(|at| at.elapsed() >= EVICT_EVERY) {
-            let has_caches = CacheTotals::load(&context.node.view())?.count > 0;
-            if has_caches && self.may_evict_caches(context) {
-                context.propose(Self::NAME, CacheAction::Evict).await?;
+            if CacheTotals::load(&context.node.view())?.count > 0 {
+                self.once_between_sweeps(context, context.propose(Self::NAME, CacheAction::Evict)).await?;
             }
             let view = context.node.view();
             let Some(digests) = blocking(move || evictable_artifacts(&view, DELETED_AT_ONCE)).await.transpose()? else {
@@ -81,9 +88,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let context = LeaderContext::start(arguments(dir.path()).await).unwrap();
         let mut task = WaterMarksTask::default();
-        assert_eq!([(); 2].map(|()| task.may_evict_caches(&context)), [true, false]);
-        SweepTask::default().run(&context).await.unwrap();
-        assert_eq!([(); 2].map(|()| task.may_evict_caches(&context)), [true, false]);
+        let failure = || std::future::ready(Err::<(), _>("tried"));
+        for _ in 0..2 {
+            assert_eq!(task.once_between_sweeps(&context, failure()).await, Err("tried"));
+            assert_eq!(task.once_between_sweeps(&context, failure()).await, Err("tried"), "a failure does not count");
+            task.once_between_sweeps(&context, std::future::ready(Ok::<_, ()>(()))).await.unwrap();
+            assert_eq!(task.once_between_sweeps(&context, failure()).await, Ok(()));
+            SweepTask::default().run(&context).await.unwrap();
+        }
         context.node.shutdown().await.unwrap();
     }
 }
