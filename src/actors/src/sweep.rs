@@ -17,7 +17,7 @@ use swell_model::{
     archive::{ArchiveKind, SegmentSummary, segments_of},
     build::cache::{CacheTotals, SavedCache},
     cluster::Cluster,
-    content::Level,
+    content::sweep_interval,
     digest::Digest,
     event::Subject,
     interfaces::ProposeError,
@@ -26,15 +26,6 @@ use swell_model::{
     units::Millis,
 };
 use swell_raft::{Node, View};
-
-/// Between two sweeps. All of the store is listed and all of state read for each.
-const SWEEP_EVERY: Duration = Duration::from_secs(24 * 3600);
-
-/// The least time between two sweeps while there is space.
-const SWEEP_EARLY_AFTER: Duration = Duration::from_secs(3600);
-
-/// The least time between two sweeps at a water mark.
-const SWEEP_AT_WATER_MARK_EVERY: Duration = Duration::from_secs(600);
 
 /// How often the task looks whether a sweep is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -45,9 +36,6 @@ const UNNAMED_KEPT: Millis = Millis::from_secs(24 * 3600);
 /// So many digests are compared with state at once: more than a large store has, since all of state is read each time. 132 MiB of memory.
 const AT_ONCE: usize = 4 << 20;
 const PAGE: usize = 10_000;
-
-/// A sweep is due before its time once forgotten caches have so many bytes, and as many as those that are kept.
-const FORGOTTEN_BYTES_MIN: u64 = 1 << 30;
 
 /// Sweeps the content store.
 #[derive(Default)]
@@ -65,7 +53,8 @@ impl PeriodicTask for SweepTask {
         let caches = CacheTotals::load(&context.node.view())?;
         let forgotten = caches.saved_bytes.saturating_sub(caches.bytes);
         let level = Cluster::load(&context.node.view())?.content_level;
-        if self.last.is_some_and(|(at, then)| at.elapsed() < interval(level, forgotten.saturating_sub(then), caches.bytes)) {
+        let interval = |then| sweep_interval(level, forgotten.saturating_sub(then), caches.bytes).as_duration();
+        if self.last.is_some_and(|(at, then)| at.elapsed() < interval(then)) {
             return Ok(POLL_INTERVAL);
         }
         match sweep_unnamed(&context.node, &context.content, UNNAMED_KEPT).await {
@@ -84,16 +73,6 @@ impl PeriodicTask for SweepTask {
         context.sweeps.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         self.last = Some((Instant::now(), forgotten));
         Ok(POLL_INTERVAL)
-    }
-}
-
-/// Time from one sweep to the next, given the bytes of the caches that were forgotten since and of those that are kept.
-fn interval(level: Level, forgotten_bytes: u64, kept_bytes: u64) -> Duration {
-    match level {
-        Level::Normal if forgotten_bytes < FORGOTTEN_BYTES_MIN.max(kept_bytes) => SWEEP_EVERY,
-        Level::Low | Level::High if forgotten_bytes > 0 => SWEEP_AT_WATER_MARK_EVERY,
-        // At a water mark this frees the chunks that were still leased at the last sweep.
-        Level::Normal | Level::Low | Level::High => SWEEP_EARLY_AFTER,
     }
 }
 
@@ -307,16 +286,5 @@ mod tests {
         std::fs::remove_dir_all(dir.path().join("content")).unwrap();
         let error = sweep_unnamed(&node, &content, Millis(0)).await.unwrap_err();
         assert!(matches!(error, SweepError::NoState(_)), "the store is not listed in vain: {error}");
-    }
-
-    #[test]
-    fn forgotten_caches_and_a_water_mark_bring_the_sweep_forward() {
-        let minutes = |level, forgotten, kept| interval(level, forgotten, kept).as_secs() / 60;
-        assert_eq!(minutes(Level::Normal, FORGOTTEN_BYTES_MIN - 1, 0), 24 * 60);
-        assert_eq!(minutes(Level::Normal, FORGOTTEN_BYTES_MIN, FORGOTTEN_BYTES_MIN + 1), 24 * 60);
-        assert_eq!(minutes(Level::Normal, FORGOTTEN_BYTES_MIN, 0), 60);
-        for level in [Level::Low, Level::High] {
-            assert_eq!([0, 1].map(|forgotten| minutes(level, forgotten, FORGOTTEN_BYTES_MIN)), [60, 10]);
-        }
     }
 }

@@ -31,8 +31,6 @@ const LISTINGS_APART: Duration = Duration::from_secs(1);
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
 /// How often a listing that waits looks whether it was requested meanwhile.
 const REQUEST_CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Listings count as requested for so long after a delivery: the leader that got it may have been another.
-const DELIVERY_COUNTS_FOR: Duration = Duration::from_secs(60);
 /// Time after which a step stops considering refs, so that a new delivery, perhaps of the default branch, is noticed.
 const STEP_WITHIN: Duration = Duration::from_secs(5);
 /// The delay after a failure doubles from the first to the time between polls, or to the longest where the failure may pass.
@@ -66,15 +64,11 @@ impl TriggerReconciler {
         self.listed.is_some_and(|(_, requested)| requested != trigger.requested)
     }
 
-    /// Ready once the trigger has another request than `served`, or a recent delivery.
+    /// Ready once the listing is urgent. While state cannot be read it waits among the polls, and the step after it reports the error.
     async fn until_requested(&self, context: &LeaderContext, served: u64) {
-        let has_request = |trigger: Trigger| {
-            let age = trigger.delivered_at.map(|at| context.node.now().since(at).as_duration());
-            trigger.requested != served || age.is_some_and(|age| age < DELIVERY_COUNTS_FOR)
-        };
         loop {
             let trigger: Option<Trigger> = context.node.view().get(&key(self.name.as_str())).unwrap_or_default();
-            if trigger.is_some_and(has_request) {
+            if trigger.is_some_and(|trigger| trigger.is_listing_urgent(served, context.node.now())) {
                 return;
             }
             tokio::time::sleep(REQUEST_CHECK_EVERY).await;

@@ -1,4 +1,5 @@
-//! Rules for the copies of content on several servers: their number, their places, and when the store counts as full. Knows nothing of bytes.
+//! Rules for the copies of content on several servers: their number, their places, and when the store counts as full or is swept.
+//! Knows nothing of bytes.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -11,6 +12,18 @@ pub const COPIES: usize = 3;
 
 /// Time after being put or leased during which a server does not delete an object.
 pub const LEASE: Millis = Millis::from_secs(3600);
+
+/// Between two sweeps. All of the store is listed and all of state read for each.
+const SWEEP_EVERY: Millis = Millis::from_secs(24 * 3600);
+
+/// The least time between two sweeps while there is space.
+const SWEEP_EARLY_AFTER: Millis = Millis::from_secs(3600);
+
+/// The least time between two sweeps at a water mark.
+const SWEEP_AT_WATER_MARK_EVERY: Millis = Millis::from_secs(600);
+
+/// A sweep is due before its time once forgotten caches have so many bytes, and as many as those that are kept.
+const FORGOTTEN_BYTES_MIN: u64 = 1 << 30;
 
 /// Usage of a disk, or of all servers' disks, against the water marks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,6 +45,16 @@ impl Level {
             Self::Low => "low-water",
             Self::High => "high-water",
         }
+    }
+}
+
+/// Time from one sweep of unnamed content to the next, given the bytes of the caches that were forgotten since and of those that are kept.
+pub fn sweep_interval(level: Level, forgotten_bytes: u64, kept_bytes: u64) -> Millis {
+    match level {
+        Level::Normal if forgotten_bytes < FORGOTTEN_BYTES_MIN.max(kept_bytes) => SWEEP_EVERY,
+        Level::Low | Level::High if forgotten_bytes > 0 => SWEEP_AT_WATER_MARK_EVERY,
+        // At a water mark this frees the chunks that were still leased at the last sweep.
+        Level::Normal | Level::Low | Level::High => SWEEP_EARLY_AFTER,
     }
 }
 
@@ -228,6 +251,17 @@ mod tests {
             prop_assert!(kept.count() >= holders.len().min(COPIES));
             let agreed = holders.iter().filter(|server| !voters(7).is_surplus(digest, &holders, **server));
             prop_assert_eq!(agreed.count(), holders.len().min(COPIES));
+        }
+    }
+
+    #[test]
+    fn forgotten_caches_and_a_water_mark_bring_the_sweep_forward() {
+        let minutes = |level, forgotten, kept| sweep_interval(level, forgotten, kept).as_duration().as_secs() / 60;
+        assert_eq!(minutes(Level::Normal, FORGOTTEN_BYTES_MIN - 1, 0), 24 * 60);
+        assert_eq!(minutes(Level::Normal, FORGOTTEN_BYTES_MIN, FORGOTTEN_BYTES_MIN + 1), 24 * 60);
+        assert_eq!(minutes(Level::Normal, FORGOTTEN_BYTES_MIN, 0), 60);
+        for level in [Level::Low, Level::High] {
+            assert_eq!([0, 1].map(|forgotten| minutes(level, forgotten, FORGOTTEN_BYTES_MIN)), [60, 10]);
         }
     }
 }

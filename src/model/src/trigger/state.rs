@@ -15,6 +15,9 @@ use crate::{
 /// Forges do not repeat a delivery that was lost.
 const POLL_DEFAULT: Millis = Millis::from_secs(600);
 
+/// Listings count as requested for so long after a delivery: the leader that got it may have been another.
+const DELIVERY_COUNTS_FOR: Millis = Millis::from_secs(60);
+
 /// The settings of a pipeline's trigger. With any of them set, it follows its repository even if that is at no registered forge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerSettings {
@@ -87,6 +90,11 @@ impl Trigger {
         self.settings.poll.unwrap_or(POLL_DEFAULT)
     }
 
+    /// Whether somebody waits for the next listing, which then goes before polls. `served` is [`Self::requested`] as of the last one.
+    pub fn is_listing_urgent(&self, served: u64, now: Timestamp) -> bool {
+        self.requested != served || self.delivered_at.is_some_and(|at| now.since(at) < DELIVERY_COUNTS_FOR)
+    }
+
     /// Its entry in the index, if it has a forge.
     pub(crate) fn by_repository(&self) -> Option<TriggerByRepository> {
         self.forge.clone().map(|(forge, repository)| TriggerByRepository { forge, repository, pipeline: self.pipeline.clone() })
@@ -120,5 +128,19 @@ impl Record for TriggerByRepository {
 
     fn key(&self) -> Key {
         key(self.forge.as_str()).then(self.repository.as_str()).then(self.pipeline.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::testing::name;
+
+    #[test]
+    fn listing_is_urgent_after_a_request_and_for_a_minute_after_a_delivery() {
+        let polled = Trigger { requested: 7, ..Trigger::new(name("shop"), TriggerSettings::default()) };
+        assert_eq!([6, 7].map(|served| polled.is_listing_urgent(served, Timestamp(0))), [true, false]);
+        let delivered = Trigger { delivered_at: Some(Timestamp(1000)), ..polled };
+        assert_eq!([60_999, 61_000].map(|now| delivered.is_listing_urgent(7, Timestamp(now))), [true, false]);
     }
 }
