@@ -8,7 +8,7 @@ use swell_model::{
     command::{BuildAction, PipelineAction},
     pipeline::{
         Pipeline, SkipReason,
-        push::{MovedRef, PushDecision, decide_unread_push, decide_unreadable_push, has_earlier_build},
+        push::{MovedRef, PushDecision, decide_build_again, decide_unread_push, decide_unreadable_push, has_earlier_build},
     },
 };
 
@@ -45,36 +45,90 @@ impl PushSteps {
         };
         let push = PushedRange { source: pipeline.source.clone(), old, new: commit.clone() };
         let others = || context.projections().pipeline_files(&pipeline.source);
-        let is_built_earlier = has_earlier_build(&context.node.view(), &name, &git_ref, &commit)?;
         let read = match decide_unread_push(&git_ref) {
-            Some(decision) => Ok((decision, false)),
-            None => match context.pushes.decision(&push, pipeline, others).await {
-                Ok(decision @ PushDecision::Build(_)) if is_built_earlier => {
-                    context.pushes.is_fast_forward(&push, pipeline).await.map(|again| (decision, again))
-                }
-                read => read.map(|decision| (decision, false)),
-            },
+            Some(decision) => Some(decision),
+            None => context.pushes.decision(&push, pipeline, others).await.ok(),
         };
-        let (decision, again) = match read {
-            Ok(read) => read,
-            Err(_) => {
-                let failures = self.failures.entry(git_ref.clone()).or_default();
-                *failures += 1;
-                let Some(decision) = decide_unreadable_push(*failures) else { return Ok(false) };
-                (decision, false)
-            }
-        };
-        self.failures.remove(&git_ref);
-        match decision {
-            PushDecision::Build(resources) => {
+        match read.or_else(|| decide_unreadable_push(self.count_failure(&git_ref))) {
+            None => return Ok(false),
+            Some(PushDecision::Build(resources)) => {
+                let Some(again) = self.is_built_again(context, pipeline, &git_ref, &push).await? else { return Ok(false) };
+                self.failures.remove(&git_ref);
                 let request = BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again, resources };
                 let _permit = context.build_requests.acquire().await;
                 context.propose_for(pusher, ACTOR, request).await?;
             }
-            PushDecision::Skip(reason) => {
+            Some(PushDecision::Skip(reason)) => {
+                self.failures.remove(&git_ref);
                 context.skipped_pushes.skip(name, (git_ref, Some(commit)), reason, propose).await?;
             }
         }
         Ok(true)
+    }
+
+    /// None: the push could not be read, and is to be considered again.
+    async fn is_built_again(
+        &mut self,
+        context: &LeaderContext,
+        pipeline: &Pipeline,
+        git_ref: &str,
+        push: &PushedRange,
+    ) -> Result<Option<bool>, ReconcileError> {
+        if !has_earlier_build(&context.node.view(), &pipeline.name, git_ref, &push.new)? {
+            return Ok(Some(false));
+        }
+        let is_fast_forward = context.pushes.is_fast_forward(push, pipeline).await.ok();
+        let failures = if is_fast_forward.is_none() { self.count_failure(git_ref) } else { 0 };
+        Ok(decide_build_again(is_fast_forward, failures))
+    }
+
+    /// Returns the failures in a row, with this one.
+    fn count_failure(&mut self, git_ref: &str) -> u32 {
+        let failures = self.failures.entry(git_ref.to_owned()).or_default();
+        *failures += 1;
+        *failures
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::leader_context::tests::arguments;
+    use swell_model::{
+        apply::testing::{commit, name},
+        build::Build,
+        command::RepositoryAction,
+        pipeline::{Retention, Source},
+        principal::Principal,
+        repository::RefUpdate,
+        tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
+    };
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn branch_that_moves_to_an_earlier_build_gets_its_own_when_git_cannot_be_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let context = LeaderContext::start(arguments(dir.path()).await).unwrap();
+        context.propose(ACTOR, RepositoryAction::Create { name: name("code"), default_branch: "main".into() }).await.unwrap();
+        // No bundle has this commit, so the repository cannot be read.
+        let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(9)), is_forced: false }];
+        context.propose(ACTOR, RepositoryAction::Push { repository: name("code"), updates, bundle: None }).await.unwrap();
+        let (source, file, retention) = (Source::Hosted(name("code")), "swell.toml".into(), Retention::default());
+        let create = PipelineAction::Create { name: name("shop"), source, file, concurrency: 1, supersede: false, retention };
+        context.propose(ACTOR, create).await.unwrap();
+        let pipeline: Pipeline = context.node.view().get(&key("shop")).unwrap().unwrap();
+
+        let mut steps = PushSteps::default();
+        for (branch, old, new) in [("topic", None, 1), ("main", None, 2), ("main", Some(2), 1)] {
+            let new = Some((commit(new), Principal::system("test")));
+            let moved = MovedRef { git_ref: format!("refs/heads/{branch}"), old: old.map(commit), new };
+            for is_last in [false, false, true] {
+                assert_eq!(steps.consider(&context, &pipeline, moved.clone()).await.unwrap(), is_last);
+            }
+        }
+        let builds: Vec<Build> = context.node.view().scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();
+        let built: Vec<_> = builds.iter().map(|build| (build.git_ref.as_str(), build.commit.clone())).collect();
+        assert_eq!(built, [("refs/heads/topic", commit(1)), ("refs/heads/main", commit(2)), ("refs/heads/main", commit(1))]);
+        context.node.shutdown().await.unwrap();
     }
 }

@@ -63,7 +63,7 @@ pub fn default_ref(tables: &impl ReadTables, pipeline: &Pipeline) -> Result<Opti
 }
 
 /// Whether `commit` has an earlier build than the commit that stands for `git_ref`. Releases are ordered by their builds, so its release
-/// would not replace that of the ref. That is right after a reset; a fast-forward has to build it again.
+/// would not replace that of the ref. That is right after a reset; a fast-forward has to build it again. A fork's ref has no release.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -75,7 +75,8 @@ pub fn has_earlier_build(
 ) -> Result<bool, TablesError> {
     let build_of = |commit: &CommitId| tables.get::<BuildByCommit>(&key(pipeline.as_str()).then(commit.as_str()));
     let considered: Option<ConsideredRef> = tables.get(&considered_key(pipeline, git_ref))?;
-    let Some(before) = considered.as_ref().and_then(ConsideredRef::built_commit) else { return Ok(false) };
+    let before = considered.as_ref().and_then(ConsideredRef::built_commit);
+    let Some(before) = before.filter(|_| !is_fork_ref(git_ref)) else { return Ok(false) };
     Ok(build_of(commit)?.zip(build_of(before)?).is_some_and(|(pushed, before)| pushed.build < before.build))
 }
 
@@ -96,6 +97,13 @@ pub fn decide_unreadable_push(failures: u32) -> Option<PushDecision> {
     (failures >= READS_MAX).then(|| PushDecision::Build(Resources::default()))
 }
 
+/// Decides whether a commit that [`has_earlier_build`] is built again, given `failures` to read its push in a row. None: it is read again.
+///
+/// Where git cannot tell, the push counts as a fast-forward: to deploy what a branch points to does less harm than to lose a push silently.
+pub fn decide_build_again(is_fast_forward: Option<bool>, failures: u32) -> Option<bool> {
+    is_fast_forward.or((failures >= READS_MAX).then_some(true))
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -106,7 +114,7 @@ mod tests {
         event::Subject,
         pipeline::ConsideredRefByCommit,
         principal::Role,
-        tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
+        tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables as _, key},
         units::Timestamp,
     };
 
@@ -135,6 +143,12 @@ mod tests {
     }
 
     #[test]
+    fn push_of_unknown_ancestry_is_built_again_after_three_failures() {
+        assert_eq!([1, 2, 3].map(|failures| decide_build_again(None, failures)), [None, None, Some(true)]);
+        assert_eq!([true, false].map(|known| decide_build_again(Some(known), 3)), [Some(true), Some(false)]);
+    }
+
+    #[test]
     fn commit_has_an_earlier_build_only_if_it_was_built_before_the_one_that_stands_for_the_ref() {
         let (mut world, _) = World::with_fleet(0, FILE);
         let main = "refs/heads/main";
@@ -148,6 +162,8 @@ mod tests {
         world.request(2);
         assert_eq!(earlier(&world, main), [true, false, false, false]);
         assert_eq!(earlier(&world, "refs/heads/new"), [false; 4]);
+        world.tables.put(&seen("refs/pull/7/head", 2)).unwrap();
+        assert_eq!(earlier(&world, "refs/pull/7/head"), [false; 4]);
         let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
         world.ok(PipelineAction::SkipPush { git_ref: main.into(), commit: Some(commit(5)), pipelines });
         assert_eq!(earlier(&world, main), [true, false, false, false], "a push that changed no path does not count");
