@@ -229,6 +229,19 @@ async fn freeze_without_reason_is_refused_with_command_to_run() {
 }
 
 #[tokio::test]
+async fn why_says_that_a_build_failed_only_where_its_attempt_ended_it() {
+    for (state, has_failed) in [("queued", false), ("canceled", false), ("exhausted", true)] {
+        let server = Fake::start(move |_| {
+            let attempts = json!([{ "number": 1, "failure": { "reason": "runner r1 is gone" } }]);
+            Reply::Json(200, json!({ "id": "b3", "build": { "id": "b3", "state": state, "attempts": attempts } }))
+        })
+        .await;
+        let said = typed(&server.addr, &["why", "b3"]).run().await;
+        assert_eq!(said.out.contains("b3 failed: runner r1 is gone"), has_failed, "{state}: {}", said.out);
+    }
+}
+
+#[tokio::test]
 async fn build_that_is_being_canceled_says_so() {
     let server = Fake::start(|_| {
         let build =

@@ -66,8 +66,8 @@ pub async fn get(State(app): State<App>, At(id): At<String>) -> Result<Json<WhyV
 fn of_build(view: &View, waits: &Waits, newest: NewestEvents, build: Build) -> Result<WhyView, Problem> {
     let (id, state) = (build.id, build.state);
     let shown = builds::full(view, waits, build)?;
-    let failure = shown.attempts.last().and_then(|attempt| attempt.failure.as_ref());
-    let because = shown.verification.as_ref().or(shown.failure.as_ref()).or(shown.waits_for.as_ref());
+    let failure = shown.attempts.last().and_then(|attempt| attempt.failure.as_ref()).filter(|_| state.is_failure());
+    let because = shown.waits_for.as_ref().or(shown.verification.as_ref()).or(failure.map(|failure| &failure.reason));
     Ok(WhyView {
         id: id.to_string(),
         summary: match shown.cancel_requested && !shown.ended {

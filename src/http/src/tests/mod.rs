@@ -4,6 +4,7 @@
 mod abuse;
 mod access;
 mod archive;
+mod explanations;
 mod git;
 mod openapi;
 mod overload;

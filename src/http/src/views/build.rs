@@ -135,7 +135,7 @@ pub struct FailureView {
 impl BuildView {
     /// The build with its attempts. `queued` is its entry of [`swell_model::build::queue::QueueStatus::waits`].
     pub fn full(build: Build, queued: Option<BuildWait>) -> Self {
-        let attempts = build.attempts.iter().map(AttemptView::of).collect();
+        let attempts = build.attempts.iter().map(|attempt| AttemptView::of(&build, attempt)).collect();
         Self { attempts, ..Self::brief(&build, queued) }
     }
 
@@ -143,7 +143,7 @@ impl BuildView {
     pub fn brief(build: &Build, queued: Option<BuildWait>) -> Self {
         let wait = wait_of(build, queued);
         let last = build.attempts.last();
-        let failure = last.and_then(failure).map(|failure| failure.reason);
+        let failure = last.and_then(|attempt| failure(build, attempt)).map(|failure| failure.reason);
         Self {
             id: build.id.to_string(),
             pipeline: build.pipeline.to_string(),
@@ -181,7 +181,7 @@ impl BuildView {
 }
 
 impl AttemptView {
-    fn of(attempt: &Attempt) -> Self {
+    fn of(build: &Build, attempt: &Attempt) -> Self {
         Self {
             number: attempt.number,
             runner: attempt.runner.to_string(),
@@ -196,7 +196,7 @@ impl AttemptView {
             tests: attempt.facts.tests.map(Into::into),
             log: attempt.log.map(|digest| digest.to_string()),
             end: attempt.end.as_ref().map(|end| end_name(end).to_owned()),
-            failure: failure(attempt),
+            failure: failure(build, attempt),
             ended_at: millis(attempt.ended_at),
         }
     }
@@ -226,13 +226,13 @@ fn end_name(end: &AttemptEnd) -> &'static str {
     }
 }
 
-fn failure(attempt: &Attempt) -> Option<FailureView> {
+fn failure(build: &Build, attempt: &Attempt) -> Option<FailureView> {
     match attempt.end.as_ref()? {
         AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => Some(FailureView::of(failure)),
         AttemptEnd::Lost(reason) => Some(FailureView {
             phase: None,
             reason: build_reason::loss(reason, &attempt.runner),
-            hint: "none: the infrastructure failed; the build is retried up to its limit of attempts".to_owned(),
+            hint: build_reason::loss_hint(build, attempt, reason),
             output: String::new(),
         }),
         AttemptEnd::Succeeded | AttemptEnd::Canceled => None,

@@ -1,7 +1,7 @@
 //! Sentences about builds, made of the typed reasons of the rules. Pure: reads no state.
 
 use swell_model::{
-    build::{ACKNOWLEDGE_WITHIN, Build, LossReason, RUNNER_GRACE, Resources, schedule::BuildWait},
+    build::{ACKNOWLEDGE_WITHIN, Attempt, Build, BuildState, LossReason, RUNNER_GRACE, Resources, schedule::BuildWait},
     ids::RunnerName,
 };
 
@@ -70,6 +70,19 @@ pub fn loss(reason: &LossReason, runner: &RunnerName) -> String {
         LossReason::RunnerSilent => format!("runner {runner} has been silent for more than {RUNNER_GRACE}"),
         LossReason::NeedsMore(_) => "its pipeline file asks for more CPU or memory than it was scheduled for".to_owned(),
         LossReason::Reported(text) => text.clone(),
+    }
+}
+
+/// What to do about the loss of `attempt`. Empty where the build ended for another reason before a further attempt.
+pub fn loss_hint(build: &Build, attempt: &Attempt, reason: &LossReason) -> String {
+    let is_final = build.state.is_end() && attempt.number as usize == build.attempts.len();
+    match reason {
+        _ if is_final && build.state == BuildState::Exhausted => {
+            format!("no attempt is left; see why they were lost with `swell status {0}`, then `swell retry {0}`", build.id)
+        }
+        _ if is_final => String::new(),
+        LossReason::NeedsMore(_) => "none: the build is queued again with what it asks for".to_owned(),
+        _ => "none: the infrastructure failed; the build is retried up to its limit of attempts".to_owned(),
     }
 }
 

@@ -87,6 +87,11 @@ impl BuildState {
         !self.is_running() && self != BuildState::Queued
     }
 
+    /// Whether the failure of its last attempt ended the build.
+    pub fn is_failure(self) -> bool {
+        matches!(self, BuildState::BuildFailed | BuildState::TestFailed | BuildState::TimedOut | BuildState::Exhausted)
+    }
+
     /// Whether the state machine has a transition from this state to `next`.
     pub fn may_become(self, next: BuildState) -> bool {
         use BuildState::*;
@@ -509,5 +514,11 @@ mod tests {
             state = phase.state();
         }
         assert!(state.may_become(BuildState::ReadyToDeploy));
+    }
+
+    #[test]
+    fn failures_are_the_ends_that_an_attempt_causes() {
+        let failures: Vec<_> = BuildState::ALL.into_iter().filter(|state| state.is_failure()).collect();
+        assert_eq!(failures, [BuildState::BuildFailed, BuildState::TestFailed, BuildState::TimedOut, BuildState::Exhausted]);
     }
 }
