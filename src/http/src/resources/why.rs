@@ -11,7 +11,7 @@ use crate::{
     app::App,
     input::At,
     problem::Problem,
-    views::{build::BuildView, event::EventView, rollout::RolloutView},
+    views::{build::BuildView, event::EventView, reason, rollout::RolloutView},
     waits::Waits,
 };
 use swell_artifacts::segments::events::NewestEvents;
@@ -19,7 +19,7 @@ use swell_model::{
     build::{Build, BuildState},
     event::Subject,
     ids::{BuildId, RolloutId},
-    rollout::Rollout,
+    rollout::{EndReason, Rollout, TargetSample},
 };
 use swell_raft::View;
 
@@ -86,12 +86,17 @@ fn of_rollout(view: &View, waits: &Waits, newest: NewestEvents, rollout: &Rollou
     let id = rollout.id;
     let shown = rollouts::full(view, waits, rollout)?;
     let failing = shown.why.as_ref().filter(|_| rollout.has_failed_a_gate());
-    let because = failing.or(shown.waits_for.as_ref()).or(shown.why.as_ref());
+    let is_stuck = matches!(rollout.end_reason, Some(EndReason::NotRestored { .. }));
+    let stuck = is_stuck.then(|| TargetSample::of(view, &rollout.sets.restore_failed)).transpose()?;
+    let not_restored = stuck.map(|stuck| reason::not_restored(rollout, &stuck));
+    let because = not_restored.as_ref().or(failing).or(shown.waits_for.as_ref()).or(shown.why.as_ref());
+    let first_hint = || shown.failures.first().map(|failed| failed.failure.hint.clone());
+    let hint = if is_stuck { Some(reason::not_restored_hint(rollout)) } else { first_hint() };
     let now = shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));
     Ok(WhyView {
         id: id.to_string(),
         summary: sentence(id, &format!("is {}", shown.state), because) + &now.unwrap_or_default(),
-        hint: shown.failures.first().map(|failed| failed.failure.hint.clone()),
+        hint,
         events: newest.events.into_iter().map(EventView::from).collect(),
         events_truncated: newest.is_truncated,
         build: None,

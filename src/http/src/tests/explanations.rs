@@ -2,11 +2,18 @@
 
 use serde_json::json;
 
-use super::{rollouts::fleet_with, *};
+use super::{
+    rollouts::{carry_out, fleet_with, healthy, next_origin, release, start_or_reject},
+    *,
+};
 use swell_model::{
-    apply::testing::{lost, name},
+    apply::testing::{evidence, lost, name},
     build::{ATTEMPTS_MAX, AttemptEnd, LossReason, Resources},
-    command::{BuildAction, FleetAction},
+    command::{BuildAction, FleetAction, RolloutAction},
+    fleet::observation::{AssignedBy, Progress, Report, TargetFailure, TargetReports},
+    ids::RolloutId,
+    rollout::{Gate, Verdict},
+    units::Millis,
 };
 
 /// A server with the runner `r1` and the queued build `b1`.
@@ -55,4 +62,60 @@ async fn exhausted_build_says_how_to_retry_it() {
     assert!(why["summary"].as_str().unwrap().contains("on every attempt"), "{why}");
     assert!(why["hint"].as_str().unwrap().contains("`swell retry b1`"), "{why}");
     assert!(why["build"]["attempts"][0]["failure"]["hint"].as_str().unwrap().contains("is retried"), "{why}");
+}
+
+/// A server whose only target runs `shop@1`, with the rollout `r2` of `shop@2` begun.
+async fn second_deploy() -> Server {
+    let server = fleet_with(Options::default(), 1).await;
+    let wanted = json!({ "pipeline": "shop", "environment": "production" });
+    release(&server, 1).await;
+    server.done("/v1/rollouts", wanted.clone()).await;
+    carry_out(&server, "r1").await;
+    release(&server, 2).await;
+    server.done("/v1/rollouts", wanted).await;
+    start_or_reject(&server, "r2").await;
+    server
+}
+
+async fn report_failure(server: &Server, release: &str, step: AssignedBy, hint: &str) {
+    let failure = TargetFailure {
+        service: None,
+        reason: "it does not start".to_owned(),
+        hint: hint.to_owned(),
+        exit: None,
+        probe: None,
+        output: String::new(),
+        output_blob: None,
+    };
+    let report = Report {
+        assigned_by: Some(step),
+        progress: Progress::Failed,
+        serving: false,
+        failure: Some(failure),
+        ..healthy(RolloutId(2), &release.parse().unwrap())
+    };
+    let reports = TargetReports { target: 0, origin: next_origin(0), reports: vec![report] };
+    server.apply(FleetAction::RecordReports { targets: vec![reports] }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
+    for (is_reported, hint) in [(true, "free some space"), (false, "`swell why shop`")] {
+        let server = second_deploy().await;
+        let (rollout, gate, verdict) = (RolloutId(2), Gate::Convergence, Verdict::Fail);
+        server.apply(RolloutAction::AssignTargets { rollout, targets: [0].into(), left_out: Default::default() }).await;
+        report_failure(&server, "shop@2", AssignedBy::Change(rollout), "correct the release").await;
+        server.apply(RolloutAction::RecordVerdict { rollout, wave: 0, gate, verdict, evidence: evidence(verdict) }).await;
+        server.apply(RolloutAction::RevertTargets { rollout, targets: [0].into() }).await;
+        if is_reported {
+            report_failure(&server, "shop@1", AssignedBy::Revert(rollout), hint).await;
+        }
+        let elapsed = Millis::from_secs(86_400);
+        server.apply(RolloutAction::RecordElapsed { rollout, wave: 0, gate, targets_assigned: 2, elapsed }).await;
+        server.apply(RolloutAction::FinishRollback { rollout, unreachable: Default::default() }).await;
+        let (_, why) = server.get("/v1/why/r2").await;
+        let summary = why["summary"].as_str().unwrap();
+        assert!(summary.starts_with("r2 is failed: web-0 could not go back") && summary.contains("at most 0 may"), "{summary}");
+        assert!(why["hint"].as_str().unwrap().contains(hint), "{}", why["hint"]);
+    }
 }

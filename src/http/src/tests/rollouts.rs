@@ -61,7 +61,7 @@ pub async fn release(server: &Server, number: u32) -> String {
 }
 
 /// Plans a rollout and begins it, as its actor would.
-async fn start_or_reject(server: &Server, id: &str) -> Value {
+pub async fn start_or_reject(server: &Server, id: &str) -> Value {
     let view = server.node.view();
     let rollout: RolloutHead = view.get(&key(id.parse::<RolloutId>().unwrap().0)).unwrap().unwrap();
     let action = decide::start_or_reject(&view, &rollout).unwrap();
@@ -101,13 +101,13 @@ pub async fn carry_out(server: &Server, id: &str) {
 }
 
 /// Newer than any before, of the target's only agent.
-fn next_origin(target: u32) -> ReportOrigin {
+pub fn next_origin(target: u32) -> ReportOrigin {
     static SEQUENCE: AtomicU64 = AtomicU64::new(1);
     let sequence = SEQUENCE.fetch_add(1, Ordering::Relaxed);
     ReportOrigin { agent: AgentId(format!("agent-{target}")), incarnation: 1, sequence }
 }
 
-fn healthy(rollout: RolloutId, release: &ReleaseId) -> Report {
+pub fn healthy(rollout: RolloutId, release: &ReleaseId) -> Report {
     Report {
         pipeline: name("shop"),
         release: Some(release.clone()),

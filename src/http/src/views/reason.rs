@@ -7,8 +7,8 @@ use swell_model::{
     pipeline::SkipReason,
     release::REF_MOVED,
     rollout::{
-        BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason, RolloutHead, StartReason, TargetSample,
-        WaitReason,
+        BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason, Rollout, RolloutHead, StartReason,
+        TargetSample, WaitReason,
     },
 };
 
@@ -69,6 +69,20 @@ pub fn wait(reason: &WaitReason) -> String {
 pub fn failed(rollout: &RolloutHead) -> String {
     let reason = rollout.end_reason.as_ref().map(end).unwrap_or_else(|| "not everything could go back".to_owned());
     format!("a person: {reason}")
+}
+
+/// Names the `stuck` targets, which could not go back, and then why they had to.
+pub fn not_restored(rollout: &RolloutHead, stuck: &TargetSample) -> String {
+    let cause = rollout.rollback_reason.as_ref().map(|reason| format!("; reason of the rollback: {}", rollback(reason)));
+    format!("{} could not go back{}", targets(stuck), cause.unwrap_or_default())
+}
+
+/// What to do about targets that could not go back: what the first of them reported, if one did.
+pub fn not_restored_hint(rollout: &Rollout) -> String {
+    match rollout.failures.iter().find(|failed| failed.reverting && rollout.sets.restore_failed.contains(failed.target)) {
+        Some(failed) => failed.failure.hint.clone(),
+        None => format!("see which targets are not healthy now with `swell why {}`", rollout.pipeline),
+    }
 }
 
 /// What a subject waits for whose actor keeps failing.
