@@ -119,3 +119,11 @@ async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
         assert!(why["hint"].as_str().unwrap().contains(hint), "{}", why["hint"]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deployment_with_an_open_deploy_shows_the_release_that_a_rollback_takes() {
+    let server = second_deploy().await;
+    let (_, deployments) = server.get("/v1/deployments").await;
+    let rollback = server.done("/v1/rollbacks", json!({ "pipeline": "shop" })).await;
+    assert_eq!((&deployments["items"][0]["former"], &rollback["release"]), (&json!("shop@1"), &json!("shop@1")));
+}

@@ -17,7 +17,7 @@ use swell_model::{
         Environment, LostTargets, ObservedTargets, Target, TargetState, chunk::chunk_of, connected, members,
         observation::Observation,
     },
-    rollout::Deployment,
+    rollout::{Deployment, default_goal},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
@@ -148,7 +148,7 @@ impl DeploymentView {
         Ok(Self {
             health: HealthView::of(tables, &deployment, connected)?,
             restart: deployment.restart.as_ref().map(|restart| RestartView::of(tables, restart)).transpose()?,
-            former: deployment.former(deployment.stable.as_ref()).map(ToString::to_string),
+            former: default_goal(tables, &deployment)?.map(|release| release.to_string()),
             environment: deployment.environment.to_string(),
             pipeline: deployment.pipeline.to_string(),
             stable: deployment.stable.map(|release| release.to_string()),
