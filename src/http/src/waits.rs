@@ -108,8 +108,11 @@ impl Waits {
             return Ok(None);
         }
         let decide = || {
-            let rollout = Rollout::with_head(view, rollout.clone())?;
-            Ok::<_, Problem>(StageWait { stage: Stage::of(&rollout), waits_for: waits_for(view, &rollout)? })
+            // The answer is kept as that of `view`, and the caller may have read its head from an older one.
+            let Some(open) = Rollout::load(view, rollout.id)?.filter(|present| !present.state.is_end()) else {
+                return Ok(StageWait { stage: Stage::of(rollout), waits_for: None });
+            };
+            Ok::<_, Problem>(StageWait { stage: Stage::of(&open), waits_for: waits_for(view, &open)? })
         };
         let is_enough = |wait: &StageWait| wait.stage == Stage::of(rollout);
         Ok(self.rollouts.get(rollout.id, view.applied(), kept_for, is_enough, decide)?.waits_for.clone())

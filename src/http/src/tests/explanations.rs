@@ -6,13 +6,14 @@ use super::{
     rollouts::{carry_out, fleet_with, healthy, next_origin, release, start_or_reject},
     *,
 };
+use crate::waits::{RolloutWait, Waits};
 use swell_model::{
     apply::testing::{evidence, lost, name},
     build::{ATTEMPTS_MAX, AttemptEnd, LossReason, Resources},
     command::{BuildAction, FleetAction, RolloutAction},
     fleet::observation::{AssignedBy, Progress, Report, TargetFailure, TargetReports},
     ids::RolloutId,
-    rollout::{Gate, Verdict},
+    rollout::{Gate, Rollout, Verdict, WaitReason},
     units::Millis,
 };
 
@@ -126,4 +127,17 @@ async fn deployment_with_an_open_deploy_shows_the_release_that_a_rollback_takes(
     let (_, deployments) = server.get("/v1/deployments").await;
     let rollback = server.done("/v1/rollbacks", json!({ "pipeline": "shop" })).await;
     assert_eq!((&deployments["items"][0]["former"], &rollback["release"]), (&json!("shop@1"), &json!("shop@1")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn request_that_read_a_rollout_before_its_pause_leaves_no_old_wait_behind() {
+    let server = second_deploy().await;
+    let (id, waits) = (RolloutId(2), Waits::new(server.sessions.clone()));
+    let before = Rollout::load(&server.node.view(), id).unwrap().unwrap();
+    server.done("/v1/rollouts/r2/pause", json!({})).await;
+    let view = server.node.view();
+    waits.of_rollout(&view, &before).unwrap();
+    let paused = Rollout::load(&view, id).unwrap().unwrap();
+    let wait = waits.of_rollout(&view, &paused).unwrap();
+    assert!(matches!(wait, Some(RolloutWait::Reason(WaitReason::Paused { .. }))), "{wait:?}");
 }
