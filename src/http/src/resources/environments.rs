@@ -22,8 +22,8 @@ use swell_model::{
     event::Subject,
     fleet::{Environment, PolicyLimits},
     ids::{EnvironmentName, IdError, PipelineName, ReleaseId},
-    rollout::{Deployment, deployment_key},
-    tables::{Key, key},
+    rollout::{Deployment, DeploymentByPipeline, deployment_key},
+    tables::{Key, ReadTables, key},
     units::{Amount, Millis},
 };
 
@@ -126,10 +126,19 @@ pub async fn all_deployments(
     let limit = page::limit(query.limit)?;
     let after: Option<Position> = page::cursor(&query.cursor)?;
     app.read(move |view| {
-        let scan = page::scan(Key::all(), after.map(|Position(environment, pipeline)| deployment_key(&environment, &pipeline)));
-        let wanted = |deployment: &Deployment| query.pipeline.as_ref().is_none_or(|pipeline| deployment.pipeline == *pipeline);
-        let (deployments, last) = page::collect(view, scan, limit, wanted)?;
-        let next = last.map(|last: Deployment| format!("{}/{}", last.environment, last.pipeline));
+        let (deployments, last) = if let Some(pipeline) = query.pipeline {
+            let prefix = key(pipeline.as_str());
+            let after = after.map(|Position(environment, _)| prefix.clone().then(environment.as_str()));
+            let find =
+                |listed: &DeploymentByPipeline| view.get::<Deployment>(&deployment_key(&listed.environment, &listed.pipeline));
+            let (deployments, last) = page::collect_indexed(view, page::scan(prefix, after), limit, find)?;
+            (deployments, last.map(|last: DeploymentByPipeline| (last.environment, last.pipeline)))
+        } else {
+            let after = after.map(|Position(environment, pipeline)| deployment_key(&environment, &pipeline));
+            let (deployments, last) = page::collect::<_, Deployment>(view, page::scan(Key::all(), after), limit, |_| true)?;
+            (deployments, last.map(|last| (last.environment, last.pipeline)))
+        };
+        let next = last.map(|(environment, pipeline)| format!("{environment}/{pipeline}"));
         Ok(Json(Page { items: DeploymentView::all(view, deployments)?, next, as_of: view.applied() }))
     })
     .await

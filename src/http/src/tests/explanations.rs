@@ -8,10 +8,13 @@ use super::{
 };
 use crate::waits::{RolloutWait, Waits};
 use swell_model::{
-    apply::testing::{evidence, lost, name},
+    apply::testing::{FILE, evidence, info, lost, name},
     build::{ATTEMPTS_MAX, AttemptEnd, LossReason, Resources},
     command::{BuildAction, FleetAction, RolloutAction},
-    fleet::observation::{AssignedBy, Progress, Report, TargetFailure, TargetReports},
+    fleet::{
+        TargetInfo,
+        observation::{AssignedBy, Progress, Report, TargetFailure, TargetReports},
+    },
     ids::RolloutId,
     rollout::{Gate, Rollout, Verdict, WaitReason},
     units::Millis,
@@ -140,4 +143,24 @@ async fn request_that_read_a_rollout_before_its_pause_leaves_no_old_wait_behind(
     let paused = Rollout::load(&view, id).unwrap().unwrap();
     let wait = waits.of_rollout(&view, &paused).unwrap();
     assert!(matches!(wait, Some(RolloutWait::Reason(WaitReason::Paused { .. }))), "{wait:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deployments_of_a_pipeline_are_listed_without_reading_those_of_others() {
+    let server = fleet_with(Options::default(), 1).await;
+    server.done("/v1/environments", json!({ "name": "staging", "selector": { "tier": "staging" } })).await;
+    let labels = [("tier".to_owned(), "staging".to_owned())].into();
+    server.apply(FleetAction::Join { info: TargetInfo { labels, ..info(90) } }).await;
+    release(&server, 1).await;
+    server.pipeline("store").await;
+    let path = format!("/v1/pipelines/store/artifacts?commit={:040x}&file_bytes={}", 1, FILE.len());
+    let body = [FILE.as_bytes(), &packed(server.dir.path(), "store")].concat();
+    answer(server.request(Method::POST, &path, Role::Developer).body(body)).await;
+    for (pipeline, environment) in [("shop", "production"), ("shop", "staging"), ("store", "staging")] {
+        server.done("/v1/rollouts", json!({ "pipeline": pipeline, "environment": environment })).await;
+    }
+    let (_, first) = server.get("/v1/deployments?pipeline=shop&limit=1").await;
+    assert_eq!((&first["items"][0]["environment"], &first["next"]), (&json!("production"), &json!("production/shop")));
+    let (_, last) = server.get("/v1/deployments?pipeline=shop&limit=1&cursor=production/shop").await;
+    assert_eq!((&last["items"][0]["environment"], &last["next"]), (&json!("staging"), &Value::Null));
 }
