@@ -52,15 +52,16 @@ pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Res
     responses((status = OK, body = EnvironmentView)),
 )]
 pub async fn get(State(app): State<App>, At(name): At<EnvironmentName>) -> Result<Answer<EnvironmentView>, Problem> {
-    shown(&app, name)
+    shown(&app, name).await
 }
 
-fn shown(app: &App, name: EnvironmentName) -> Result<Answer<EnvironmentView>, Problem> {
-    app.read_here(|view| {
+async fn shown(app: &App, name: EnvironmentName) -> Result<Answer<EnvironmentView>, Problem> {
+    app.read(move |view| {
         let environment: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
         let revision = environment.revision;
         Ok(Answer::read(view, EnvironmentView::new(view, environment, NAMED_MAX)?, Some(revision)))
     })
+    .await
 }
 
 /// Lists the deployments of an environment, by pipeline: health, stable release, open rollout, history and quarantined releases.
@@ -178,7 +179,7 @@ pub async fn create(
     let action = EnvironmentAction::Create { name: name.clone(), selector, policy: PolicyLimits { min_bake, max_first_wave } };
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/environments/{name}");
-    Ok(shown(&app, name)?.after(&outcome).created(location))
+    Ok(shown(&app, name).await?.after(&outcome).created(location))
 }
 
 /// Freeze of an environment.
@@ -204,7 +205,7 @@ pub async fn freeze(
     Body(FreezeEnvironment { why }): Body<FreezeEnvironment>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
     let outcome = app.propose(caller, guards, EnvironmentAction::Freeze { name: name.clone(), why }).await?;
-    Ok(shown(&app, name)?.after(&outcome))
+    Ok(shown(&app, name).await?.after(&outcome))
 }
 
 /// Allows deploys to a frozen environment again.
@@ -220,7 +221,7 @@ pub async fn unfreeze(
     At(name): At<EnvironmentName>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
     let outcome = app.propose(caller, guards, EnvironmentAction::Unfreeze { name: name.clone() }).await?;
-    Ok(shown(&app, name)?.after(&outcome))
+    Ok(shown(&app, name).await?.after(&outcome))
 }
 
 /// Allows a quarantined release to be deployed to the environment again.
@@ -236,5 +237,5 @@ pub async fn clear_quarantine(
     At((name, release)): At<(EnvironmentName, ReleaseId)>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
     let outcome = app.propose(caller, guards, EnvironmentAction::ClearQuarantine { name: name.clone(), release }).await?;
-    Ok(shown(&app, name)?.after(&outcome))
+    Ok(shown(&app, name).await?.after(&outcome))
 }
