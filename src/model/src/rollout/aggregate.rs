@@ -119,7 +119,11 @@ impl Rollout {
 
     /// Progress of the wave `number`, counted from 0.
     pub fn wave_status(&self, number: u32) -> WaveStatus {
-        let failed = self.verdicts.iter().any(|record| record.wave == number && record.verdict == Verdict::Fail);
+        let last = self.verdicts.iter().rfind(|record| record.wave == number);
+        // An irreversible release goes on after a failing verdict once a person ends the pause that it was in since.
+        let has_stopped =
+            |record: &VerdictRecord| !self.state.is_forward() || self.paused.as_ref().is_some_and(|pause| pause.at <= record.at);
+        let failed = last.is_some_and(|record| record.verdict == Verdict::Fail && has_stopped(record));
         match self.state {
             _ if failed => WaveStatus::Failed,
             RolloutState::Deployed => WaveStatus::Passed,

@@ -296,6 +296,30 @@ fn each_wave_waits_is_active_passes_or_fails() {
 }
 
 #[test]
+fn wave_of_an_irreversible_release_is_failed_only_until_a_person_goes_on() {
+    use crate::rollout::WaveStatus::{Active, Failed, Passed};
+    let (mut world, file) = World::with_fleet(6, &format!("{FILE}irreversible = true\n"));
+    let release = world.release(1, &file);
+    let id = world.start(&release, Purpose::Deploy).unwrap();
+    let first = |world: &World| world.rollout(id).wave_status(0);
+    world.change_wave(id);
+    world.judge(id, Verdict::Fail).unwrap();
+    assert_eq!(first(&world), Failed);
+    let (mut resumed, mut aborted) = (world.clone(), world.clone());
+    aborted.ok(RolloutAction::Abort { rollout: id, why: None });
+    assert_eq!(first(&aborted), Failed);
+    resumed.ok(RolloutAction::Resume { rollout: id });
+    assert_eq!(first(&resumed), Active);
+    resumed.ok(RolloutAction::Pause { rollout: id, why: None });
+    assert_eq!(first(&resumed), Active);
+    world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("known".into()) });
+    assert_eq!(first(&world), Active);
+    world.wave_targets(id).iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+    world.complete(id);
+    assert_eq!(first(&world), Passed);
+}
+
+#[test]
 fn policy_limits_hold_whatever_strategy_the_file_names() {
     let (mut world, _) = World::with_fleet(10, FILE);
     let policy = PolicyLimits { min_bake: Some(Millis(60_000)), max_first_wave: Some(Amount::Count(1)) };
