@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{
-    rollouts::{carry_out, fleet_with, healthy, next_origin, release, start_or_reject},
+    rollouts::{carry_out, fleet_with, healthy, next_origin, push, release, start_or_reject},
     *,
 };
 use crate::waits::{RolloutWait, Waits};
@@ -163,4 +163,15 @@ async fn deployments_of_a_pipeline_are_listed_without_reading_those_of_others() 
     assert_eq!((&first["items"][0]["environment"], &first["next"]), (&json!("production"), &json!("production/shop")));
     let (_, last) = server.get("/v1/deployments?pipeline=shop&limit=1&cursor=production/shop").await;
     assert_eq!((&last["items"][0]["environment"], &last["next"]), (&json!("staging"), &Value::Null));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plan_that_the_policy_gives_a_first_wave_is_called_a_canary() {
+    let server = fleet_with(Options::default(), 3).await;
+    server.done("/v1/environments", json!({ "name": "strict", "max_first_wave": "1" })).await;
+    let file = FILE.replace("production", "strict").replace("waves = [1, \"50%\", \"100%\"]", "strategy = \"rolling\"");
+    let (status, build) = push(&server, 1, &file, packed(server.dir.path(), "release 1")).await;
+    assert_eq!(status, StatusCode::CREATED, "{build}");
+    let plan = server.done("/v1/plans", json!({ "pipeline": "shop", "environment": "strict" })).await;
+    assert_eq!((&plan["waves"][0]["targets"]["count"], &plan["settings"]["strategy"]), (&json!(1), &json!("canary")));
 }

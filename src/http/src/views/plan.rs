@@ -136,9 +136,10 @@ impl PlanView {
             waves,
             settings: SettingsView {
                 strategy: match (purpose, deploy.strategy) {
-                    (Purpose::Rollback, _) | (_, Strategy::Rolling) => "rolling",
-                    (_, Strategy::Canary) => "canary",
-                    (_, Strategy::BlueGreen) => "blue-green",
+                    // The environment's policy makes a canary of any strategy.
+                    _ if settings.canary => "canary",
+                    (Purpose::Deploy, Strategy::BlueGreen) => "blue-green",
+                    _ => "rolling",
                 }
                 .to_owned(),
                 in_place: settings.in_place,

@@ -135,7 +135,7 @@ impl Counts {
         let healthy = counts.healthy.saturating_sub(counts.healthy_reverted);
         let failed = counts.failed.saturating_sub(counts.failed_reverted);
         Self {
-            waiting: u64::from(rollout.plan.total).saturating_sub(changed),
+            waiting: u64::from(rollout.plan.total).saturating_sub(forward + reverted),
             changing: forward.saturating_sub(failed + healthy),
             healthy,
             failed,
@@ -154,7 +154,7 @@ impl Counts {
         let healthy = &(&forward & &sets.healthy) - &failed;
         let restored = &reverted & &sets.restored;
         Self {
-            waiting: (within - &changed).len(),
+            waiting: within.len() - forward.len() - reverted.len(),
             changing: forward.len() - failed.len() - healthy.len(),
             healthy: healthy.len(),
             failed: failed.len(),
@@ -391,6 +391,23 @@ mod tests {
         assert_eq!(view.quarantined, Some(false));
         world.ok(RolloutAction::Abort { rollout: id, why: None });
         assert_eq!(shown(&world).quarantined, Some(true));
+    }
+
+    #[test]
+    fn target_that_an_aborted_rollback_took_over_counts_once() {
+        let (mut world, file) = World::with_fleet(6, FILE);
+        let first = world.deployed(1, &file);
+        world.deployed(2, &file);
+        let third = world.release(3, &file);
+        let deploy = world.start(&third, Purpose::Deploy).unwrap();
+        world.change_wave(deploy);
+        let id = world.start(&first, Purpose::Rollback).unwrap();
+        world.ok(RolloutAction::Abort { rollout: id, why: None });
+        let targets = world.rollout(id).touched();
+        world.ok(RolloutAction::RevertTargets { rollout: id, targets });
+        let view = RolloutView::full(&world.tables, &world.rollout(id), None).unwrap();
+        let expected = Counts { waiting: 5, reverting: 1, ..Counts::default() };
+        assert_eq!((&view.counts, &view.waves[0].counts), (&expected, &expected));
     }
 
     #[test]
