@@ -11,7 +11,7 @@ use crate::{
     output::info,
     views::{self, Pause},
 };
-use swell_model::{ids::ReleaseId, units::Millis};
+use swell_model::{ids::ReleaseId, rollout::RolloutState, units::Millis};
 
 /// `swell status [ID]`
 #[derive(Debug, clap::Args)]
@@ -117,13 +117,14 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
             }
         }
         FollowedResource::Rollout(rollout) => {
+            let is_blocked = rollout.state.get() == Some(RolloutState::Blocked);
             out += &info([
                 ("requested", format!("{} by {}", human::ago(rollout.created_at, now), rollout.by)),
                 ("why", rollout.why.clone().unwrap_or_default()),
                 ("now", rollout.health.as_ref().map(|now| format!("{}: {}", now.state, now.summary)).unwrap_or_default()),
                 ("stable", rollout.stable.clone().unwrap_or_default()),
                 ("paused", rollout.paused.as_ref().map(Pause::sentence).unwrap_or_default()),
-                ("waiting for", rollout.waits_for.clone().unwrap_or_default()),
+                (if is_blocked { "blocked" } else { "waiting for" }, rollout.waits_for.clone().unwrap_or_default()),
             ]);
             for wave in &rollout.waves {
                 let at = counts(&wave.counts, wave.targets.count);

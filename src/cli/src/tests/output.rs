@@ -242,6 +242,15 @@ async fn why_says_that_a_build_failed_only_where_its_attempt_ended_it() {
 }
 
 #[tokio::test]
+async fn status_of_a_blocked_rollout_says_what_blocks_it() {
+    let server =
+        Fake::start(|_| Reply::Json(200, json!({ "id": "r7", "state": "blocked", "waits_for": "it waits for its plan" }))).await;
+    let said = typed(&server.addr, &["status", "r7"]).run().await;
+    let is_reason = |line: &str| line.trim_start().starts_with("blocked") && line.ends_with("it waits for its plan");
+    assert!(said.out.lines().any(is_reason) && !said.out.contains("waiting for"), "{}", said.out);
+}
+
+#[tokio::test]
 async fn build_that_is_being_canceled_says_so() {
     let server = Fake::start(|_| {
         let build =

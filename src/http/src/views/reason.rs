@@ -27,7 +27,7 @@ pub fn targets(sample: &TargetSample) -> String {
     }
 }
 
-/// What a rollout waits for, in a phrase.
+/// What a rollout waits for, in a phrase that goes on after "waits for". For a blocked one, the clause of [`block`].
 pub fn wait(reason: &WaitReason) -> String {
     match reason {
         WaitReason::Blocked(blocked) => block(blocked),

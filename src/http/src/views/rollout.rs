@@ -44,11 +44,11 @@ pub struct RolloutView {
     pub state: String,
     /// Whether the state is final.
     pub ended: bool,
-    /// What it waits for; null after its end.
+    /// What it waits for; a clause that says what blocks it while it is `blocked`. Null after any end but `failed`.
     pub waits_for: Option<String>,
     /// Stable code of the reason why it waits, such as `convergence`, `paused` or `frozen`.
     pub wait_code: Option<String>,
-    /// Whether it waits for a person to resume, promote or abort it.
+    /// Whether it waits for a person to resume, promote or abort it. Always true once it has `failed`, also after a repair.
     pub needs_person: bool,
     /// The pause, if it is paused.
     pub paused: Option<PauseView>,
@@ -170,7 +170,7 @@ impl Counts {
 pub struct GateView {
     /// `convergence` or `bake`.
     pub gate: String,
-    /// Time at this gate so far, recorded every 5 s.
+    /// Time at this gate as last recorded: whenever it has grown by 5 s and by a tenth, while a bake or deadline runs.
     pub elapsed_ms: u64,
     /// Bake time, or time allowed to become healthy.
     pub limit_ms: u64,
@@ -292,7 +292,7 @@ impl RolloutView {
 
 /// A wait as it is shown.
 struct Wait {
-    /// Phrase that completes "waits for".
+    /// Phrase that completes "waits for", or a clause that says what blocks the rollout.
     text: String,
     /// Stable code, for programs.
     code: &'static str,
