@@ -62,12 +62,12 @@ pub fn verification(build: &Build) -> Option<String> {
     ))
 }
 
-/// Renders the reason why an attempt on `runner` is lost.
-pub fn loss(reason: &LossReason, runner: &RunnerName) -> String {
+/// Renders the reason why an attempt is lost. `runner` is the subject of the sentence, such as `runner r1`.
+pub fn loss(reason: &LossReason, runner: &str) -> String {
     match reason {
-        LossReason::NotAcknowledged => format!("runner {runner} did not acknowledge it within {ACKNOWLEDGE_WITHIN}"),
-        LossReason::NotOnRunner => format!("runner {runner} no longer has it"),
-        LossReason::RunnerSilent => format!("runner {runner} has been silent for more than {RUNNER_GRACE}"),
+        LossReason::NotAcknowledged => format!("{runner} did not acknowledge the attempt within {ACKNOWLEDGE_WITHIN}"),
+        LossReason::NotOnRunner => format!("{runner} no longer has the attempt"),
+        LossReason::RunnerSilent => format!("{runner} has been silent for more than {RUNNER_GRACE}"),
         LossReason::NeedsMore(_) => "its pipeline file asks for more CPU or memory than it was scheduled for".to_owned(),
         LossReason::Reported(text) => text.clone(),
     }

@@ -239,13 +239,7 @@ fn event_sentence(event: &Event) -> Option<String> {
             format!("{} was deleted, or the source changed: deploy the release by hand if it is meant", data(DataKey::Ref))
         }
         EventKind::PipelinePushSkipped => super::skipped_push::why(SkipReason::named(data(DataKey::Reason))?).to_owned(),
-        _ => match LossReason::named(data(DataKey::Reason))? {
-            LossReason::NotAcknowledged => "the runner did not acknowledge the attempt in time".to_owned(),
-            LossReason::NotOnRunner => "the runner no longer has the attempt".to_owned(),
-            LossReason::NeedsMore(_) => "its pipeline file asks for more CPU or memory than it was scheduled for".to_owned(),
-            LossReason::RunnerSilent => "the runner has been silent for too long".to_owned(),
-            LossReason::Reported(text) => text,
-        },
+        _ => super::build_reason::loss(&LossReason::named(data(DataKey::Reason))?, "the runner"),
     })
 }
 
