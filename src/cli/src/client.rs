@@ -3,10 +3,10 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use reqwest::{
@@ -18,6 +18,7 @@ use serde_json::Value;
 
 use super::{
     failure::{Exit, Failure, Result},
+    output::Output,
     problem,
     retry::Backoff,
 };
@@ -33,6 +34,10 @@ const TRIES_MAX: u32 = 5;
 const RETRY_DELAY_FIRST: Duration = Duration::from_millis(150);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long each other server may take to better a stale answer.
+const FRESH_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long stale answers are taken as they come after no server had a better one, so that a command of many reads waits once.
+const STALE_ACCEPTED_FOR: Duration = Duration::from_secs(10);
 /// The largest answer that is read, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The page size that lists request.
@@ -41,7 +46,7 @@ pub const PAGE_ITEMS: usize = 500;
 pub const PAGES_MAX: usize = 1000;
 
 /// A client for the servers of one cluster, with one token. It stays with a server for as long as that one answers.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Client {
     http: reqwest::Client,
     servers: Arc<[Url]>,
@@ -49,6 +54,25 @@ pub struct Client {
     present: Arc<AtomicUsize>,
     token: Option<String>,
     timeout: Duration,
+    /// Takes the warning about stale answers.
+    output: Arc<Output>,
+    accepts_stale: bool,
+    /// When the servers last had only stale answers.
+    all_stale_at: Arc<Mutex<Option<Instant>>>,
+}
+
+/// What a request does, which decides how its tries are judged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RequestKind {
+    Read,
+    Change,
+}
+
+/// The answer to a try that succeeded.
+struct Success {
+    value: Value,
+    /// The server could not catch up with a leader, and answered from its own state.
+    is_stale: bool,
 }
 
 /// Why one try of a request failed.
@@ -61,7 +85,13 @@ struct RequestError {
 
 impl Client {
     /// A client for `servers`, at least one. It trusts `authorities`, or else the system's. `timeout` bounds each try of a request.
-    pub fn new(servers: Vec<Url>, authorities: Vec<Certificate>, token: Option<String>, timeout: Duration) -> Result<Self> {
+    pub fn new(
+        servers: Vec<Url>,
+        authorities: Vec<Certificate>,
+        token: Option<String>,
+        timeout: Duration,
+        output: Arc<Output>,
+    ) -> Result<Self> {
         if let Some(url) = servers.iter().find(|url| url.scheme() == "http" && !is_loopback(url.host_str().unwrap_or_default())) {
             let detail = format!("{} is not encrypted, which servers allow only on loopback", shown(url));
             return Err(Failure::usage(detail).hint("write https:// in place of http://"));
@@ -82,7 +112,21 @@ impl Client {
                 Failure::new(Exit::Failed, "client", format!("failed to set up the HTTP client: {}", innermost(&error)))
                     .hint(TRUST)
             })?;
-        Ok(Self { http, servers: servers.into(), present: Arc::default(), token, timeout })
+        Ok(Self {
+            http,
+            servers: servers.into(),
+            present: Arc::default(),
+            token,
+            timeout,
+            output,
+            accepts_stale: true,
+            all_stale_at: Arc::default(),
+        })
+    }
+
+    /// The same client, whose reads fail where this one warns that they may be out of date.
+    pub fn refusing_stale(&self) -> Self {
+        Self { accepts_stale: false, ..self.clone() }
     }
 
     /// The address of the server that answered last, without a slash at the end.
@@ -102,12 +146,15 @@ impl Client {
 
     /// Sends a GET, with retries. `path` is a list of segments, which may contain any characters.
     pub async fn get(&self, path: &[&str], query: &[(&str, String)]) -> Result<Value> {
-        self.tries(TRIES_MAX, |server| Ok(self.request(server, Method::GET, path, query).timeout(self.timeout))).await
+        self.tries(RequestKind::Read, TRIES_MAX, |server| {
+            Ok(self.request(server, Method::GET, path, query).timeout(self.timeout))
+        })
+        .await
     }
 
     /// Sends a GET at most once to each server, for callers that poll.
     pub async fn get_once(&self, path: &[&str]) -> Result<Value> {
-        self.tries(1, |server| Ok(self.request(server, Method::GET, path, &[]).timeout(self.timeout))).await
+        self.tries(RequestKind::Read, 1, |server| Ok(self.request(server, Method::GET, path, &[]).timeout(self.timeout))).await
     }
 
     /// Sends a POST, with retries under one idempotency key: the change is made once.
@@ -122,7 +169,10 @@ impl Client {
             Some(body) => self.request(server, Method::POST, path, query).json(body),
             None => self.request(server, Method::DELETE, path, query),
         };
-        self.tries(TRIES_MAX, |server| Ok(request(server).timeout(self.timeout).header("idempotency-key", &key))).await
+        self.tries(RequestKind::Change, TRIES_MAX, |server| {
+            Ok(request(server).timeout(self.timeout).header("idempotency-key", &key))
+        })
+        .await
     }
 
     /// Posts bytes; `body` is called for each try.
@@ -134,7 +184,10 @@ impl Client {
     ) -> Result<Value> {
         let key = idempotency_key()?;
         let request = |server: &Url| self.request(server, Method::POST, path, query).header("idempotency-key", &key);
-        self.tries(TRIES_MAX, |server| Ok(request(server).header("content-type", "application/octet-stream").body(body()?))).await
+        self.tries(RequestKind::Change, TRIES_MAX, |server| {
+            Ok(request(server).header("content-type", "application/octet-stream").body(body()?))
+        })
+        .await
     }
 
     /// All items of a list.
@@ -250,15 +303,22 @@ impl Client {
     }
 
     /// Asks the servers in turn, each at most `rounds` times, and waits only when all have failed.
-    async fn tries(&self, rounds: u32, request: impl Fn(&Url) -> Result<RequestBuilder>) -> Result<Value> {
+    async fn tries(&self, kind: RequestKind, rounds: u32, request: impl Fn(&Url) -> Result<RequestBuilder>) -> Result<Value> {
         let mut backoff = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX);
         let (mut left, mut answered) = (rounds as usize * self.servers.len(), None);
         loop {
             let index = self.present.load(Ordering::Relaxed);
-            let error = match once(request(&self.servers[index])?, shown(&self.servers[index])).await {
-                Err(error) if error.retryable => error,
-                done => return done.map_err(|error| error.failure),
+            let server = &self.servers[index];
+            let tried = once(request(server)?, shown(server)).await;
+            let error = match tried {
+                Ok(success) if !success.is_stale || kind != RequestKind::Read => return Ok(success.value),
+                Ok(success) if self.accepts_stale => return Box::pin(self.fresh_or(success.value, index, request)).await,
+                Ok(_) => stale(shown(server)),
+                Err(error) => error,
             };
+            if !error.retryable {
+                return Err(error.failure);
+            }
             self.leave(index);
             left -= 1;
             // A server's own answer says more than that another one is down.
@@ -273,6 +333,30 @@ impl Client {
             }
         }
     }
+
+    /// Asks each other server once for a better answer than the `stale` one of the server at `index`. Warns the first time that none has one.
+    async fn fresh_or(&self, stale: Value, index: usize, request: impl Fn(&Url) -> Result<RequestBuilder>) -> Result<Value> {
+        let all_stale_at = *self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if all_stale_at.is_some_and(|at| at.elapsed() < STALE_ACCEPTED_FOR) {
+            return Ok(stale);
+        }
+        for step in 1..self.servers.len() {
+            let other = (index + step) % self.servers.len();
+            let request = request(&self.servers[other])?.timeout(self.timeout.min(FRESH_ANSWER_TIMEOUT));
+            if let Ok(Success { value, is_stale: false }) = once(request, shown(&self.servers[other])).await {
+                self.present.store(other, Ordering::Relaxed);
+                return Ok(value);
+            }
+        }
+        let is_first = self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner).replace(Instant::now()).is_none();
+        if is_first {
+            let addr = shown(&self.servers[index]);
+            self.output.error_line(format!(
+                "warning: {addr} is out of touch with a leader, so this may be out of date; see `swell cluster status`"
+            ));
+        }
+        Ok(stale)
+    }
 }
 
 /// An address as people write it: without a slash at the end.
@@ -280,14 +364,15 @@ pub fn shown(server: &Url) -> &str {
     server.as_str().trim_end_matches('/')
 }
 
-async fn once(request: RequestBuilder, addr: &str) -> Result<Value, RequestError> {
+async fn once(request: RequestBuilder, addr: &str) -> Result<Success, RequestError> {
     let response = request.send().await.map_err(|error| unreachable(addr, &error))?;
     let status = response.status();
     let retry_after = retry_after(&response);
+    let is_stale = response.headers().get("swell-consistency").is_some_and(|value| value == "local");
     let body = whole(response).await.map_err(|error| unreachable(addr, &error))?;
     if status.is_success() {
         let json = if body.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&body) };
-        return json.map_err(|_| {
+        return json.map(|value| Success { value, is_stale }).map_err(|_| {
             let detail = format!("{addr} sent an answer that is not JSON");
             let failure =
                 Failure::new(Exit::Failed, "not_json", detail).hint("check that --addr is the address of a Groundswell server");
@@ -337,6 +422,13 @@ fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
     let failure = Failure::new(Exit::Unreachable, "unreachable", detail)
         .hint("start the server (for a trial, `swell dev`), or name another with --addr or SWELL_ADDR; `swell doctor` checks the connection");
     RequestError { failure, retryable: !error.is_builder(), retry_after: Duration::ZERO }
+}
+
+fn stale(addr: &str) -> RequestError {
+    let detail = format!("{addr} is out of touch with a leader, and this command needs the current state");
+    let failure = Failure::new(Exit::Unreachable, "no_leader", detail)
+        .hint("retry in a few seconds; `swell cluster status` shows the servers");
+    RequestError { failure, retryable: true, retry_after: Duration::ZERO }
 }
 
 fn no_answer(addr: &str, within: Duration) -> Failure {

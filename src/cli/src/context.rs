@@ -1,6 +1,6 @@
 //! The context that every command runs in: output, settings, API client, clock. Knows nothing of single commands.
 
-use std::{io, path::Path, time::Duration};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
 use jiff::tz::TimeZone;
 
@@ -33,7 +33,7 @@ pub type Variables = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// The context that every command runs in.
 pub struct Context {
-    pub output: Output,
+    pub output: Arc<Output>,
     pub settings: Settings,
     pub hooks: Hooks,
     /// The time zone of displayed times.
@@ -80,7 +80,7 @@ impl Context {
             Err(failure) => return Err((Box::new(output(globals.color.unwrap_or(ColorChoice::Auto))), failure)),
         };
         Ok(Self {
-            output: output(settings.color()),
+            output: Arc::new(output(settings.color())),
             settings,
             hooks,
             zone: TimeZone::system(),
@@ -99,7 +99,13 @@ impl Context {
     /// A client for the configured server with another token, which trusts the `authorities` in a PEM text or else the system's.
     pub fn client_with(&self, token: Option<String>, authorities: Option<&str>) -> Result<Client> {
         let authorities = authorities.map(trust::parse).transpose()?.unwrap_or_default();
-        Client::new(self.settings.servers(), authorities, token, self.settings.request_timeout().as_duration())
+        Client::new(
+            self.settings.servers(),
+            authorities,
+            token,
+            self.settings.request_timeout().as_duration(),
+            Arc::clone(&self.output),
+        )
     }
 
     /// The authorities that were named or stored for the configured server, as PEM.

@@ -162,7 +162,8 @@ async fn change(context: &Context, client: &Client, args: ChangeArgs, verb: &str
     if args.selection.token.is_none() && args.selection.role.is_none() {
         return Err(Failure::usage(format!("no token to {verb} is named")).hint("give its id, the name of its holder, or --role"));
     }
-    let mut tokens: Vec<Token> = views::read_all(&select(context, client, args.selection, usize::MAX).await?)?;
+    // A stale list would leave out the newest tokens.
+    let mut tokens: Vec<Token> = views::read_all(&select(context, &client.refusing_stale(), args.selection, usize::MAX).await?)?;
     tokens.retain(|token| token.state.get() != Some(TokenState::Revoked));
     if tokens.is_empty() {
         let failure = Failure::new(Exit::Failed, "not_found", "there is no such token, or it is revoked already");

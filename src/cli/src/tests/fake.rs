@@ -43,6 +43,8 @@ pub struct Seen {
 /// The answer to a request.
 pub enum Reply {
     Json(u16, Value),
+    /// 200 from a server that could not catch up with a leader.
+    Local(Value),
     /// Chunks; then the stream stays open (true) or ends.
     Stream(Vec<String>, bool),
     /// The connection is closed without an answer.
@@ -113,7 +115,12 @@ async fn answer(
         seen.before = kept.iter().filter(|other| other.method == seen.method && other.path == seen.path).count();
         kept.push(seen.clone());
     }
+    let mut response = Response::builder();
     let (status, chunks, open) = match script(&seen) {
+        Reply::Local(value) => {
+            response = response.header("swell-consistency", "local");
+            (200, vec![value.to_string()], false)
+        }
         Reply::Json(status, value) => (status, vec![if status == 204 { String::new() } else { value.to_string() }], false),
         Reply::Stream(chunks, open) => (200, chunks, open),
         Reply::Cut => return Err(io::Error::other("cut")),
@@ -123,7 +130,7 @@ async fn answer(
         true => BodyExt::boxed(StreamBody::new(frames.chain(futures::stream::pending()))),
         false => BodyExt::boxed(StreamBody::new(frames)),
     };
-    Ok(Response::builder().status(status).body(body).unwrap())
+    Ok(response.status(status).body(body).unwrap())
 }
 
 /// Output that can be read back.
@@ -212,7 +219,7 @@ pub fn typed_with(addr: &str, arguments: &[&str], vars: &[(&'static str, &str)])
         away_max: Duration::from_secs(20),
     };
     let context = Context {
-        output,
+        output: Arc::new(output),
         settings,
         hooks: hooks(),
         zone: jiff::tz::TimeZone::UTC,

@@ -1,0 +1,49 @@
+//! Requests to servers that are cut off, stopped or frozen.
+
+use serde_json::json;
+
+use super::{
+    fake::{Fake, Reply, Seen, typed},
+    leaves::fine,
+};
+use crate::Exit;
+
+/// A server that answers everything from its own state.
+fn cut_off(seen: &Seen) -> Reply {
+    match fine(seen) {
+        Reply::Json(200, value) => Reply::Local(value),
+        other => other,
+    }
+}
+
+#[tokio::test]
+async fn list_of_cut_off_server_gives_way_to_that_of_another() {
+    let first = Fake::start(cut_off).await;
+    let second = Fake::start(|_| Reply::Json(200, json!({ "items": [{ "name": "grace" }] }))).await;
+    let said = typed(&format!("{},{}", first.addr, second.addr), &["token", "ls"]).run().await;
+    assert!(said.exit == Exit::Done && said.out.contains("grace") && said.err.is_empty(), "{said:?}");
+}
+
+#[tokio::test]
+async fn lists_are_shown_with_one_warning_when_no_server_has_a_leader() {
+    let (first, second) = (Fake::start(cut_off).await, Fake::start(cut_off).await);
+    let said = typed(&format!("{},http://127.0.0.1:9,{}", first.addr, second.addr), &["status", "--quiet"]).run().await;
+    assert!(said.exit == Exit::Done && said.out.contains("shop"), "{said:?}");
+    assert_eq!(said.err.matches("may be out of date").count(), 1, "{said:?}");
+    assert!(!second.seen().is_empty());
+}
+
+#[tokio::test]
+async fn upload_is_sent_once_although_its_answer_is_local() {
+    let (first, second) = (Fake::start(cut_off).await, Fake::start(fine).await);
+    let said = typed(&format!("{},{}", first.addr, second.addr), &["image", "pull", "registry.example/debian:13"]).run().await;
+    assert!(said.exit == Exit::Done && second.seen().is_empty(), "{said:?}");
+}
+
+#[tokio::test]
+async fn tokens_are_not_revoked_by_a_stale_list() {
+    let server = Fake::start(cut_off).await;
+    let said = typed(&server.addr, &["token", "revoke", "ada", "--all"]).run().await;
+    assert_eq!(said.exit, Exit::Unreachable, "{said:?}");
+    assert!(server.seen().iter().all(|seen| seen.method == "GET"));
+}
