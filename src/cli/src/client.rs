@@ -2,6 +2,7 @@
 //! safe, at the next server if there are several. Knows nothing of single resources.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -306,6 +307,7 @@ impl Client {
     async fn tries(&self, kind: RequestKind, rounds: u32, request: impl Fn(&Url) -> Result<RequestBuilder>) -> Result<Value> {
         let mut backoff = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX);
         let (mut left, mut answered) = (rounds as usize * self.servers.len(), None);
+        let mut stopped = BTreeSet::new();
         loop {
             let index = self.present.load(Ordering::Relaxed);
             let server = &self.servers[index];
@@ -316,7 +318,14 @@ impl Client {
                 Ok(_) => stale(shown(server)),
                 Err(error) => error,
             };
-            if !error.retryable {
+            // That a server has stopped says nothing of the others.
+            let is_last_try = if error.failure.code() == "stopped" {
+                stopped.insert(index);
+                stopped.len() == self.servers.len()
+            } else {
+                !error.retryable
+            };
+            if is_last_try {
                 return Err(error.failure);
             }
             self.leave(index);

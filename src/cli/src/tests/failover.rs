@@ -47,3 +47,16 @@ async fn tokens_are_not_revoked_by_a_stale_list() {
     assert_eq!(said.exit, Exit::Unreachable, "{said:?}");
     assert!(server.seen().iter().all(|seen| seen.method == "GET"));
 }
+
+fn unavailable(code: &str, retryable: bool) -> Reply {
+    Reply::Json(503, json!({ "code": code, "detail": "not now", "hint": "wait", "retryable": retryable }))
+}
+
+#[tokio::test]
+async fn stopped_server_is_left_for_the_next_and_not_waited_for() {
+    let (stopped, next) = (Fake::start(|_| unavailable("stopped", false)).await, Fake::start(fine).await);
+    let said = typed(&stopped.addr, &["pause", "r7"]).run().await;
+    assert_eq!((said.exit, stopped.seen().len()), (Exit::Unreachable, 1), "{said:?}");
+    let said = typed(&format!("{},{}", stopped.addr, next.addr), &["pause", "r7"]).run().await;
+    assert_eq!(said.exit, Exit::Done, "{said:?}");
+}
