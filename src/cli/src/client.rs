@@ -82,6 +82,8 @@ struct RequestError {
     retryable: bool,
     /// The server's `Retry-After`.
     retry_after: Duration,
+    /// The server may have received the request and acted on it.
+    is_outcome_unknown: bool,
 }
 
 impl Client {
@@ -308,7 +310,8 @@ impl Client {
         let mut backoff = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX);
         let (mut left, mut answered) = (rounds as usize * self.servers.len(), None);
         let mut stopped = BTreeSet::new();
-        loop {
+        let mut is_in_doubt = false;
+        let failure = loop {
             let index = self.present.load(Ordering::Relaxed);
             let server = &self.servers[index];
             let tried = once(request(server)?, shown(server)).await;
@@ -318,6 +321,7 @@ impl Client {
                 Ok(_) => stale(shown(server)),
                 Err(error) => error,
             };
+            is_in_doubt |= error.is_outcome_unknown && kind != RequestKind::Read;
             // That a server has stopped says nothing of the others.
             let is_last_try = if error.failure.code() == "stopped" {
                 stopped.insert(index);
@@ -326,21 +330,26 @@ impl Client {
                 !error.retryable
             };
             if is_last_try {
-                return Err(error.failure);
+                break error.failure;
             }
             self.leave(index);
             left -= 1;
             // A server's own answer says more than that another one is down.
             let error: RequestError = answered.take().filter(|_| error.failure.code() == "unreachable").unwrap_or(error);
             if left == 0 {
-                return Err(error.failure);
+                break error.failure;
             }
             if left.is_multiple_of(self.servers.len()) {
                 tokio::time::sleep(backoff.wait().max(error.retry_after)).await;
             } else {
                 answered = Some(error);
             }
+        };
+        // A refusal of the change itself settles it: under its idempotency key, one that was made is answered as made.
+        if is_in_doubt && !matches!(failure.exit(), Exit::Usage | Exit::Conflict) {
+            return Err(failure.and_detail("the request may have taken effect, so check before you repeat it"));
         }
+        Err(failure)
     }
 
     /// Asks each other server once for a better answer than the `stale` one of the server at `index`. Warns the first time that none has one.
@@ -385,14 +394,15 @@ async fn once(request: RequestBuilder, addr: &str) -> Result<Success, RequestErr
             let detail = format!("{addr} sent an answer that is not JSON");
             let failure =
                 Failure::new(Exit::Failed, "not_json", detail).hint("check that --addr is the address of a Groundswell server");
-            RequestError { failure, retryable: false, retry_after: Duration::ZERO }
+            RequestError { failure, retryable: false, retry_after: Duration::ZERO, is_outcome_unknown: false }
         });
     }
     let retryable = matches!(
         status,
         StatusCode::TOO_MANY_REQUESTS | StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
     ) && !is_final(&body);
-    Err(RequestError { failure: problem::failure(status, &body), retryable, retry_after })
+    let is_outcome_unknown = status == StatusCode::GATEWAY_TIMEOUT;
+    Err(RequestError { failure: problem::failure(status, &body), retryable, retry_after, is_outcome_unknown })
 }
 
 /// The time that the server asks to wait, up to [`RETRY_DELAY_MAX`].
@@ -424,20 +434,21 @@ fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
     // The type of the error is hidden in several layers of `io::Error`.
     if cause.contains("invalid peer certificate") {
         let failure = Failure::new(Exit::NotAllowed, "untrusted", format!("failed to verify {addr}: {cause}")).hint(TRUST);
-        return RequestError { failure, retryable: false, retry_after: Duration::ZERO };
+        return RequestError { failure, retryable: false, retry_after: Duration::ZERO, is_outcome_unknown: false };
     }
     let detail =
         if error.is_timeout() { format!("{addr} did not answer in time") } else { format!("failed to reach {addr}: {cause}") };
     let failure = Failure::new(Exit::Unreachable, "unreachable", detail)
         .hint("start the server (for a trial, `swell dev`), or name another with --addr or SWELL_ADDR; `swell doctor` checks the connection");
-    RequestError { failure, retryable: !error.is_builder(), retry_after: Duration::ZERO }
+    let is_outcome_unknown = !error.is_builder() && !error.is_connect();
+    RequestError { failure, retryable: !error.is_builder(), retry_after: Duration::ZERO, is_outcome_unknown }
 }
 
 fn stale(addr: &str) -> RequestError {
     let detail = format!("{addr} is out of touch with a leader, and this command needs the current state");
     let failure = Failure::new(Exit::Unreachable, "no_leader", detail)
         .hint("retry in a few seconds; `swell cluster status` shows the servers");
-    RequestError { failure, retryable: true, retry_after: Duration::ZERO }
+    RequestError { failure, retryable: true, retry_after: Duration::ZERO, is_outcome_unknown: false }
 }
 
 fn no_answer(addr: &str, within: Duration) -> Failure {

@@ -76,6 +76,12 @@ impl Failure {
         self
     }
 
+    /// Adds a clause to the sentence that says what failed.
+    pub fn and_detail(mut self, clause: &str) -> Self {
+        self.0.detail = format!("{}; {clause}", self.0.detail);
+        self
+    }
+
     /// Adds the server's problem, which `--json` prints whole.
     pub fn problem(mut self, problem: Value) -> Self {
         self.0.problem = Some(problem);

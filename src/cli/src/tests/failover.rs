@@ -60,3 +60,26 @@ async fn stopped_server_is_left_for_the_next_and_not_waited_for() {
     let said = typed(&format!("{},{}", stopped.addr, next.addr), &["pause", "r7"]).run().await;
     assert_eq!(said.exit, Exit::Done, "{said:?}");
 }
+
+#[tokio::test]
+async fn failed_change_says_whether_a_try_may_have_taken_effect() {
+    async fn is_in_doubt(words: &[&str], first: fn() -> Reply) -> bool {
+        let server = Fake::start(move |seen| if seen.before == 0 { first() } else { unavailable("no_leader", true) }).await;
+        let said = typed(&server.addr, words).run().await;
+        assert_eq!(said.exit, Exit::Unreachable, "{said:?}");
+        said.err.contains("may have taken effect")
+    }
+    let in_doubt = tokio::join!(
+        is_in_doubt(&["pause", "r7"], || Reply::Cut),
+        is_in_doubt(&["pause", "r7"], || Reply::Json(504, json!({ "code": "timed_out" }))),
+        is_in_doubt(&["pause", "r7"], || unavailable("busy", true)),
+        is_in_doubt(&["whoami"], || Reply::Cut),
+    );
+    assert_eq!(in_doubt, (true, true, false, false));
+}
+
+#[tokio::test]
+async fn change_that_reached_no_server_is_not_in_doubt() {
+    let said = typed("http://127.0.0.1:9", &["pause", "r7"]).run().await;
+    assert!(said.exit == Exit::Unreachable && !said.err.contains("may have taken effect"), "{said:?}");
+}
