@@ -39,6 +39,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const FRESH_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long stale answers are taken as they come after no server had a better one, so that a command of many reads waits once.
 const STALE_ACCEPTED_FOR: Duration = Duration::from_secs(10);
+/// How many probes in a row a server may leave unanswered during an upload. One may be lost on a link that the upload fills.
+const PROBES_MISSED_MAX: u32 = 3;
+/// The longest try of an upload to a server that is alive. A pull may take an hour for each layer.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The largest answer that is read, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The page size that lists request.
@@ -67,6 +71,8 @@ pub struct Client {
 enum RequestKind {
     Read,
     Change,
+    /// A change that takes as long as it is large, also after its last byte.
+    Upload,
 }
 
 /// The answer to a try that succeeded.
@@ -178,7 +184,7 @@ impl Client {
         .await
     }
 
-    /// Posts bytes; `body` is called for each try.
+    /// Posts bytes; `body` is called for each try, which goes on for as long as its server is alive.
     pub async fn upload(
         &self,
         path: &[&str],
@@ -187,8 +193,8 @@ impl Client {
     ) -> Result<Value> {
         let key = idempotency_key()?;
         let request = |server: &Url| self.request(server, Method::POST, path, query).header("idempotency-key", &key);
-        self.tries(RequestKind::Change, TRIES_MAX, |server| {
-            Ok(request(server).header("content-type", "application/octet-stream").body(body()?))
+        self.tries(RequestKind::Upload, TRIES_MAX, |server| {
+            Ok(request(server).timeout(UPLOAD_TIMEOUT).header("content-type", "application/octet-stream").body(body()?))
         })
         .await
     }
@@ -314,7 +320,11 @@ impl Client {
         let failure = loop {
             let index = self.present.load(Ordering::Relaxed);
             let server = &self.servers[index];
-            let tried = once(request(server)?, shown(server)).await;
+            let sent = request(server)?;
+            let tried = tokio::select! {
+                tried = once(sent, shown(server)) => tried,
+                error = Box::pin(self.until_frozen(server)), if kind == RequestKind::Upload => Err(error),
+            };
             let error = match tried {
                 Ok(success) if !success.is_stale || kind != RequestKind::Read => return Ok(success.value),
                 Ok(success) if self.accepts_stale => return Box::pin(self.fresh_or(success.value, index, request)).await,
@@ -350,6 +360,22 @@ impl Client {
             return Err(failure.and_detail("the request may have taken effect, so check before you repeat it"));
         }
         Err(failure)
+    }
+
+    /// Probes `server`, and returns when it no longer answers. The silence of an upload itself proves nothing: the server may be at work.
+    async fn until_frozen(&self, server: &Url) -> RequestError {
+        let mut missed = 0;
+        while missed < PROBES_MISSED_MAX {
+            tokio::time::sleep(self.timeout / 2).await;
+            let probe = self.request(server, Method::GET, &["livez"], &[]).timeout(self.timeout);
+            missed = if probe.send().await.is_ok() { 0 } else { missed + 1 };
+        }
+        RequestError {
+            failure: no_answer(shown(server), self.timeout),
+            retryable: true,
+            retry_after: Duration::ZERO,
+            is_outcome_unknown: true,
+        }
     }
 
     /// Asks each other server once for a better answer than the `stale` one of the server at `index`. Warns the first time that none has one.
