@@ -93,6 +93,10 @@ async fn verify(context: &Context, client: &Client, earlier: Option<(EventSeq, D
             "events were changed or lost, or a backup was restored; keep the server's data folder, and compare with an export",
         )
     };
+    if earlier.is_some() {
+        // `/v1/cluster` shows the server's state as it is, which may end before the checkpoint. This read makes it catch up.
+        client.refusing_stale().get(&["v1", "audit", "chain"], &[("up_to", EventSeq::default().to_string())]).await?;
+    }
     let cluster: Cluster = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
     let earlier = earlier.map(|(seq, hash)| (seq.to_string(), hash.to_string(), "the checkpoint"));
     let (mut at, mut head, mut count) = (EventSeq::default().to_string(), Digest::default().to_string(), 0);

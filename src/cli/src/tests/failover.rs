@@ -105,3 +105,32 @@ async fn upload_waits_for_a_server_that_is_alive() {
     assert_eq!(server.seen().iter().filter(|seen| seen.method == "POST").count(), 1);
     running.abort();
 }
+
+/// Verifies a checkpoint at 9.0 on a server whose state ends at 4.0 until a read makes it catch up, and at `last` from then on.
+async fn verify_on_lagging_server(last: &'static str, reply: fn(serde_json::Value) -> Reply) -> super::fake::Said {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use swell_model::digest::Digest;
+    let has_caught_up = AtomicBool::new(false);
+    let server = Fake::start(move |seen| {
+        if seen.path == "/v1/cluster" {
+            let at = if has_caught_up.load(Ordering::Relaxed) { last } else { "4.0" };
+            return Reply::Json(200, json!({ "last_event": at, "event_head": Digest::of(at.as_bytes()) }));
+        }
+        has_caught_up.store(true, Ordering::Relaxed);
+        let events = if seen.query.contains("after=0.0") { 4 } else { 0 };
+        reply(json!({ "events": events, "up_to": last, "previous": Digest::default(), "head": Digest::of(last.as_bytes()) }))
+    })
+    .await;
+    let checkpoint = format!("9.0@{}", Digest::of(b"9.0"));
+    typed(&server.addr, &["audit", "verify", "--checkpoint", &checkpoint]).run().await
+}
+
+#[tokio::test]
+async fn chain_is_called_broken_when_events_are_lost_and_not_when_a_server_lags() {
+    let said = verify_on_lagging_server("9.0", |chain| Reply::Json(200, chain)).await;
+    assert_eq!(said.exit, Exit::Done, "{said:?}");
+    let said = verify_on_lagging_server("4.0", |chain| Reply::Json(200, chain)).await;
+    assert!(said.err.contains("error[chain_broken]"), "{said:?}");
+    let said = verify_on_lagging_server("4.0", Reply::Local).await;
+    assert_eq!(said.exit, Exit::Unreachable, "{said:?}");
+}
