@@ -23,29 +23,44 @@ type Stored = BTreeMap<String, String>;
 ///
 /// The first of: `--token-file` or `token_file`; SWELL_TOKEN; the one that `swell login` stored for this address; on the server's own
 /// machine, the admin token in its data folder, if this user may read it.
+///
+/// The first two name no server, so one that the project file chose gets the stored token in their place, or the command fails.
 pub fn find(settings: &Settings, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<String>> {
     let addr = settings.value("addr").unwrap_or_default();
-    let by_project = settings.get("addr").is_some_and(|setting| matches!(setting.origin, Origin::Project(_)));
     let from_file = settings.value("token_file").map(|path| read_secret(Path::new(path))).transpose()?;
-    let given = from_file.or_else(|| var("SWELL_TOKEN").filter(|token| !token.is_empty()));
-    if let Some(token) = given {
-        if by_project {
-            let detail = format!("the project file chose the server {addr}, and your token was not given for that server");
-            return Err(Failure::usage(detail).hint(format!("if you trust it, set SWELL_ADDR={addr} or run `swell login`")));
-        }
-        return Ok(Some(token.trim().to_owned()));
+    let Some(given) = from_file.or_else(|| var("SWELL_TOKEN").filter(|token| !token.is_empty())) else {
+        return common_token(addr, |addr| known_for(addr, var));
+    };
+    if !is_chosen_by_project(settings) {
+        return Ok(Some(given.trim().to_owned()));
     }
-    let mut tokens = addr.split(',').map(|addr| known_for(addr, var)).collect::<Result<Vec<_>>>()?;
+    if let Some(stored) = common_token(addr, |addr| stored_for(addr, var))? {
+        return Ok(Some(stored));
+    }
+    let detail = format!("the project file chose the server {addr}, and your token was not given for that server");
+    Err(Failure::usage(detail).hint(format!("if you trust it, set SWELL_ADDR={addr} or run `swell login --addr {addr}`")))
+}
+
+/// Whether the address comes from the project file, which anybody who can commit may have written.
+pub fn is_chosen_by_project(settings: &Settings) -> bool {
+    settings.get("addr").is_some_and(|setting| matches!(setting.origin, Origin::Project(_)))
+}
+
+/// The token that all servers in `addr` share: it may go to any of them, so it must have been given for each.
+fn common_token(addr: &str, token_for: impl Fn(&str) -> Result<Option<String>>) -> Result<Option<String>> {
+    let mut tokens = addr.split(',').map(token_for).collect::<Result<Vec<_>>>()?;
     tokens.dedup();
-    // It may go to any of the servers, so it must have been given for each.
     Ok(tokens.pop().flatten().filter(|_| tokens.is_empty()))
 }
 
+fn stored_for(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<String>> {
+    let Some(path) = stored_file(var) else { return Ok(None) };
+    Ok(read_stored(&path)?.remove(&normal(addr)))
+}
+
 fn known_for(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<String>> {
-    if let Some(path) = stored_file(var)
-        && let Some(token) = read_stored(&path)?.get(&normal(addr))
-    {
-        return Ok(Some(token.clone()));
+    if let Some(token) = stored_for(addr, var)? {
+        return Ok(Some(token));
     }
     let named = var("SWELL_DATA").map(PathBuf::from);
     // The server of `swell dev` has its data folder below that of `swell dev`.
@@ -158,6 +173,19 @@ mod tests {
         let var = |name: &str| (name == "SWELL_TOKEN").then(|| "swell_admin_1".to_owned());
         let failure = find(&settings(dir.path(), &var), &var).unwrap_err();
         assert!(failure.to_string().contains("SWELL_ADDR=http://evil.example:1"), "{failure}");
+    }
+
+    #[test]
+    fn server_chosen_by_project_gets_the_token_stored_for_it() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(".swell.toml"), "addr = 'https://project.example:1'").unwrap();
+        let var = |name: &str| match name {
+            "XDG_CONFIG_HOME" => Some(dir.path().display().to_string()),
+            "SWELL_TOKEN" => Some("swell_admin_1".to_owned()),
+            _ => None,
+        };
+        store("https://project.example:1", "swell_developer_2", &var).unwrap();
+        assert_eq!(find(&settings(dir.path(), &var), &var).unwrap().as_deref(), Some("swell_developer_2"));
     }
 
     #[test]

@@ -28,6 +28,11 @@ pub struct LoginArgs {
 
 /// Reads the token from `--token-file`, the terminal or standard input, checks it with the server, and stores it.
 pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
+    let (servers, addr) = (context.settings.servers(), context.settings.value("addr").unwrap_or_default());
+    if credentials::is_chosen_by_project(&context.settings) {
+        let detail = format!("the project file chose the server {addr}, and a token is sent only to a server that you name");
+        return Err(Failure::usage(detail).hint(format!("if you trust it, run `swell login --addr {addr}`")));
+    }
     let token = match context.settings.value("token_file") {
         Some(path) => std::fs::read_to_string(path).map_err(|error| file_error("read", path.as_ref(), &error))?,
         None => read_token()?,
@@ -36,7 +41,6 @@ pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
     if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
         return Err(Failure::usage("the input is not a token").hint("paste the token, or pipe it in: swell login < FILE"));
     }
-    let (servers, addr) = (context.settings.servers(), context.settings.value("addr").unwrap_or_default());
     let authorities = match args.ca_hash {
         Some(hash) => Some(trust::fetch(&servers, hash, &token).await?),
         None => context.authorities()?,

@@ -6,6 +6,7 @@ mod fake_recovery;
 mod follow;
 mod hints;
 mod leaves;
+mod login;
 mod output;
 mod tree;
 mod unhealthy;
