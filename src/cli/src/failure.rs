@@ -57,12 +57,21 @@ struct Inner {
     hint: Option<String>,
     /// The problem (RFC 9457) that the server answered with.
     problem: Option<Value>,
+    /// The fault is the server's, not the request's.
+    is_server_fault: bool,
 }
 
 impl Failure {
     /// A failure with a stable code for programs and a sentence for people.
     pub fn new(exit: Exit, code: &str, detail: impl Into<String>) -> Self {
-        Self(Box::new(Inner { exit, code: code.to_owned(), detail: detail.into(), hint: None, problem: None }))
+        Self(Box::new(Inner {
+            exit,
+            code: code.to_owned(),
+            detail: detail.into(),
+            hint: None,
+            problem: None,
+            is_server_fault: false,
+        }))
     }
 
     /// A wrong command line or configuration.
@@ -86,6 +95,17 @@ impl Failure {
     pub fn problem(mut self, problem: Value) -> Self {
         self.0.problem = Some(problem);
         self
+    }
+
+    /// Says whether the fault is the server's, not the request's.
+    pub fn server_fault(mut self, is_server_fault: bool) -> Self {
+        self.0.is_server_fault = is_server_fault;
+        self
+    }
+
+    /// Whether the same read may succeed later.
+    pub fn is_transient(&self) -> bool {
+        self.0.exit == Exit::Unreachable || self.0.is_server_fault
     }
 
     /// The exit code of the process.

@@ -19,7 +19,8 @@ pub fn failure(status: StatusCode, body: &[u8]) -> Failure {
             format!("the server answered {status}: {text}")
         };
         return Failure::new(exit_of(status, ""), &format!("http_{}", status.as_u16()), what)
-            .hint("check that --addr is the address of a Groundswell server; `swell doctor` helps");
+            .hint("check that --addr is the address of a Groundswell server; `swell doctor` helps")
+            .server_fault(status.is_server_error());
     };
     of_problem(status, problem)
 }
@@ -28,7 +29,10 @@ pub fn failure(status: StatusCode, body: &[u8]) -> Failure {
 pub fn of_problem(status: StatusCode, problem: Value) -> Failure {
     let text = |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     let code = text("code");
-    Failure::new(exit_of(status, &code), &code, text("detail")).hint(text("hint")).problem(problem)
+    Failure::new(exit_of(status, &code), &code, text("detail"))
+        .hint(text("hint"))
+        .problem(problem)
+        .server_fault(status.is_server_error())
 }
 
 /// The exit code for a problem's code, else for its status.

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     client::Client,
     context::Context,
-    failure::{Exit, Result},
+    failure::{Exit, Failure, Result},
     output::Tone,
     sse::{Feed, Item},
 };
@@ -51,7 +51,7 @@ pub async fn follow(
     let (mut asked_at, mut ask_at) = (Instant::now(), Instant::now() + context.pace.retry_every);
     let exit = loop {
         if away_since.is_none() {
-            screen.show(&resource, &value)?;
+            screen.show(&resource, &value).map_err(|failure| give_up(&mut screen, &resource, failure))?;
         }
         if let Some(exit) = resource.exit() {
             break exit;
@@ -85,23 +85,19 @@ pub async fn follow(
                 if away_since.take().is_some() {
                     screen.note("reconnected to the server");
                 }
-                resource = FollowedResource::read(kind, &seen)?;
+                resource = FollowedResource::read(kind, &seen).map_err(|failure| give_up(&mut screen, &resource, failure))?;
                 value = seen;
             }
-            Err(failure) if failure.exit() == Exit::Unreachable => {
+            Err(failure) if failure.is_transient() => {
                 let since = *away_since.get_or_insert_with(|| {
                     screen.note(&format!("lost the server ({}); {id} continues, reconnecting", first_line(&failure.to_string())));
                     Instant::now()
                 });
                 if since.elapsed() > context.pace.away_max {
-                    screen.finish();
-                    return Err(failure.hint(resource.how_to_resume()));
+                    return Err(give_up(&mut screen, &resource, failure));
                 }
             }
-            Err(failure) => {
-                screen.finish();
-                return Err(failure);
-            }
+            Err(failure) => return Err(give_up(&mut screen, &resource, failure)),
         }
     };
     screen.finish();
@@ -113,6 +109,13 @@ pub async fn follow(
         context.output.error_line(text.trim_end());
     }
     Ok(Followed { resource, value, exit })
+}
+
+/// Ends the display, and adds to the hint of `failure` how to follow the resource again.
+fn give_up(screen: &mut Screen<'_>, resource: &FollowedResource, failure: Failure) -> Failure {
+    screen.finish();
+    let own = failure.hint_text().map(|hint| format!("{hint}. ")).unwrap_or_default();
+    failure.hint(format!("{own}{}", resource.how_to_resume()))
 }
 
 /// Waits for Ctrl-C or the time-out, and says how to follow the resource again.

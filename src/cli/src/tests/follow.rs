@@ -328,6 +328,33 @@ async fn following_ends_with_how_to_resume_when_server_stays_unreachable() {
 }
 
 #[tokio::test]
+async fn following_survives_an_error_of_the_server() {
+    let server = Fake::start(|seen| match (seen.method.as_str(), seen.path.as_str()) {
+        ("POST", _) => Reply::Json(201, rollout("deploying", json!({}))),
+        (_, "/v1/events") => silent(),
+        _ if seen.before == 0 => Reply::Json(500, json!({ "code": "internal", "detail": "failed to read" })),
+        _ => Reply::Json(200, rollout("deployed", json!({}))),
+    })
+    .await;
+    let said = typed(&server.addr, DEPLOY).run().await;
+    assert_eq!(said.exit, Exit::Done, "{said:?}");
+}
+
+#[tokio::test]
+async fn following_that_ends_with_an_error_says_how_to_resume() {
+    for (status, exit) in [(401, Exit::NotAllowed), (500, Exit::Failed)] {
+        let server = Fake::start(move |seen| match seen.method.as_str() {
+            "POST" => Reply::Json(201, rollout("deploying", json!({}))),
+            _ => Reply::Json(status, json!({ "code": "refused", "detail": "no", "hint": "ask an administrator" })),
+        })
+        .await;
+        let said = typed(&server.addr, DEPLOY).pace(|pace| pace.away_max = Duration::from_millis(50)).run().await;
+        assert_eq!(said.exit, exit);
+        assert!(said.err.contains("ask an administrator") && said.err.contains("swell status r7 --watch"), "{said:?}");
+    }
+}
+
+#[tokio::test]
 async fn events_resume_after_lost_connection() {
     let event = |seq: &str| {
         let event = json!({ "seq": seq, "at": 1, "by": "developer:ada", "subject": "build/b3", "kind": "build.started" });
