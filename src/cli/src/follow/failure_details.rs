@@ -5,7 +5,7 @@ use crate::{
     human,
     views::{Build, FailedTarget, Rollout},
 };
-use swell_model::rollout::{RolloutState, Verdict};
+use swell_model::rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict};
 
 /// How many failed targets are shown.
 const TARGETS_SHOWN_MAX: usize = 3;
@@ -61,7 +61,8 @@ pub fn failed_targets(failures: &[FailedTarget]) -> String {
         text += &hint(&failed.hint);
     }
     if let more @ 1.. = failures.len().saturating_sub(TARGETS_SHOWN_MAX) {
-        text += &format!("and {} more\n", human::count(more as u64, "target"));
+        let bound = if failures.len() >= FAILURES_KEPT_MAX { "at least " } else { "" };
+        text += &format!("and {bound}{} more\n", human::count(more as u64, "target"));
     }
     text
 }

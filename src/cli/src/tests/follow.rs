@@ -440,3 +440,17 @@ async fn unreachable_server_fails_soon_with_hint() {
     assert_eq!(said.exit, Exit::Unreachable);
     assert!(said.err.contains("error[unreachable]") && said.err.contains("swell dev"), "{}", said.err);
 }
+
+#[tokio::test]
+async fn count_of_failed_targets_is_a_lower_bound_where_the_server_keeps_no_more() {
+    let most = swell_model::rollout::FAILURES_KEPT_MAX;
+    for (count, expected) in
+        [(most - 1, format!("and {} targets more", most - 4)), (most, format!("and at least {} targets more", most - 3))]
+    {
+        let failures: Vec<Value> = (0..count).map(|number| json!({ "target": format!("web-{number}") })).collect();
+        let end = rollout("rolled-back", json!({ "failures": failures }));
+        let server = Fake::start(script(vec![rollout("deploying", json!({})), end])).await;
+        let said = typed(&server.addr, DEPLOY).run().await;
+        assert!(said.err.contains(&expected), "{said:?}");
+    }
+}
