@@ -11,7 +11,7 @@ use crate::{
 use swell_model::{
     build::BuildState,
     ids::{BuildId, RolloutId},
-    rollout::{RolloutState, Verdict},
+    rollout::{Purpose, RolloutState, Verdict},
 };
 
 /// The kind of resource that an id names.
@@ -192,7 +192,8 @@ fn rollout_sentence(rollout: &Rollout) -> String {
         Some(RolloutState::Deployed) => deployed_sentence(rollout),
         Some(RolloutState::RolledBack) => rolled_back_sentence(rollout),
         Some(RolloutState::Failed) => {
-            format!("not every target of {environment} could be returned from {release}; run `swell why {id}`")
+            let direction = if rollout.purpose.get() == Some(Purpose::Rollback) { "to" } else { "from" };
+            format!("not every target of {environment} could be returned {direction} {release}; run `swell why {id}`")
         }
         Some(RolloutState::Preempted) => {
             let by = rollout.preempted_by.as_deref().unwrap_or("another rollout");

@@ -454,3 +454,13 @@ async fn count_of_failed_targets_is_a_lower_bound_where_the_server_keeps_no_more
         assert!(said.err.contains(&expected), "{said:?}");
     }
 }
+
+#[tokio::test]
+async fn failed_rollback_names_its_release_as_the_goal() {
+    for (purpose, expected) in [("rollback", "could be returned to shop@12"), ("deploy", "could be returned from shop@12")] {
+        let end = rollout("failed", json!({ "purpose": purpose }));
+        let server = Fake::start(script(vec![rollout("deploying", json!({})), end])).await;
+        let said = typed(&server.addr, DEPLOY).run().await;
+        assert!(said.out.contains(expected), "{said:?}");
+    }
+}
