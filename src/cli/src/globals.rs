@@ -20,6 +20,9 @@ pub struct Globals {
     /// Configuration file to read in place of the default one
     #[arg(long = "config", global = true, value_name = "FILE")]
     pub config_file: Option<PathBuf>,
+    /// Whether `--config` and SWELL_CONFIG name the file of a server, which holds no settings of a client
+    #[arg(skip)]
+    pub is_config_of_server: bool,
     /// File that holds the token
     #[arg(long, global = true, value_name = "FILE")]
     pub token_file: Option<PathBuf>,

@@ -97,8 +97,7 @@ pub(super) fn parse_with(
         Command::Gateway(args) => args.tuning = tuning,
         Command::Runner(args) => args.tuning = tuning,
         Command::Server(args) => args.tuning = tuning,
-        // The file is the server's, and holds no settings of a client.
-        _ => cli.globals.config_file = None,
+        _ => cli.globals.is_config_of_server = true,
     }
     Ok(cli)
 }

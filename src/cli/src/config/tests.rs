@@ -97,3 +97,11 @@ fn wrong_value_is_refused_with_its_origin() {
     place.vars.insert("SWELL_ADDR", "https://x:7400,y:7400".to_owned());
     assert!(place.load(&Globals::default()).unwrap_err().to_string().contains("several with commas"));
 }
+
+#[test]
+fn empty_variable_names_no_file() {
+    let mut place = Place::new();
+    place.write("home/swell/config.toml", "addr = 'http://user:1'");
+    place.vars.insert("SWELL_CONFIG", String::new());
+    assert_eq!(place.addr(&Globals::default()).0, "http://user:1");
+}

@@ -112,6 +112,18 @@ fn dependent_settings_are_checked_across_sources() {
 }
 
 #[test]
+fn file_of_the_server_is_not_read_again_as_that_of_a_client() {
+    let mut place = Place::with("server", "runner = false");
+    let file = place.file("server").display().to_string();
+    place.vars.insert("SWELL_CONFIG", file);
+    let var = |name: &str| place.vars.get(name).cloned();
+    let sources = crate::config::Sources { var: &var, folder: place.folder.path(), system_file: &place.file("none") };
+    for words in [&["cluster", "recover"][..], &["backup", "restore", "backup", "--key", "key"]] {
+        crate::config::Settings::from_sources(&place.parse(words).globals, &sources).unwrap();
+    }
+}
+
+#[test]
 fn named_file_is_read_and_must_exist() {
     let mut place = Place::with("agent", "zone = 'system'");
     fs::write(place.file("mine"), "zone = 'mine'").unwrap();
