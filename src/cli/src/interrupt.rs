@@ -5,6 +5,8 @@ use std::sync::{Arc, Once};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use crate::failure::{Exit, Failure, Result};
+
 /// Ctrl-C. Until the first call of [`Interrupt::pressed`], it ends the process as usual.
 #[derive(Debug, Clone)]
 pub struct Interrupt {
@@ -31,6 +33,21 @@ impl Interrupt {
             });
         });
         self.pressed.cancelled().await;
+    }
+
+    /// Runs `work` until it ends, or until Ctrl-C or SIGTERM. It is dropped then, so that it removes what it has begun.
+    ///
+    /// For the last work of a command: afterward, neither signal ends the process.
+    pub async fn cancelable<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::select! {
+            // The handler of Ctrl-C is in place before the work begins.
+            biased;
+            () = self.pressed() => {}
+            _ = terminate.recv() => {}
+            done = work => return done,
+        }
+        Err(Failure::new(Exit::Failed, "interrupted", "the command was interrupted before its end"))
     }
 
     /// Acts as if the user had pressed Ctrl-C.

@@ -87,7 +87,7 @@ struct Status {
 pub async fn run(context: &Context, command: BackupCommand) -> Result<Exit> {
     match command {
         BackupCommand::Keygen { file } => keygen(context, file).await,
-        BackupCommand::Create { file, to } => create(context, &file, &to).await,
+        BackupCommand::Create { file, to } => context.interrupt.cancelable(Box::pin(create(context, &file, &to))).await,
         BackupCommand::Verify(backup) => {
             show(context, &locally(context, "verify", move |local| local.verify(&backup)).await?, "the backup is intact")
         }

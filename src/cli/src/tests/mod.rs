@@ -1,5 +1,6 @@
 //! The client as a whole: the tree of commands, and every command against a scripted server.
 
+mod backup;
 mod failover;
 mod fake;
 mod fake_recovery;
