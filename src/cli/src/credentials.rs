@@ -122,9 +122,13 @@ pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let new = path.with_extension(format!("new.{}", std::process::id()));
     let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&new, path)
+    let renamed = file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&new, path));
+    if renamed.is_err() {
+        // The first error is the one to report.
+        fs::remove_file(&new).ok();
+    }
+    renamed?;
+    fs::File::open(folder)?.sync_all()
 }
 
 /// The canonical form of an address.
@@ -186,6 +190,14 @@ mod tests {
         };
         store("https://project.example:1", "swell_developer_2", &var).unwrap();
         assert_eq!(find(&settings(dir.path(), &var), &var).unwrap().as_deref(), Some("swell_developer_2"));
+    }
+
+    #[test]
+    fn failed_write_leaves_no_copy_of_the_secret() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("folder")).unwrap();
+        write_secret(&dir.path().join("folder"), "swell_admin_1").unwrap_err();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]
