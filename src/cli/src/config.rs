@@ -157,7 +157,8 @@ impl Settings {
 
     /// The setting `request_timeout`.
     pub fn request_timeout(&self) -> Millis {
-        self.value("request_timeout").and_then(|text| text.parse().ok()).unwrap_or(Millis::from_secs(40))
+        // It has a default, and `check` has parsed it.
+        self.value("request_timeout").and_then(|text| text.parse().ok()).unwrap_or_default()
     }
 
     fn check(&self) -> Result<()> {

@@ -20,7 +20,8 @@
 //! - `failure`, `check`: exit codes and failures, and results of `swell doctor`
 //! - `output`, `human`, `suggest`: what is printed, numbers and times for people, and names for mistyped ones
 //! - `recovery`: the work on backups and data folders that `main` supplies
-//! - `interrupt`: Ctrl-C
+//! - `new_file`: files that commands write, never over another and never half
+//! - `interrupt`: Ctrl-C and SIGTERM
 
 pub mod args;
 mod build_caps;
