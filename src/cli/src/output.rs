@@ -171,6 +171,11 @@ impl Output {
         }
     }
 
+    /// Prints a warning to standard error, also with `--quiet` and `--json`.
+    pub fn warn(&self, text: impl AsRef<str>) {
+        self.error_line(format!("warning: {}", text.as_ref()));
+    }
+
     /// Prints a line to standard error, also with `--quiet`. A closed standard error is ignored: there is nowhere left to report it.
     pub fn error_line(&self, line: impl AsRef<str>) {
         let mut err = self.err.lock().unwrap_or_else(PoisonError::into_inner);

@@ -44,7 +44,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
             let (found, rest) = client.search(&["v1", "events"], &query, args.limit, PAGES_MAX).await?;
             // A stream goes on by itself.
             if let Some(rest) = rest.filter(|_| !args.follow) {
-                context.output.error_line(format!("warning: later events were not searched; go on with --after {rest}"));
+                context.output.warn(format!("later events were not searched; go on with --after {rest}"));
             }
             found
         }

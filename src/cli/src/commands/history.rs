@@ -56,7 +56,7 @@ pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
     let header = ["ID", "AGE", "ACTION", "STATE", "RELEASE", "REF/ENV", "BY"];
     context.output.result(&value, || table(header, rows, "no builds or rollouts; push, or run `swell build PIPELINE`"))?;
     if older_builds.or(older_rollouts).is_some() {
-        context.output.error_line("warning: older entries were not searched; name a pipeline, or raise --limit by thousands");
+        context.output.warn("older entries were not searched; name a pipeline, or raise --limit by thousands");
     }
     Ok(Exit::Done)
 }

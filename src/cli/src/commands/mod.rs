@@ -82,7 +82,7 @@ async fn first_items(
     let mut items = client.list(path, query, limit.saturating_add(1)).await?;
     if items.len() > limit {
         items.truncate(limit);
-        context.output.error_line(format!("warning: only the first {limit} are listed; raise --limit to see more"));
+        context.output.warn(format!("only the first {limit} are listed; raise --limit to see more"));
     }
     Ok(items)
 }

@@ -86,9 +86,7 @@ pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit>
 pub async fn verify(context: &Context, args: VerifyArgs) -> Result<Exit> {
     let statement = tokio::task::spawn_blocking(move || checked_statement(args)).await.map_err(not_verified)??;
     if statement["predicate"]["runDetails"]["builder"]["id"].as_str().is_some_and(|id| id.ends_with(":unisolated")) {
-        context
-            .output
-            .error_line("warning: the build was NOT ISOLATED, so other builds of its runner may have changed the artifact");
+        context.output.warn("the build was NOT ISOLATED, so other builds of its runner may have changed the artifact");
     }
     context.output.result(&json!({ "verified": true, "statement": statement }), || describe(&statement))?;
     Ok(Exit::Done)

@@ -60,8 +60,8 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
         .output
         .result(&json!(begun), || format!("server {} is the only one of generation {}\n", begun.server, begun.generation))?;
     if begun.missing_objects > 0 {
-        context.output.error_line(format!(
-            "warning: this folder lacks {} that the cluster needs; push and build again what fails",
+        context.output.warn(format!(
+            "this folder lacks {} that the cluster needs; push and build again what fails",
             human::count(begun.missing_objects, "object")
         ));
     }
