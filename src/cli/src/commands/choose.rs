@@ -12,9 +12,14 @@ use crate::{
 };
 use swell_model::ids::ReleaseId;
 
+/// The environment that the user names: `--env`, else the setting.
+pub fn named_environment(context: &Context, given: Option<String>) -> Option<String> {
+    given.or_else(|| context.settings.value("environment").map(str::to_owned))
+}
+
 /// The environment to use: `--env`, else the setting, else the only one that exists.
 pub async fn environment(context: &Context, client: &Client, given: Option<String>) -> Result<String> {
-    if let Some(name) = given.or_else(|| context.settings.value("environment").map(str::to_owned)) {
+    if let Some(name) = named_environment(context, given) {
         return Ok(name);
     }
     let all: Vec<Environment> = views::read_all(&client.list_all(&["v1", "environments"], &[]).await?)?;

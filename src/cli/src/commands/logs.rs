@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
+    choose,
     log_excerpt::{self, ExcerptArgs},
     log_stream,
     printed_lines::PrintedLines,
@@ -88,7 +89,7 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
     }
     let (pipeline, service) = args.id.split_once('/').unwrap_or((&args.id, ""));
     let query = [
-        ("environment", args.env.or_else(|| context.settings.value("environment").map(str::to_owned))),
+        ("environment", choose::named_environment(context, args.env)),
         ("service", (!service.is_empty()).then(|| service.to_owned())),
         ("target", args.target),
         ("tail", args.tail.map(|lines| lines.to_string())),

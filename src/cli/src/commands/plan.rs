@@ -37,7 +37,7 @@ pub struct PlanArgs {
 pub async fn run(context: &Context, args: PlanArgs) -> Result<Exit> {
     let client = context.client()?;
     let environment = match args.rollback {
-        true => args.env.or_else(|| context.settings.value("environment").map(str::to_owned)),
+        true => choose::named_environment(context, args.env),
         false => Some(choose::environment(context, &client, args.env).await?),
     };
     let release = args.release.map(|text| choose::release(&args.pipeline, &text)).transpose()?;

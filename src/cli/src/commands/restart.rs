@@ -36,7 +36,7 @@ pub struct RestartArgs {
 /// Begins the restart and follows it.
 pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
     let (client, pipeline) = (context.client()?, &args.pipeline);
-    let environment = args.env.or_else(|| context.settings.value("environment").map(str::to_owned));
+    let environment = choose::named_environment(context, args.env);
     let request = body([
         ("pipeline", Some(json!(pipeline))),
         ("environment", environment.map(Into::into)),

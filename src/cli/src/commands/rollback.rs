@@ -32,7 +32,7 @@ pub struct RollbackArgs {
 pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
     let client = context.client()?;
     let pipeline = args.pipeline.as_str();
-    let environment = args.env.or_else(|| context.settings.value("environment").map(str::to_owned));
+    let environment = choose::named_environment(context, args.env);
     let to = args.to.map(|text| choose::release(pipeline, &text)).transpose()?;
     let wanted = body([
         ("pipeline", Some(json!(pipeline))),
