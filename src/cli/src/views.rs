@@ -1,5 +1,6 @@
-//! The API's answers, as far as text is made of them; `--json` prints the server's own. Missing fields have their default, so that
-//! client and server may be of different versions. Knows nothing of how it is displayed.
+//! The API's answers, as far as text is made of them. `--json` never prints these types: it prints the server's answer, or an object that
+//! the command makes of answers. Missing fields have their default, so that client and server may be of different versions. Knows nothing
+//! of how it is displayed.
 
 use std::{collections::BTreeMap, fmt};
 

@@ -6,7 +6,6 @@ pub mod build;
 pub mod deploy;
 pub mod init;
 pub mod plan;
-mod printed_lines;
 pub mod reconfigure;
 pub mod recover;
 pub mod restart;
@@ -18,33 +17,33 @@ pub mod validate;
 
 // Inspecting.
 pub mod audit;
-pub mod backup;
 pub mod diff;
 pub mod events;
-pub mod git_credential;
 pub mod history;
 mod log_excerpt;
 pub mod logs;
-mod members;
+mod printed_lines;
 mod skipped_deploys;
-mod source_access;
 pub mod status;
 pub mod test_results;
 pub mod why;
 
 // Nouns.
 pub mod artifact;
+pub mod backup;
 pub mod cluster;
 pub mod cluster_identity;
 pub mod env;
 pub mod fleet;
 pub mod forge;
 pub mod image;
+mod members;
 pub mod pipeline;
 pub mod provenance;
 pub mod repo;
 pub mod runner;
 pub mod secret;
+mod source_access;
 pub mod token;
 pub mod trigger;
 
@@ -52,6 +51,7 @@ pub mod trigger;
 pub mod completion;
 pub mod config;
 pub mod doctor;
+pub mod git_credential;
 pub mod login;
 pub mod version;
 pub mod whoami;

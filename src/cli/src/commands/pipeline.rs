@@ -194,7 +194,7 @@ async fn list(context: &Context) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Shows a pipeline: `swell pipeline show NAME` and `swell status NAME`.
+/// Runs `swell pipeline show NAME`.
 async fn show(context: &Context, name: &str) -> Result<Exit> {
     let client = context.client()?;
     let value = client.get(&["v1", "pipelines", name], &[]).await?;
