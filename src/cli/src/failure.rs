@@ -108,6 +108,14 @@ impl Failure {
         self.0.exit == Exit::Unreachable || self.0.is_server_fault
     }
 
+    /// Adds a field to the object that `--json` prints.
+    pub fn with_field(mut self, name: &str, value: Value) -> Self {
+        if let Value::Object(fields) = self.0.problem.get_or_insert_with(|| json!({})) {
+            fields.insert(name.to_owned(), value);
+        }
+        self
+    }
+
     /// The exit code of the process.
     pub fn exit(&self) -> Exit {
         self.0.exit

@@ -224,40 +224,71 @@ fn without_line_ending(bytes: &[u8]) -> &[u8] {
 async fn rotate(context: &Context, client: &Client, args: &ValueArgs, following: &FollowArgs) -> Result<Exit> {
     // A mistyped name, or a forgotten environment, must not make a new value that nothing uses.
     let mut answer = client.get(&["v1", "secrets", &args.name], &[]).await?;
+    let before: Secret = views::read(&answer)?;
+    if !args.keep_value && args.env.is_none() && before.entries.iter().all(|entry| entry.environment.is_some()) {
+        return Err(Failure::usage(format!("secret {} has a value for each environment", args.name)).hint("name one with --env"));
+    }
+    let expected = to_rotate(&before, args, !args.keep_value);
+    if following.detach && expected.len() > 1 {
+        let detail = format!("--detach cannot roll out one after the other: {}", listed(&expected));
+        return Err(Failure::usage(detail).hint("leave out --detach; nothing was changed"));
+    }
     if !args.keep_value {
-        if args.env.is_none() && views::read::<Secret>(&answer)?.entries.iter().all(|entry| entry.environment.is_some()) {
-            return Err(
-                Failure::usage(format!("secret {} has a value for each environment", args.name)).hint("name one with --env")
-            );
-        }
         answer = set(client, args, None).await?;
     }
     let secret: Secret = views::read(&answer)?;
+    let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {}", args.name));
+    let (mut remaining, mut rollouts, mut text) = (to_rotate(&secret, args, false), Vec::<Value>::new(), String::new());
+    let ended: Result<Exit> = async {
+        while let Some((pipeline, environment)) = remaining.first().copied() {
+            let request = json!({ "pipeline": pipeline, "environment": environment, "why": why });
+            let (mut rollout, mut exit) = (client.post(&["v1", "reconfigurations"], &request).await?, Exit::Done);
+            remaining.pop_first();
+            if !following.detach {
+                let followed = follow(context, client, ResourceKind::Rollout, rollout, following.timeout, false).await?;
+                (rollout, exit) = (followed.value, followed.exit);
+            } else if !remaining.is_empty() {
+                // Another deployment has come to use the secret since it was read.
+                exit = Exit::Failed;
+            }
+            text += &(FollowedResource::read(ResourceKind::Rollout, &rollout)?.sentence() + "\n");
+            rollouts.push(rollout);
+            if exit != Exit::Done {
+                context
+                    .output
+                    .progress("the new value stays the current one, which the next release gets; if it is wrong, set another");
+                return Ok(exit);
+            }
+        }
+        Ok(Exit::Done)
+    }
+    .await;
+    if !remaining.is_empty() {
+        let env = args.env.as_ref().map(|env| format!(" --env {env}")).unwrap_or_default();
+        let next = format!("once no rollout is open, go on with `swell secret rotate {}{env} --keep-value`", args.name);
+        context.output.warn(format!("no rollout was started for {}; {next}", listed(&remaining)));
+    }
+    let remaining: Value =
+        remaining.iter().map(|(pipeline, environment)| json!({ "pipeline": pipeline, "environment": environment })).collect();
+    let exit = ended.map_err(|failure| failure.with_field("remaining", remaining.clone()))?;
+    let text = if rollouts.is_empty() { format!("no release runs with an older version of {}\n", args.name) } else { text };
+    context.output.result(&json!({ "secret": answer, "rollouts": rollouts, "remaining": remaining }), || text)?;
+    Ok(exit)
+}
+
+/// The pipelines and environments that a rotation rolls out to. A value that is yet to be set outdates those with the current one too.
+fn to_rotate<'a>(secret: &'a Secret, args: &ValueArgs, is_yet_to_be_set: bool) -> BTreeSet<(&'a str, &'a str)> {
     let has_own = |environment: &str| secret.entries.iter().any(|entry| entry.environment.as_deref() == Some(environment));
     let is_meant =
         |environment: &str| args.env.as_deref().map_or(args.keep_value || !has_own(environment), |env| env == environment);
-    let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {}", args.name));
-    let (mut rollouts, mut text, mut exit) = (Vec::new(), String::new(), Exit::Done);
-    for (pipeline, environment) in outdated(&secret).into_iter().filter(|(_, environment)| is_meant(environment)) {
-        let request = json!({ "pipeline": pipeline, "environment": environment, "why": why });
-        let started = client.post(&["v1", "reconfigurations"], &request).await;
-        let mut rollout = started.inspect_err(|_| context.output.progress(how_to_roll_out(&secret)))?;
-        if !following.detach {
-            let followed = follow(context, client, ResourceKind::Rollout, rollout, following.timeout, false).await?;
-            (rollout, exit) = (followed.value, followed.exit);
-        }
-        text += &(FollowedResource::read(ResourceKind::Rollout, &rollout)?.sentence() + "\n");
-        rollouts.push(rollout);
-        if exit != Exit::Done {
-            context
-                .output
-                .progress("the new value stays the current one, which the next release gets; if it is wrong, set another");
-            break;
-        }
-    }
-    let text = if rollouts.is_empty() { format!("no release runs with an older version of {}\n", args.name) } else { text };
-    context.output.result(&json!({ "secret": answer, "rollouts": rollouts }), || text)?;
-    Ok(exit)
+    let usages =
+        secret.usages.iter().flatten().filter(|usage| (usage.outdated || is_yet_to_be_set) && is_meant(&usage.environment));
+    usages.map(|usage| (usage.pipeline.as_str(), usage.environment.as_str())).collect()
+}
+
+/// `billing in production, shop in staging`
+fn listed(deployments: &BTreeSet<(&str, &str)>) -> String {
+    deployments.iter().map(|(pipeline, environment)| format!("{pipeline} in {environment}")).collect::<Vec<_>>().join(", ")
 }
 
 /// The pipelines and environments that run with an older version.

@@ -6,6 +6,7 @@ mod fake;
 mod fake_recovery;
 mod follow;
 mod hints;
+mod incomplete;
 mod leaves;
 mod login;
 mod output;

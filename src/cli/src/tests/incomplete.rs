@@ -1,0 +1,73 @@
+//! Commands that cannot do or show everything, or that lose their server on the way, say so.
+
+use serde_json::{Value, json};
+
+use super::fake::{Fake, Reply, Seen, typed};
+use crate::Exit;
+
+/// The answer of a server without a leader. The client does not repeat the request by itself.
+fn away() -> Reply {
+    Reply::Json(503, json!({ "code": "no_leader", "detail": "there is no leader", "retryable": false }))
+}
+
+fn secret(pipelines: &[&str], outdated: bool) -> Reply {
+    let usages: Vec<Value> = pipelines
+        .iter()
+        .map(|pipeline| json!({ "pipeline": pipeline, "environment": "production", "outdated": outdated }))
+        .collect();
+    Reply::Json(200, json!({ "name": "db", "entries": [{ "versions": [{}] }], "usages": usages }))
+}
+
+/// A server on which `users` run with a secret, billing and shop once it is set, and whose rollouts never end.
+fn rotating(seen: &Seen, users: &[&str]) -> Reply {
+    match seen.path.as_str() {
+        "/v1/secrets/db" => secret(users, false),
+        "/v1/secrets" => secret(&["billing", "shop"], true),
+        "/v1/events" => Reply::Stream(Vec::new(), true),
+        _ => Reply::Json(200, json!({ "id": "r7", "state": "deploying" })),
+    }
+}
+
+const ROTATE: &[&str] =
+    &["secret", "rotate", "db", "--vault", "secret/data/shop#password", "--env", "production", "--json", "-q"];
+
+#[tokio::test]
+async fn rotation_that_is_interrupted_names_remaining_deployments() {
+    let server = Fake::start(|seen| rotating(seen, &["billing", "shop"])).await;
+    let running = typed(&server.addr, ROTATE);
+    running.context.interrupt.press();
+    let said = running.run().await;
+    assert_eq!(said.exit, Exit::TimedOut);
+    assert_eq!(said.json()["remaining"], json!([{ "pipeline": "shop", "environment": "production" }]));
+    assert!(said.err.contains("shop in production") && said.err.contains("db --env production --keep-value"), "{}", said.err);
+}
+
+#[tokio::test]
+async fn rotation_whose_request_fails_names_remaining_deployments() {
+    let server = Fake::start(|seen| match seen.path.as_str() {
+        "/v1/reconfigurations" => away(),
+        _ => rotating(seen, &["billing", "shop"]),
+    })
+    .await;
+    let said = typed(&server.addr, ROTATE).run().await;
+    assert_eq!(said.exit, Exit::Unreachable);
+    assert_eq!(said.json()["error"]["remaining"].as_array().map(Vec::len), Some(2), "{}", said.out);
+    assert!(said.err.contains("billing in production, shop in production"), "{}", said.err);
+}
+
+#[tokio::test]
+async fn detached_rotation_of_several_deployments_is_refused_before_any_change() {
+    let server = Fake::start(|seen| rotating(seen, &["billing", "shop"])).await;
+    let said = typed(&server.addr, &[ROTATE, &["--detach"]].concat()).run().await;
+    assert_eq!(said.exit, Exit::Usage);
+    assert!(server.seen().iter().all(|seen| seen.method == "GET"));
+}
+
+#[tokio::test]
+async fn detached_rotation_that_finds_another_deployment_starts_only_the_first() {
+    let server = Fake::start(|seen| rotating(seen, &["billing"])).await;
+    let said = typed(&server.addr, &[ROTATE, &["--detach"]].concat()).run().await;
+    assert_eq!(server.seen_at("POST", "/v1/reconfigurations").len(), 1);
+    assert_eq!(said.exit, Exit::Failed);
+    assert_eq!(said.json()["remaining"], json!([{ "pipeline": "shop", "environment": "production" }]));
+}
