@@ -50,7 +50,12 @@ pub async fn run(context: &Context, args: PlanArgs) -> Result<Exit> {
     let value = choose::plan(&client, request).await?;
     let plan: Plan = views::read(&value)?;
     context.output.result(&value, || text(&plan))?;
-    Ok(if plan.stable.as_ref() == Some(&plan.release) { Exit::Done } else { Exit::Changes })
+    Ok(if changes_nothing(&plan) { Exit::Done } else { Exit::Changes })
+}
+
+/// A rollback always changes something: the server plans one to the stable release only while a rollout is in progress.
+fn changes_nothing(plan: &Plan) -> bool {
+    plan.stable.as_ref() == Some(&plan.release) && plan.purpose.get() != Some(Purpose::Rollback)
 }
 
 /// The plan as text.
@@ -59,11 +64,13 @@ fn text(plan: &Plan) -> String {
     // Writing to a String cannot fail.
     let mut put = |line: std::fmt::Arguments<'_>| out.write_fmt(format_args!("{line}\n")).unwrap_or_default();
     let stable = plan.stable.as_deref().unwrap_or("nothing");
-    if plan.stable.as_ref() == Some(&plan.release) {
+    if changes_nothing(plan) {
         put(format_args!(
             "{} already runs {}: a {} restarts nothing; `swell restart` does",
             plan.environment, plan.release, plan.purpose
         ));
+    } else if stable == plan.release {
+        put(format_args!("{}: a rollback ends the rollout in progress and returns its targets to {stable}", plan.environment));
     } else {
         put(format_args!("{}: {stable} -> {} ({}, {})", plan.environment, plan.release, plan.purpose, plan.settings.strategy));
     }

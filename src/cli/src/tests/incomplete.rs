@@ -71,3 +71,16 @@ async fn detached_rotation_that_finds_another_deployment_starts_only_the_first()
     assert_eq!(said.exit, Exit::Failed);
     assert_eq!(said.json()["remaining"], json!([{ "pipeline": "shop", "environment": "production" }]));
 }
+
+#[tokio::test]
+async fn plan_of_rollback_during_a_deploy_is_a_change() {
+    let plan = json!({ "release": "shop@11", "stable": "shop@11", "environment": "production", "purpose": "rollback" });
+    let server = Fake::start(move |_| Reply::Json(200, plan.clone())).await;
+    let said = typed(&server.addr, &["plan", "shop", "--rollback"]).run().await;
+    assert_eq!(said.exit, Exit::Changes);
+    assert!(
+        said.out.starts_with("production: a rollback ends the rollout in progress and returns its targets to shop@11\n"),
+        "{}",
+        said.out
+    );
+}
