@@ -5,15 +5,17 @@ use serde_json::{Value, json};
 use crate::{
     client::{Client, PAGE_ITEMS, PAGES_MAX},
     context::Context,
-    failure::{Exit, Result},
+    failure::{Exit, Failure, Result},
     human,
     output::Tone,
     sse::{Feed, Item},
     views::{self, Cluster, Event},
 };
 
-/// How often the search for the newest events is widened.
-const REACHES_MAX: u32 = 24;
+/// How many pages the search for the newest events reads, for each page of events that is asked for.
+const SEARCH_PAGES_MAX: usize = 100;
+/// The code of the failure that ends a search at its last page.
+const OUT_OF_PAGES: &str = "out_of_pages";
 
 /// Selection of events to print.
 #[derive(Debug, clap::Args)]
@@ -48,7 +50,14 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
             }
             found
         }
-        None => tail(&client, &query, newest, args.limit).await?,
+        None => {
+            let pages = SEARCH_PAGES_MAX.saturating_mul(args.limit.div_ceil(PAGE_ITEMS).max(1));
+            let (found, unsearched) = search_back(&client, &query, newest, args.limit, pages).await?;
+            if let Some(index) = unsearched {
+                context.output.warn(format!("events up to {index}.0 were not searched; --after 0.0 starts with the oldest"));
+            }
+            found
+        }
     };
     if !args.follow {
         let events: Vec<Event> = views::read_all(&found)?;
@@ -98,28 +107,46 @@ pub async fn newest_index(client: &Client) -> Result<u64> {
     Ok(index.unwrap_or_default())
 }
 
-/// The newest `limit` events. The API lists forwards, so this starts a little before the end, and further back until it has enough.
+/// The newest `limit` events, however far back they are.
 pub async fn tail(client: &Client, query: &[(&str, String)], newest: u64, limit: usize) -> Result<Vec<Value>> {
-    let mut reach = (limit as u64).max(1) * 2;
-    for _ in 0..REACHES_MAX {
-        let from = newest.saturating_sub(reach);
-        let mut found = Vec::new();
-        let mut keep_newest = |page: &[Value]| {
+    Ok(search_back(client, query, newest, limit, usize::MAX).await?.0)
+}
+
+/// The newest `limit` events. The API lists forwards, so this starts a little before the end, and further back until it has enough.
+/// Where `pages_left` are too few for that, also the log index up to which it has not searched.
+async fn search_back(
+    client: &Client,
+    query: &[(&str, String)],
+    newest: u64,
+    limit: usize,
+    mut pages_left: usize,
+) -> Result<(Vec<Value>, Option<u64>)> {
+    let (mut searched, mut reach) = ((Vec::new(), Some(newest)), (limit as u64).max(1).saturating_mul(2));
+    loop {
+        let mut from = newest.saturating_sub(reach);
+        let mut found: Vec<Value> = Vec::new();
+        let mut keep_newest = |page: &[Value]| -> Result<()> {
+            pages_left = pages_left.checked_sub(1).ok_or_else(|| Failure::new(Exit::Failed, OUT_OF_PAGES, "too many pages"))?;
             found.extend_from_slice(page);
             found.drain(..found.len().saturating_sub(limit));
             Ok(())
         };
-        match each_page(client, query, format!("{from}.0"), &mut keep_newest).await {
+        let mut read = each_page(client, query, format!("{from}.0"), &mut keep_newest).await;
+        if read.as_ref().is_err_and(|failure| failure.code() == "cursor_too_old") {
             // Older events were deleted: start with the oldest.
-            Err(failure) if failure.code() == "cursor_too_old" => each_page(client, query, "0.0".to_owned(), keep_newest).await?,
+            from = 0;
+            read = each_page(client, query, "0.0".to_owned(), keep_newest).await;
+        }
+        match read {
+            // A round that is cut short lacks the newest events.
+            Err(failure) if failure.code() == OUT_OF_PAGES => return Ok(searched),
             read => read?,
         }
         if found.len() >= limit || from == 0 {
-            return Ok(found);
+            return Ok((found, None));
         }
-        reach = reach.saturating_mul(8);
+        (searched, reach) = ((found, Some(from)), reach.saturating_mul(8));
     }
-    Ok(Vec::new())
 }
 
 /// Calls `each` with every page of the events after `after`, up to the newest.

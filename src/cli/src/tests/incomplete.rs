@@ -84,3 +84,22 @@ async fn plan_of_rollback_during_a_deploy_is_a_change() {
         said.out
     );
 }
+
+#[tokio::test]
+async fn search_for_rare_events_is_bounded_and_says_so() {
+    // The last thousand entries of the log fit a page, and have one event that matches. Those before them take 500 pages.
+    let server = Fake::start(|seen| {
+        let after = seen.query.split('&').find_map(|pair| pair.strip_prefix("after=")?.strip_suffix(".0")?.parse::<u64>().ok());
+        let page = match seen.path.as_str() {
+            "/v1/cluster" => json!({ "last_event": "9000.0" }),
+            _ if after >= Some(8000) || seen.before >= 500 => json!({ "items": [{ "seq": "8999.0" }] }),
+            _ => json!({ "items": [], "next": "7.0" }),
+        };
+        Reply::Json(200, page)
+    })
+    .await;
+    let said = typed(&server.addr, &["events", "--subject", "token/", "--json", "-q"]).run().await;
+    assert!(server.seen().len() < 500);
+    assert_eq!(said.json()["items"], json!([{ "seq": "8999.0" }]));
+    assert!(said.err.contains("warning: events up to 8680.0 were not searched"), "{}", said.err);
+}
