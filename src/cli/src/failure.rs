@@ -108,6 +108,12 @@ impl Failure {
         self.0.exit == Exit::Unreachable || self.0.is_server_fault
     }
 
+    /// Says that only the wait failed, and that the change which the clause `made` describes stands.
+    pub fn after_change(mut self, made: &str) -> Self {
+        self.0.detail = format!("{made}, but waiting for the end failed: {}", self.0.detail);
+        self
+    }
+
     /// Adds a field to the object that `--json` prints.
     pub fn with_field(mut self, name: &str, value: Value) -> Self {
         if let Value::Object(fields) = self.0.problem.get_or_insert_with(|| json!({})) {

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{body, choose};
+use super::{body, choose, poll};
 use crate::{
     client::Client,
     context::Context,
@@ -128,11 +128,12 @@ impl<'a> Change<'a> {
         let mut said = format!("{}ed {object}", verb.trim_end_matches('e'));
         if let Some((kind, name)) = self.awaited {
             let waited = tokio::time::timeout(flags.timeout.as_duration(), await_leftovers(context, &client, kind, name)).await;
-            let (left, value) = waited.map_err(|_| {
+            let ended = waited.map_err(|_| {
                 let detail = format!("{said}, but something is still left after {}", flags.timeout);
                 Failure::new(Exit::TimedOut, "timed_out", detail)
                     .hint("the work continues; `swell fleet show TARGET` lists instances")
-            })??;
+            })?;
+            let (left, value) = ended.map_err(|failure| failure.after_change(&said))?;
             if left.unreachable.count > 0 {
                 let (count, names) =
                     (human::count(left.unreachable.count, "unreachable target"), left.unreachable.names.join(", "));
@@ -167,9 +168,9 @@ impl<'a> Change<'a> {
 
 /// Asks until only unreachable targets are left, and returns the last answer.
 async fn await_leftovers(context: &Context, client: &Client, kind: Kind, name: &str) -> Result<(Leftovers, Value)> {
-    let mut stopping = 0;
+    let (path, mut stopping) = (["v1", "leftovers", kind.nouns().0, name], 0);
     loop {
-        let value = client.get(&["v1", "leftovers", kind.nouns().0, name], &[]).await?;
+        let value = poll::answer(context, || client.get(&path, &[])).await?;
         let left: Leftovers = views::read(&value)?;
         if left.stopping.count == 0 && !left.cleaning_up {
             return Ok((left, value));

@@ -62,6 +62,7 @@ mod finish;
 mod health;
 mod log_stream;
 mod overview;
+mod poll;
 mod scheduling;
 
 use serde_json::Value;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{choose, health, or_dash};
+use super::{choose, health, or_dash, poll};
 use crate::{
     client::Client,
     context::Context,
@@ -48,11 +48,15 @@ pub async fn run(context: &Context, watch: bool, timeout: Option<Millis>) -> Res
     Ok(exit)
 }
 
-/// Shows the overview after every change, until a request fails.
+/// Shows the overview after every change, until a request fails for good.
 async fn watched(context: &Context, client: &Client) -> Result<std::convert::Infallible> {
-    let mut shown = None;
+    let mut shown: Option<Value> = None;
     loop {
-        let value = overview(client, None).await?;
+        // A server that never answered is not waited for: its address may be wrong.
+        let value = match shown.is_some() {
+            true => poll::answer(context, || overview(client, None)).await?,
+            false => overview(client, None).await?,
+        };
         if shown.as_ref() != Some(&value) {
             match context.output.json {
                 true => context.output.json_line("status", value.clone())?,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::{body, choose, health};
+use super::{body, choose, health, poll};
 use crate::{
     client::Client,
     context::Context,
@@ -76,17 +76,15 @@ fn restart_of(deployment: &Deployment) -> Restart {
 /// Keeps `value`, a deployment, up to date until its restart has ended.
 async fn follow(context: &Context, client: &Client, value: &mut Value) -> Result<()> {
     let first: Deployment = views::read(value)?;
-    let (mut restart, mut seen_at) = (restart_of(&first), Instant::now());
+    let mut restart = restart_of(&first);
     let mut shown = None;
     while restart.state.get() == Some(RestartState::Restarting) {
         if shown.as_ref() != Some(&restart.summary) {
             context.output.progress(shown.insert(restart.summary.clone()));
         }
         sleep(context.pace.retry_every).await;
-        let deployments = match choose::deployments(client, Some(&first.pipeline)).await {
-            Err(failure) if failure.exit() == Exit::Unreachable && seen_at.elapsed() < context.pace.away_max => continue,
-            deployments => deployments?,
-        };
+        let answered = poll::answer(context, || choose::deployments(client, Some(first.pipeline.as_str()))).await;
+        let deployments = answered.map_err(|failure| failure.after_change("the restart has begun"))?;
         let (deployment, newer) = deployments
             .into_iter()
             .find(|(one, _)| restart_of(one).number == restart.number && one.environment == first.environment)
@@ -94,7 +92,7 @@ async fn follow(context: &Context, client: &Client, value: &mut Value) -> Result
                 Failure::new(Exit::Conflict, "superseded", "the restart has ended, and another change has taken its place")
                     .hint("`swell events` says how it ended")
             })?;
-        (restart, *value, seen_at) = (restart_of(&deployment), newer, Instant::now());
+        (restart, *value) = (restart_of(&deployment), newer);
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::{labels, or_dash};
+use super::{labels, or_dash, poll};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -41,7 +41,7 @@ pub async fn run(context: &Context, command: RunnerCommand) -> Result<Exit> {
 }
 
 async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Result<()> {
-    let client = context.client()?;
+    let (client, path) = (context.client()?, ["v1", "runners", name]);
     let (mut value, mut announced) = (client.post(&["v1", "runners", name, "edit"], &request).await?, Vec::new());
     loop {
         let runner: Runner = views::read(&value)?;
@@ -53,7 +53,8 @@ async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Res
             announced = runner.builds;
         }
         tokio::time::sleep(DRAINED_EVERY).await;
-        value = client.get(&["v1", "runners", name], &[]).await?;
+        let answered = poll::answer(context, || client.get(&path, &[])).await;
+        value = answered.map_err(|failure| failure.after_change(&format!("{name} takes no further builds")))?;
     }
 }
 

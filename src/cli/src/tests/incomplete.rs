@@ -103,3 +103,52 @@ async fn search_for_rare_events_is_bounded_and_says_so() {
     assert_eq!(said.json()["items"], json!([{ "seq": "8999.0" }]));
     assert!(said.err.contains("warning: events up to 8680.0 were not searched"), "{}", said.err);
 }
+
+/// A server that makes changes, and is away for the second and third request for each thing that is then waited for.
+fn restarting(seen: &Seen) -> Reply {
+    let is_over = seen.before > 2;
+    let value = match seen.path.as_str() {
+        _ if seen.method == "GET" && matches!(seen.before, 1 | 2) => return away(),
+        "/v1/leftovers/target/web-1" => json!({ "cleaning_up": !is_over }),
+        "/v1/runners/r1/edit" | "/v1/runners/r1" => json!({ "state": if is_over { "drained" } else { "draining" } }),
+        "/v1/restarts" => json!({ "restart": { "state": "restarting" } }),
+        "/v1/deployments" => json!({ "items": [{ "restart": { "state": if is_over { "restarted" } else { "restarting" } } }] }),
+        _ => json!({}),
+    };
+    Reply::Json(200, value)
+}
+
+#[tokio::test]
+async fn wait_after_a_change_outlasts_a_restart_of_the_server() {
+    let server = Fake::start(restarting).await;
+    for words in [&["fleet", "drain", "web-1"][..], &["runner", "drain", "r1"], &["restart", "shop"]] {
+        let said = typed(&server.addr, words).run().await;
+        assert_eq!(said.exit, Exit::Done, "{words:?}: {}", said.err);
+    }
+}
+
+#[tokio::test]
+async fn wait_that_loses_the_server_for_good_says_that_the_change_was_made() {
+    let server = Fake::start(|seen| if seen.method == "GET" { away() } else { restarting(seen) }).await;
+    let cases = [
+        (&["fleet", "drain", "web-1"][..], "drained target web-1, but"),
+        (&["runner", "drain", "r1"][..], "r1 takes no further builds, but"),
+        (&["restart", "shop"][..], "the restart has begun, but"),
+    ];
+    for (words, made) in cases {
+        let said = typed(&server.addr, words).pace(|pace| pace.away_max = std::time::Duration::ZERO).run().await;
+        assert_eq!(said.exit, Exit::Unreachable, "{words:?}");
+        assert!(said.err.contains(made), "{words:?}: {}", said.err);
+    }
+}
+
+#[tokio::test]
+async fn watched_overview_outlasts_a_restart_of_the_server() {
+    let server = Fake::start(restarting).await;
+    let running = typed(&server.addr, &["status", "--watch", "--json"]);
+    let out = running.out();
+    tokio::select! {
+        said = running.run() => panic!("it has ended: {said:?}"),
+        () = super::fake::until("the change is shown", || out.text().contains("restarted")) => {}
+    }
+}
