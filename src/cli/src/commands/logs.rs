@@ -178,14 +178,23 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
                     read = reader.read(client, &args.id, Some(number), true) => read,
                     () = context.interrupt.pressed() => break,
                 };
-                let nothing_yet = matches!(&read, Err(failure) if matches!(failure.code(), "no_log" | "not_found"));
-                if nothing_yet || read.is_ok() {
-                    if attempt_ended && args.attempt.is_none() && build.attempt_count > number {
+                let is_missing = matches!(&read, Err(failure) if matches!(failure.code(), "no_log" | "not_found"));
+                if is_missing || read.is_ok() {
+                    let has_next = attempt_ended && args.attempt.is_none() && build.attempt_count > number;
+                    let is_over = resource.ended() || (attempt_ended && args.attempt.is_some());
+                    // Until then, a log that is missing may still come.
+                    if (has_next || is_over)
+                        && let Err(failure) = &read
+                    {
+                        let hint = failure.hint_text().map(|hint| format!("; {hint}")).unwrap_or_default();
+                        context.output.warn(format!("{}{hint}", failure.detail()));
+                    }
+                    if has_next {
                         attempt = Some(number + 1);
                         (reader.start, reader.tail) = (0, None);
                         continue;
                     }
-                    if resource.ended() || (attempt_ended && args.attempt.is_some()) {
+                    if is_over {
                         return over(context, &resource, &value);
                     }
                     Ok(())

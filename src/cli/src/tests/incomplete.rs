@@ -152,3 +152,25 @@ async fn watched_overview_outlasts_a_restart_of_the_server() {
         () = super::fake::until("the change is shown", || out.text().contains("restarted")) => {}
     }
 }
+
+#[tokio::test]
+async fn followed_log_that_is_gone_says_why_once_for_each_attempt() {
+    let server = Fake::start(|seen| {
+        if seen.path != "/v1/builds/b3" {
+            return Reply::Json(404, json!({ "code": "no_log", "detail": "the log was deleted", "hint": "keep logs longer" }));
+        }
+        let build = match seen.before {
+            0 => json!({ "state": "building", "attempt_count": 1, "attempts": [{ "number": 1 }] }),
+            1 => json!({ "state": "queued", "attempt_count": 1, "attempts": [{ "number": 1, "end": "lost" }] }),
+            _ => json!({
+                "state": "ready-to-deploy", "ended": true, "attempt_count": 2,
+                "attempts": [{ "number": 1, "end": "lost" }, { "number": 2, "end": "succeeded" }],
+            }),
+        };
+        Reply::Json(200, build)
+    })
+    .await;
+    let said = typed(&server.addr, &["logs", "b3", "-f", "-q"]).run().await;
+    assert_eq!(said.err, "warning: the log was deleted; keep logs longer\n".repeat(2));
+    assert_eq!(said.exit, Exit::Done, "that of the build");
+}
