@@ -6,13 +6,16 @@ use std::{
     fmt,
     io::{self, IsTerminal as _, Write},
     str::FromStr,
-    sync::{Mutex, PoisonError},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde_json::{Value, json};
 
-use super::failure::Result;
+use super::failure::{Failure, Result};
 
 /// The value of `--color`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -71,6 +74,8 @@ pub struct Output {
     /// Standard error is a terminal on which progress is redrawn in place.
     pub live: bool,
     color: bool,
+    /// With `--json`, the command prints an object a line.
+    is_stream: AtomicBool,
     out: Mutex<Box<dyn Write + Send>>,
     err: Mutex<Box<dyn Write + Send>>,
 }
@@ -123,7 +128,15 @@ impl Output {
         err: Box<dyn Write + Send>,
     ) -> Self {
         let color = terminal.color(choice);
-        Self { json, quiet, live: terminal.err_is_terminal && !quiet, color, out: Mutex::new(out), err: Mutex::new(err) }
+        Self {
+            json,
+            quiet,
+            live: terminal.err_is_terminal && !quiet,
+            color,
+            is_stream: AtomicBool::new(false),
+            out: Mutex::new(out),
+            err: Mutex::new(err),
+        }
     }
 
     /// Prints the result: `value` as JSON with `--json`, else `text`.
@@ -145,6 +158,21 @@ impl Output {
             _ => {}
         }
         self.print(&format!("{line}\n"))
+    }
+
+    /// Sets whether the command prints an object a line with `--json`.
+    pub fn set_stream(&self, is_stream: bool) {
+        self.is_stream.store(is_stream, Ordering::Relaxed);
+    }
+
+    /// Prints a failure as JSON; in a stream, as the `result` that ends it.
+    pub fn json_failure(&self, failure: &Failure) -> Result<()> {
+        let mut value = failure.to_json();
+        if !self.is_stream.load(Ordering::Relaxed) {
+            return self.json(&value);
+        }
+        value["exit"] = failure.exit().code().into();
+        self.json_line("result", value)
     }
 
     /// Prints `bytes` unchanged, or `value` with `--json`.

@@ -106,7 +106,10 @@ pub(super) fn parse_with(
 pub async fn run(globals: &Globals, command: Command, hooks: Hooks) -> Exit {
     let context = match Context::of_process(globals, hooks) {
         Ok(context) => context,
-        Err((output, failure)) => return exit_of(&output, Err(failure)),
+        Err((output, failure)) => {
+            output.set_stream(is_stream(&command));
+            return exit_of(&output, Err(failure));
+        }
     };
     let result = dispatch(&context, command).await;
     exit_of(&context.output, result)
@@ -118,7 +121,7 @@ pub(super) fn exit_of(output: &Output, result: Result<Exit>) -> Exit {
         Ok(exit) => exit,
         Err(failure) if failure.is_closed_output() => Exit::Failed,
         Err(failure) if output.json => {
-            output.json(&failure.to_json()).ok();
+            output.json_failure(&failure).ok();
             failure.exit()
         }
         Err(failure) => {
@@ -130,12 +133,23 @@ pub(super) fn exit_of(output: &Output, result: Result<Exit>) -> Exit {
 
 /// Runs a client command. A name that does not exist fails with a suggestion.
 pub(super) async fn dispatch(context: &Context, command: Command) -> Result<Exit> {
+    context.output.set_stream(is_stream(&command));
     match execute(context, command).await {
         Err(failure) => match context.client() {
             Ok(client) => Err(suggest(&client, failure).await),
             Err(_) => Err(failure),
         },
         done => done,
+    }
+}
+
+/// Whether the command prints an object a line with `--json`.
+fn is_stream(command: &Command) -> bool {
+    match command {
+        Command::Events(args) => args.follow,
+        Command::Logs(args) => args.follow,
+        Command::Status(args) => args.watch,
+        _ => false,
     }
 }
 

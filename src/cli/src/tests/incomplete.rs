@@ -174,3 +174,16 @@ async fn followed_log_that_is_gone_says_why_once_for_each_attempt() {
     assert_eq!(said.err, "warning: the log was deleted; keep logs longer\n".repeat(2));
     assert_eq!(said.exit, Exit::Done, "that of the build");
 }
+
+#[tokio::test]
+async fn error_in_a_stream_of_json_is_a_result_on_one_line() {
+    let server = Fake::start(|_| Reply::Json(403, json!({ "code": "forbidden", "detail": "not for this role" }))).await;
+    for words in
+        [&["events", "-f"][..], &["logs", "b3", "-f"], &["logs", "shop", "-f"], &["status", "-w"], &["status", "r7", "-w"]]
+    {
+        let said = typed(&server.addr, &[words, &["--json"]].concat()).run().await;
+        assert_eq!(said.out.lines().count(), 1, "{words:?}: {}", said.out);
+        let line = said.json();
+        assert_eq!((&line["type"], &line["exit"], &line["error"]["code"]), (&json!("result"), &json!(8), &json!("forbidden")));
+    }
+}
