@@ -81,7 +81,12 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
                 Item::Begun => {}
                 Item::Lost(failure) => context.output.progress(format!("lost the server ({}), reconnecting", failure.code())),
                 Item::Back => context.output.progress("reconnected; no event was missed"),
-                Item::Gap => context.output.progress("some events were deleted before they could be read; continuing with new ones"),
+                Item::Gap => {
+                    context.output.warn("some events were deleted before they could be read; continuing with new ones");
+                    if context.output.json {
+                        context.output.json_line("gap", json!({}))?;
+                    }
+                }
                 Item::End(failure) => return Err(failure),
             },
             () = context.interrupt.pressed() => break,

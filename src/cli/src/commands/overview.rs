@@ -18,7 +18,7 @@ use swell_model::{
     units::Millis,
 };
 
-/// How many open builds and rollouts are shown.
+/// How many open builds are shown.
 const OPEN_MAX: usize = 50;
 
 /// Shows the overview once, or with `watch` after every change.
@@ -76,7 +76,7 @@ async fn watched(context: &Context, client: &Client) -> Result<std::convert::Inf
 pub async fn overview(client: &Client, pipeline: Option<&str>) -> Result<Value> {
     let mut open = vec![("state", "open".to_owned())];
     open.extend(pipeline.map(|name| ("pipeline", name.to_owned())));
-    let rollouts = client.list(&["v1", "rollouts"], &open, OPEN_MAX).await?;
+    let rollouts = client.list_all(&["v1", "rollouts"], &open).await?;
     let mut builds = client.list(&["v1", "builds"], &open, OPEN_MAX + 1).await?;
     let more_builds = builds.len() > OPEN_MAX;
     builds.truncate(OPEN_MAX);

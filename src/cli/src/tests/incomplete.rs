@@ -187,3 +187,33 @@ async fn error_in_a_stream_of_json_is_a_result_on_one_line() {
         assert_eq!((&line["type"], &line["exit"], &line["error"]["code"]), (&json!("result"), &json!(8), &json!("forbidden")));
     }
 }
+
+#[tokio::test]
+async fn overview_has_all_open_rollouts() {
+    let server = Fake::start(|seen| {
+        let count = if seen.path == "/v1/rollouts" { 60 } else { 0 };
+        let items: Vec<Value> = (0..count).map(|number| json!({ "id": format!("r{number}") })).collect();
+        Reply::Json(200, json!({ "items": items }))
+    })
+    .await;
+    let said = typed(&server.addr, &["status", "--json"]).run().await;
+    assert_eq!(said.json()["rollouts"].as_array().map(Vec::len), Some(60));
+}
+
+#[tokio::test]
+async fn gap_in_followed_events_is_reported_with_quiet_and_json() {
+    let server = Fake::start(|seen| match seen.before {
+        0 => Reply::Json(200, json!({})),
+        1 => Reply::Json(410, json!({ "code": "cursor_too_old", "cursor": "8.0" })),
+        _ => Reply::Stream(vec!["id: 9.0\nevent: event\ndata: {\"seq\":\"9.0\"}\n\n".to_owned()], true),
+    })
+    .await;
+    let running = typed(&server.addr, &["events", "-f", "--json", "-q"]);
+    let (out, err) = (running.out(), running.err());
+    tokio::select! {
+        said = running.run() => panic!("it has ended: {said:?}"),
+        () = super::fake::until("the event after the gap is printed", || out.text().contains("9.0")) => {}
+    }
+    assert_eq!(out.text().lines().next(), Some(r#"{"type":"gap"}"#));
+    assert!(err.text().contains("warning: some events were deleted"), "{}", err.text());
+}
