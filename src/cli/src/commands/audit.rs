@@ -1,6 +1,6 @@
 //! `swell audit`: what people did and who was refused, as a table or for export, and the check of the hash chain.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{events, or_dash};
 use crate::{
@@ -57,12 +57,14 @@ pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
     match args.command {
         Some(AuditCommand::Verify { checkpoint }) => verify(context, &client, checkpoint).await?,
         Some(AuditCommand::Export { after }) => {
-            let print = |page: &[Value]| page.iter().try_for_each(|event| context.output.print(&format!("{event}\n")));
-            events::each_page(&client, &query, after.to_string(), print).await?;
+            let mut pages = events::Pages::after(&client, &query, after.to_string());
+            while let Some(page) = pages.read().await? {
+                page.iter().try_for_each(|event| context.output.print(&format!("{event}\n")))?;
+            }
         }
         None => {
             let newest = events::newest_index(&client).await?;
-            let found = events::tail(&client, &query, newest, args.limit).await?;
+            let found = events::tail(context, &client, &query, newest, args.limit).await?;
             let entries: Vec<Event> = views::read_all(&found)?;
             let header = ["SEQ", "WHEN", "WHO", "TOKEN", "FROM", "WHAT", "SUBJECT", "DETAIL", "WHY"];
             context.output.result(&json!({ "items": found }), || {

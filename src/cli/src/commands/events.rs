@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::{
     client::{Client, PAGE_ITEMS, PAGES_MAX},
     context::Context,
-    failure::{Exit, Failure, Result},
+    failure::{Exit, Result},
     human,
     output::Tone,
     sse::{Feed, Item},
@@ -14,8 +14,6 @@ use crate::{
 
 /// How many pages the search for the newest events reads, for each page of events that is asked for.
 const SEARCH_PAGES_MAX: usize = 100;
-/// The code of the failure that ends a search at its last page.
-const OUT_OF_PAGES: &str = "out_of_pages";
 
 /// Selection of events to print.
 #[derive(Debug, clap::Args)]
@@ -50,14 +48,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
             }
             found
         }
-        None => {
-            let pages = SEARCH_PAGES_MAX.saturating_mul(args.limit.div_ceil(PAGE_ITEMS).max(1));
-            let (found, unsearched) = search_back(&client, &query, newest, args.limit, pages).await?;
-            if let Some(index) = unsearched {
-                context.output.warn(format!("events up to {index}.0 were not searched; --after 0.0 starts with the oldest"));
-            }
-            found
-        }
+        None => tail(context, &client, &query, newest, args.limit).await?,
     };
     if !args.follow {
         let events: Vec<Event> = views::read_all(&found)?;
@@ -112,61 +103,65 @@ pub async fn newest_index(client: &Client) -> Result<u64> {
     Ok(index.unwrap_or_default())
 }
 
-/// The newest `limit` events, however far back they are.
-pub async fn tail(client: &Client, query: &[(&str, String)], newest: u64, limit: usize) -> Result<Vec<Value>> {
-    Ok(search_back(client, query, newest, limit, usize::MAX).await?.0)
-}
-
 /// The newest `limit` events. The API lists forwards, so this starts a little before the end, and further back until it has enough.
-/// Where `pages_left` are too few for that, also the log index up to which it has not searched.
-async fn search_back(
-    client: &Client,
-    query: &[(&str, String)],
-    newest: u64,
-    limit: usize,
-    mut pages_left: usize,
-) -> Result<(Vec<Value>, Option<u64>)> {
-    let (mut searched, mut reach) = ((Vec::new(), Some(newest)), (limit as u64).max(1).saturating_mul(2));
+/// Warns where it gives up before the oldest event.
+pub async fn tail(context: &Context, client: &Client, query: &[(&str, String)], newest: u64, limit: usize) -> Result<Vec<Value>> {
+    let mut pages_left = SEARCH_PAGES_MAX.saturating_mul(limit.div_ceil(PAGE_ITEMS).max(1));
+    let (mut found, mut searched_from, mut reach) = (Vec::new(), newest, (limit as u64).max(1).saturating_mul(2));
     loop {
         let mut from = newest.saturating_sub(reach);
-        let mut found: Vec<Value> = Vec::new();
-        let mut keep_newest = |page: &[Value]| -> Result<()> {
-            pages_left = pages_left.checked_sub(1).ok_or_else(|| Failure::new(Exit::Failed, OUT_OF_PAGES, "too many pages"))?;
-            found.extend_from_slice(page);
-            found.drain(..found.len().saturating_sub(limit));
-            Ok(())
-        };
-        let mut read = each_page(client, query, format!("{from}.0"), &mut keep_newest).await;
+        let mut read = Pages::after(client, query, format!("{from}.0")).last(limit, &mut pages_left).await;
         if read.as_ref().is_err_and(|failure| failure.code() == "cursor_too_old") {
             // Older events were deleted: start with the oldest.
             from = 0;
-            read = each_page(client, query, "0.0".to_owned(), keep_newest).await;
+            read = Pages::after(client, query, "0.0".to_owned()).last(limit, &mut pages_left).await;
         }
-        match read {
-            // A round that is cut short lacks the newest events.
-            Err(failure) if failure.code() == OUT_OF_PAGES => return Ok(searched),
-            read => read?,
+        let Some(read) = read? else {
+            let next = "`swell events --after 0.0` starts with the oldest";
+            context.output.warn(format!("events up to {searched_from}.0 were not searched; {next}"));
+            return Ok(found);
+        };
+        if read.len() >= limit || from == 0 {
+            return Ok(read);
         }
-        if found.len() >= limit || from == 0 {
-            return Ok((found, None));
-        }
-        (searched, reach) = ((found, Some(from)), reach.saturating_mul(8));
+        (found, searched_from, reach) = (read, from, reach.saturating_mul(8));
     }
 }
 
-/// Calls `each` with every page of the events after `after`, up to the newest.
-pub async fn each_page(
-    client: &Client,
-    query: &[(&str, String)],
-    after: String,
-    mut each: impl FnMut(&[Value]) -> Result<()>,
-) -> Result<()> {
-    let mut position = ("after", after);
-    loop {
-        let page = client.get(&["v1", "events"], &[query, &[position, ("limit", PAGE_ITEMS.to_string())]].concat()).await?;
-        each(page["items"].as_array().map(Vec::as_slice).unwrap_or_default())?;
-        let Some(next) = page["next"].as_str() else { return Ok(()) };
-        position = ("cursor", next.to_owned());
+/// The pages of events from some position up to the newest.
+pub struct Pages<'a> {
+    client: &'a Client,
+    query: &'a [(&'a str, String)],
+    /// The parameter that selects the next page. None after the last.
+    position: Option<(&'static str, String)>,
+}
+
+impl<'a> Pages<'a> {
+    /// The events after the sequence number `after`.
+    pub fn after(client: &'a Client, query: &'a [(&'a str, String)], after: String) -> Self {
+        Self { client, query, position: Some(("after", after)) }
+    }
+
+    /// Reads one page, which may be empty. None after the last.
+    pub async fn read(&mut self) -> Result<Option<Vec<Value>>> {
+        let Some(position) = self.position.take() else { return Ok(None) };
+        let query = [self.query, &[position, ("limit", PAGE_ITEMS.to_string())]].concat();
+        let page = self.client.get(&["v1", "events"], &query).await?;
+        self.position = page["next"].as_str().map(|next| ("cursor", next.to_owned()));
+        Ok(Some(page["items"].as_array().cloned().unwrap_or_default()))
+    }
+
+    /// The last `limit` events. None where `pages_left` do not reach the newest.
+    async fn last(mut self, limit: usize, pages_left: &mut usize) -> Result<Option<Vec<Value>>> {
+        let mut found = Vec::new();
+        while *pages_left > 0
+            && let Some(page) = self.read().await?
+        {
+            *pages_left -= 1;
+            found.extend(page);
+            found.drain(..found.len().saturating_sub(limit));
+        }
+        Ok(self.position.is_none().then_some(found))
     }
 }
 
