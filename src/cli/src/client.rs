@@ -395,9 +395,8 @@ impl Client {
         let is_first = self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner).replace(Instant::now()).is_none();
         if is_first {
             let addr = shown(&self.servers[index]);
-            self.output.error_line(format!(
-                "warning: {addr} is out of touch with a leader, so this may be out of date; see `swell cluster status`"
-            ));
+            self.output
+                .warn(format!("{addr} is out of touch with a leader, so this may be out of date; see `swell cluster status`"));
         }
         Ok(stale)
     }

@@ -124,7 +124,7 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
     context.output.result(&json!({ "items": items }), || table(header, rows, "no such tokens"))?;
     if expiring > 0 {
         let hint = "`swell token renew --role ROLE --state expiring --all` renews those of a role";
-        context.output.progress(format!("warning: {} will expire within 14 days; {hint}", human::count(expiring, "token")));
+        context.output.warn(format!("{} will expire within 14 days; {hint}", human::count(expiring, "token")));
     }
     Ok(Exit::Done)
 }
