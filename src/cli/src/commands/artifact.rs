@@ -87,7 +87,9 @@ pub struct ListArgs {
 pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
     match command {
         ArtifactCommand::Push(args) => push(context, &context.client()?, args).await,
-        ArtifactCommand::Pull { release, file } => provenance::pull(context, &release, &file).await,
+        ArtifactCommand::Pull { release, file } => {
+            context.interrupt.cancelable(Box::pin(provenance::pull(context, &release, &file))).await
+        }
         ArtifactCommand::Key => provenance::key(context).await,
         ArtifactCommand::Verify(args) => provenance::verify(context, args).await,
         ArtifactCommand::Ls(args) => {

@@ -73,7 +73,7 @@ pub async fn run(context: &Context, command: ImageCommand) -> Result<Exit> {
         }
         ImageCommand::Pull { reference, choice } => {
             context.output.progress(format!("pulling {reference}"));
-            // As an upload, which has no time limit.
+            // As an upload, which lasts for as long as the server is alive.
             let image = client.upload(&["v1", "image-pulls", reference.as_str()], &choice.query(), || Ok("".into())).await?;
             show(context, &image, vec![views::read(&image)?])?;
         }
