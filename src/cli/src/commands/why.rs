@@ -9,7 +9,7 @@ use crate::{
     follow::{FollowedResource, ResourceKind, failed_targets, failure_details},
     views::{self, Pipeline, Why},
 };
-use swell_model::{build::BuildState, ids::ReleaseId};
+use swell_model::ids::ReleaseId;
 
 /// `swell why ID`
 #[derive(Debug, clap::Args)]
@@ -63,12 +63,7 @@ fn text(context: &Context, why: Why, not_deployed: &str) -> String {
                 out += &format!("wave {} {}: {}: {}\n", record.wave, record.gate, record.verdict, record.evidence);
             }
         }
-        // A lost attempt does not explain a build that was queued again.
-        let is_explained = match resource {
-            FollowedResource::Build(build) => build.state.get().is_none_or(BuildState::is_failure),
-            FollowedResource::Rollout(_) => true,
-        };
-        if let Some(details) = failure_details(resource).filter(|_| is_explained) {
+        if let Some(details) = failure_details(resource) {
             out += &format!("\n{details}");
         }
     }

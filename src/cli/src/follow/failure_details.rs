@@ -5,7 +5,10 @@ use crate::{
     human,
     views::{Build, FailedTarget, Rollout},
 };
-use swell_model::rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict};
+use swell_model::{
+    build::BuildState,
+    rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict},
+};
 
 /// How many failed targets are shown.
 const TARGETS_SHOWN_MAX: usize = 3;
@@ -22,7 +25,9 @@ pub fn failure_details(resource: &FollowedResource) -> Option<String> {
 }
 
 fn of_build(build: &Build) -> String {
-    let Some(failure) = build.attempts.last().and_then(|attempt| attempt.failure.as_ref()) else { return String::new() };
+    // A lost attempt does not explain a build that was queued again.
+    let last = build.attempts.last().filter(|_| build.state.get().is_none_or(BuildState::is_failure));
+    let Some(failure) = last.and_then(|attempt| attempt.failure.as_ref()) else { return String::new() };
     let phase = failure.phase.as_ref().map(|phase| format!(" in {phase}")).unwrap_or_default();
     let mut text = format!("{} failed{phase}: {}\n", build.id, failure.reason);
     text += &output(&failure.output);
