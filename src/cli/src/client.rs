@@ -426,8 +426,10 @@ async fn once(request: RequestBuilder, addr: &str) -> Result<Success, RequestErr
         status,
         StatusCode::TOO_MANY_REQUESTS | StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
     ) && !is_final(&body);
-    let is_outcome_unknown = status == StatusCode::GATEWAY_TIMEOUT;
-    Err(RequestError { failure: problem::failure(status, &body), retryable, retry_after, is_outcome_unknown })
+    let failure = problem::failure(status, &body);
+    // A leader may have appended the change before it lost its majority or stopped.
+    let is_outcome_unknown = status == StatusCode::GATEWAY_TIMEOUT || matches!(failure.code(), "no_leader" | "stopped");
+    Err(RequestError { failure, retryable, retry_after, is_outcome_unknown })
 }
 
 /// The time that the server asks to wait, up to [`RETRY_DELAY_MAX`].

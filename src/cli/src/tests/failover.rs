@@ -64,7 +64,7 @@ async fn stopped_server_is_left_for_the_next_and_not_waited_for() {
 #[tokio::test]
 async fn failed_change_says_whether_a_try_may_have_taken_effect() {
     async fn is_in_doubt(words: &[&str], first: fn() -> Reply) -> bool {
-        let server = Fake::start(move |seen| if seen.before == 0 { first() } else { unavailable("no_leader", true) }).await;
+        let server = Fake::start(move |seen| if seen.before == 0 { first() } else { unavailable("busy", true) }).await;
         let said = typed(&server.addr, words).run().await;
         assert_eq!(said.exit, Exit::Unreachable, "{said:?}");
         said.err.contains("may have taken effect")
@@ -72,10 +72,12 @@ async fn failed_change_says_whether_a_try_may_have_taken_effect() {
     let in_doubt = tokio::join!(
         is_in_doubt(&["pause", "r7"], || Reply::Cut),
         is_in_doubt(&["pause", "r7"], || Reply::Json(504, json!({ "code": "timed_out" }))),
+        is_in_doubt(&["pause", "r7"], || unavailable("no_leader", true)),
+        is_in_doubt(&["pause", "r7"], || unavailable("stopped", false)),
         is_in_doubt(&["pause", "r7"], || unavailable("busy", true)),
         is_in_doubt(&["whoami"], || Reply::Cut),
     );
-    assert_eq!(in_doubt, (true, true, false, false));
+    assert_eq!(in_doubt, (true, true, true, true, false, false));
 }
 
 #[tokio::test]
