@@ -39,6 +39,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const FRESH_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long stale answers are taken as they come after no server had a better one, so that a command of many reads waits once.
 const STALE_ACCEPTED_FOR: Duration = Duration::from_secs(10);
+/// Stale answers that come so long after the last ones belong to another outage, and get another warning.
+const STALE_WARNED_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// How many probes in a row a server may leave unanswered during an upload. One may be lost on a link that the upload fills.
 const PROBES_MISSED_MAX: u32 = 3;
 /// The longest try of an upload to a server that is alive. A pull may take an hour for each layer.
@@ -378,7 +380,7 @@ impl Client {
         }
     }
 
-    /// Asks each other server once for a better answer than the `stale` one of the server at `index`. Warns the first time that none has one.
+    /// Asks each other server once for a better answer than the `stale` one of the server at `index`. Warns once an outage that none has one.
     async fn fresh_or(&self, stale: Value, index: usize, request: impl Fn(&Url) -> Result<RequestBuilder>) -> Result<Value> {
         let all_stale_at = *self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner);
         if all_stale_at.is_some_and(|at| at.elapsed() < STALE_ACCEPTED_FOR) {
@@ -392,8 +394,8 @@ impl Client {
                 return Ok(value);
             }
         }
-        let is_first = self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner).replace(Instant::now()).is_none();
-        if is_first {
+        let before = self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner).replace(Instant::now());
+        if before.is_none_or(|at| at.elapsed() >= STALE_WARNED_AGAIN_AFTER) {
             let addr = shown(&self.servers[index]);
             self.output
                 .warn(format!("{addr} is out of touch with a leader, so this may be out of date; see `swell cluster status`"));
@@ -475,7 +477,8 @@ fn stale(addr: &str) -> RequestError {
     let detail = format!("{addr} is out of touch with a leader, and this command needs the current state");
     let failure = Failure::new(Exit::Unreachable, "no_leader", detail)
         .hint("retry in a few seconds; `swell cluster status` shows the servers");
-    RequestError { failure, retryable: true, retry_after: Duration::ZERO, is_outcome_unknown: false }
+    // The answer came at once, and an election takes seconds.
+    RequestError { failure, retryable: true, retry_after: RETRY_DELAY_MAX, is_outcome_unknown: false }
 }
 
 fn no_answer(addr: &str, within: Duration) -> Failure {

@@ -48,6 +48,14 @@ async fn tokens_are_not_revoked_by_a_stale_list() {
     assert!(server.seen().iter().all(|seen| seen.method == "GET"));
 }
 
+#[tokio::test]
+async fn tokens_are_revoked_after_a_slow_election() {
+    let began = std::time::Instant::now();
+    let server = Fake::start(move |seen| if began.elapsed().as_secs() < 4 { cut_off(seen) } else { fine(seen) }).await;
+    let said = typed(&server.addr, &["token", "revoke", "ada", "--all"]).run().await;
+    assert_eq!(said.exit, Exit::Done, "{said:?}");
+}
+
 fn unavailable(code: &str, retryable: bool) -> Reply {
     Reply::Json(503, json!({ "code": code, "detail": "not now", "hint": "wait", "retryable": retryable }))
 }
