@@ -264,9 +264,13 @@ async fn rotate(context: &Context, client: &Client, args: &ValueArgs, following:
     }
     .await;
     if !remaining.is_empty() {
-        let env = args.env.as_ref().map(|env| format!(" --env {env}")).unwrap_or_default();
-        let next = format!("once no rollout is open, go on with `swell secret rotate {}{env} --keep-value`", args.name);
-        context.output.warn(format!("no rollout was started for {}; {next}", listed(&remaining)));
+        // Without `--env` it would also roll out the values that environments have of their own.
+        let command =
+            |&(_, environment): &(&str, &str)| format!("`swell secret rotate {} --env {environment} --keep-value`", args.name);
+        let commands = Vec::from_iter(remaining.iter().map(command).collect::<BTreeSet<_>>()).join(", ");
+        context
+            .output
+            .warn(format!("still to be rolled out: {}; once no rollout is open, go on with {commands}", listed(&remaining)));
     }
     let remaining: Value =
         remaining.iter().map(|(pipeline, environment)| json!({ "pipeline": pipeline, "environment": environment })).collect();

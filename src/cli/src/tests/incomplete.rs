@@ -43,6 +43,15 @@ async fn rotation_that_is_interrupted_names_remaining_deployments() {
 }
 
 #[tokio::test]
+async fn rotation_of_a_shared_value_is_resumed_only_in_the_environments_that_remain() {
+    let server = Fake::start(|seen| rotating(seen, &["billing", "shop"])).await;
+    let running = typed(&server.addr, &ROTATE[..5]);
+    running.context.interrupt.press();
+    let said = running.run().await;
+    assert!(said.err.contains("go on with `swell secret rotate db --env production --keep-value`\n"), "{}", said.err);
+}
+
+#[tokio::test]
 async fn rotation_whose_request_fails_names_remaining_deployments() {
     let server = Fake::start(|seen| match seen.path.as_str() {
         "/v1/reconfigurations" => away(),
