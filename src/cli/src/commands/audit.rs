@@ -64,10 +64,13 @@ pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
         }
         None => {
             let newest = events::newest_index(&client).await?;
-            let found = events::tail(context, &client, &query, newest, args.limit).await?;
+            let (found, unsearched) = events::tail(&client, &query, newest, args.limit).await?;
+            if let Some(index) = unsearched {
+                context.output.warn(format!("entries up to {index}.0 were not searched; `swell audit export` prints all"));
+            }
             let entries: Vec<Event> = views::read_all(&found)?;
             let header = ["SEQ", "WHEN", "WHO", "TOKEN", "FROM", "WHAT", "SUBJECT", "DETAIL", "WHY"];
-            context.output.result(&json!({ "items": found }), || {
+            context.output.result(&json!({ "items": found, "truncated": unsearched.is_some() }), || {
                 table(header, entries.into_iter().map(|event| row(context, event)), "nobody has changed anything")
             })?;
         }

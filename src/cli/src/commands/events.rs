@@ -38,21 +38,28 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
     let mut query: Vec<(&str, String)> = args.subject.clone().map(|subject| ("subject", subject)).into_iter().collect();
     // Read before the list, so that no event between the list and the stream is missed.
     let newest = newest_index(&client).await?;
-    let found = match &args.after {
+    let (found, is_truncated) = match &args.after {
         Some(after) => {
             query.push(("after", after.clone()));
             let (found, rest) = client.search(&["v1", "events"], &query, args.limit, PAGES_MAX).await?;
             // A stream goes on by itself.
-            if let Some(rest) = rest.filter(|_| !args.follow) {
+            if let Some(rest) = rest.as_ref().filter(|_| !args.follow) {
                 context.output.warn(format!("later events were not searched; go on with --after {rest}"));
             }
-            found
+            (found, rest.is_some())
         }
-        None => tail(context, &client, &query, newest, args.limit).await?,
+        None => {
+            let (found, unsearched) = tail(&client, &query, newest, args.limit).await?;
+            if let Some(index) = unsearched {
+                context.output.warn(format!("events up to {index}.0 were not searched; --after 0.0 starts with the oldest"));
+            }
+            (found, unsearched.is_some())
+        }
     };
     if !args.follow {
         let events: Vec<Event> = views::read_all(&found)?;
-        context.output.result(&json!({ "items": found }), || events.iter().map(|event| line(context, event)).collect())?;
+        let value = json!({ "items": found, "truncated": is_truncated });
+        context.output.result(&value, || events.iter().map(|event| line(context, event)).collect())?;
         return Ok(Exit::Done);
     }
     for value in &found {
@@ -104,8 +111,8 @@ pub async fn newest_index(client: &Client) -> Result<u64> {
 }
 
 /// The newest `limit` events. The API lists forwards, so this starts a little before the end, and further back until it has enough.
-/// Warns where it gives up before the oldest event.
-pub async fn tail(context: &Context, client: &Client, query: &[(&str, String)], newest: u64, limit: usize) -> Result<Vec<Value>> {
+/// Where it gives up before the oldest event, also the log index up to which it has not searched.
+pub async fn tail(client: &Client, query: &[(&str, String)], newest: u64, limit: usize) -> Result<(Vec<Value>, Option<u64>)> {
     let mut pages_left = SEARCH_PAGES_MAX.saturating_mul(limit.div_ceil(PAGE_ITEMS).max(1));
     let (mut found, mut searched_from, mut reach) = (Vec::new(), newest, (limit as u64).max(1).saturating_mul(2));
     loop {
@@ -116,13 +123,9 @@ pub async fn tail(context: &Context, client: &Client, query: &[(&str, String)], 
             from = 0;
             read = Pages::after(client, query, "0.0".to_owned()).last(limit, &mut pages_left).await;
         }
-        let Some(read) = read? else {
-            let next = "`swell events --after 0.0` starts with the oldest";
-            context.output.warn(format!("events up to {searched_from}.0 were not searched; {next}"));
-            return Ok(found);
-        };
+        let Some(read) = read? else { return Ok((found, Some(searched_from))) };
         if read.len() >= limit || from == 0 {
-            return Ok(read);
+            return Ok((read, None));
         }
         (found, searched_from, reach) = (read, from, reach.saturating_mul(8));
     }

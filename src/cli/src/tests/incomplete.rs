@@ -109,7 +109,7 @@ async fn search_for_rare_events_is_bounded_and_says_so() {
     .await;
     let said = typed(&server.addr, &["events", "--subject", "token/", "--json", "-q"]).run().await;
     assert!(server.seen().len() < 500);
-    assert_eq!(said.json()["items"], json!([{ "seq": "8999.0" }]));
+    assert_eq!(said.json(), json!({ "items": [{ "seq": "8999.0" }], "truncated": true }));
     assert!(said.err.contains("warning: events up to 8680.0 were not searched"), "{}", said.err);
 }
 
