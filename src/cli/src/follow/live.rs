@@ -111,9 +111,12 @@ pub async fn follow(
     Ok(Followed { resource, value, exit })
 }
 
-/// Ends the display, and adds to the hint of `failure` how to follow the resource again.
+/// Ends the display, and adds to the hint of `failure` how to follow the resource again, if that goes on.
 fn give_up(screen: &mut Screen<'_>, resource: &FollowedResource, failure: Failure) -> Failure {
     screen.finish();
+    if resource.ended() || failure.code() == "not_found" {
+        return failure;
+    }
     let own = failure.hint_text().map(|hint| format!("{hint}. ")).unwrap_or_default();
     failure.hint(format!("{own}{}", resource.how_to_resume()))
 }
