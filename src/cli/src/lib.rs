@@ -14,7 +14,7 @@
 //!
 //! Shared by all commands:
 //! - `context`: what a command runs in: output, settings, client, clock
-//! - `client`, `retry`, `sse`: requests to the API, waits between retries, and streams of events
+//! - `client`, `response`, `retry`, `sse`: requests to the API, the result of one try, waits between retries, and streams of events
 //! - `views`, `problem`: the API's answers and errors
 //! - `config`, `credentials`, `trust`: settings with their origin, tokens, and the authorities of servers
 //! - `failure`, `check`: exit codes and failures, and results of `swell doctor`
@@ -41,6 +41,7 @@ mod new_file;
 mod output;
 mod problem;
 pub mod recovery;
+mod response;
 mod retry;
 mod role_file;
 pub mod roles;

@@ -1,0 +1,125 @@
+//! What one try of a request ends with: an answer, or a failure and whether to try again. Knows nothing of other tries and servers.
+
+use std::time::Duration;
+
+use reqwest::{RequestBuilder, Response, StatusCode, header::RETRY_AFTER};
+use serde_json::Value;
+
+use super::{
+    failure::{Exit, Failure},
+    problem,
+};
+
+/// The way out for a client that cannot verify its server.
+pub const TRUST: &str =
+    "use the address that the server advertises, and trust its cluster with `swell login --ca-hash HASH` or --ca-file";
+/// The longest wait before another try, whatever the server asks for.
+pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
+/// The largest answer that is read, in bytes.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// The answer to a try that succeeded.
+pub struct Success {
+    pub value: Value,
+    /// The server could not catch up with a leader, and answered from its own state.
+    pub is_stale: bool,
+}
+
+/// Why one try of a request failed.
+pub struct RequestError {
+    pub failure: Failure,
+    pub retryable: bool,
+    /// The server's `Retry-After`.
+    pub retry_after: Duration,
+    /// The server may have received the request and acted on it.
+    pub is_outcome_unknown: bool,
+}
+
+/// Sends `request` to the server at `addr`, and reads the answer as JSON.
+pub async fn once(request: RequestBuilder, addr: &str) -> Result<Success, RequestError> {
+    let response = request.send().await.map_err(|error| unreachable(addr, &error))?;
+    let status = response.status();
+    let retry_after = retry_after(&response);
+    let is_stale = response.headers().get("swell-consistency").is_some_and(|value| value == "local");
+    let body = whole(response).await.map_err(|error| unreachable(addr, &error))?;
+    if status.is_success() {
+        let json = if body.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&body) };
+        return json.map(|value| Success { value, is_stale }).map_err(|_| {
+            let detail = format!("{addr} sent an answer that is not JSON");
+            let failure =
+                Failure::new(Exit::Failed, "not_json", detail).hint("check that --addr is the address of a Groundswell server");
+            RequestError { failure, retryable: false, retry_after: Duration::ZERO, is_outcome_unknown: false }
+        });
+    }
+    let retryable = matches!(
+        status,
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
+    ) && !is_final(&body);
+    let failure = problem::failure(status, &body);
+    // A leader may have appended the change before it lost its majority or stopped.
+    let is_outcome_unknown = status == StatusCode::GATEWAY_TIMEOUT || matches!(failure.code(), "no_leader" | "stopped");
+    Err(RequestError { failure, retryable, retry_after, is_outcome_unknown })
+}
+
+/// The time that the server asks to wait, up to [`RETRY_DELAY_MAX`].
+pub fn retry_after(response: &Response) -> Duration {
+    let secs = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+    Duration::from_secs(secs.unwrap_or(0)).min(RETRY_DELAY_MAX)
+}
+
+/// Whether the problem says that a retry cannot succeed.
+fn is_final(body: &[u8]) -> bool {
+    let problem: Option<Value> = serde_json::from_slice(body).ok();
+    problem.is_some_and(|problem| problem.get("retryable") == Some(&Value::Bool(false)))
+}
+
+/// The body, cut off after [`ANSWER_BYTES_MAX`].
+pub async fn whole(mut response: Response) -> reqwest::Result<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        body.extend_from_slice(&chunk);
+        if body.len() > ANSWER_BYTES_MAX {
+            break;
+        }
+    }
+    Ok(body)
+}
+
+/// Every change carries an idempotency key, so a request whose connection broke may be sent again.
+pub fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
+    let cause = innermost(error);
+    // The type of the error is hidden in several layers of `io::Error`.
+    if cause.contains("invalid peer certificate") {
+        let failure = Failure::new(Exit::NotAllowed, "untrusted", format!("failed to verify {addr}: {cause}")).hint(TRUST);
+        return RequestError { failure, retryable: false, retry_after: Duration::ZERO, is_outcome_unknown: false };
+    }
+    let detail =
+        if error.is_timeout() { format!("{addr} did not answer in time") } else { format!("failed to reach {addr}: {cause}") };
+    let failure = Failure::new(Exit::Unreachable, "unreachable", detail)
+        .hint("start the server (for a trial, `swell dev`), or name another with --addr or SWELL_ADDR; `swell doctor` checks the connection");
+    let is_outcome_unknown = !error.is_builder() && !error.is_connect();
+    RequestError { failure, retryable: !error.is_builder(), retry_after: Duration::ZERO, is_outcome_unknown }
+}
+
+/// For a stale answer that the command cannot use.
+pub fn stale(addr: &str) -> RequestError {
+    let detail = format!("{addr} is out of touch with a leader, and this command needs the current state");
+    let failure = Failure::new(Exit::Unreachable, "no_leader", detail)
+        .hint("retry in a few seconds; `swell cluster status` shows the servers");
+    // The answer came at once, and an election takes seconds.
+    RequestError { failure, retryable: true, retry_after: RETRY_DELAY_MAX, is_outcome_unknown: false }
+}
+
+/// For a server that stayed silent.
+pub fn no_answer(addr: &str, within: Duration) -> Failure {
+    Failure::new(Exit::Unreachable, "unreachable", format!("{addr} did not answer within {} s", within.as_secs()))
+}
+
+/// The text of the first cause of `error`.
+pub fn innermost(error: &dyn std::error::Error) -> String {
+    let mut error = error;
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}
