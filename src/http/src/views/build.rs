@@ -231,7 +231,7 @@ fn failure(build: &Build, attempt: &Attempt) -> Option<FailureView> {
         AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => Some(FailureView::of(failure)),
         AttemptEnd::Lost(reason) => Some(FailureView {
             phase: None,
-            reason: build_reason::loss(reason, &format!("runner {}", attempt.runner)),
+            reason: super::reason::loss(reason, &format!("runner {}", attempt.runner)),
             hint: build_reason::loss_hint(build, attempt, reason),
             output: String::new(),
         }),

@@ -1,7 +1,7 @@
 //! Sentences about builds, made of the typed reasons of the rules. Pure: reads no state.
 
 use swell_model::{
-    build::{ACKNOWLEDGE_WITHIN, Attempt, Build, BuildState, LossReason, RUNNER_GRACE, Resources, schedule::BuildWait},
+    build::{Attempt, Build, BuildState, LossReason, Resources, schedule::BuildWait},
     ids::RunnerName,
 };
 
@@ -60,17 +60,6 @@ pub fn verification(build: &Build) -> Option<String> {
          random values, unpinned downloads, and tools that differ between runners or images",
         first.build, first.artifact
     ))
-}
-
-/// Renders the reason why an attempt is lost. `runner` is the subject of the sentence, such as `runner r1`.
-pub fn loss(reason: &LossReason, runner: &str) -> String {
-    match reason {
-        LossReason::NotAcknowledged => format!("{runner} did not acknowledge the attempt within {ACKNOWLEDGE_WITHIN}"),
-        LossReason::NotOnRunner => format!("{runner} no longer has the attempt"),
-        LossReason::RunnerSilent => format!("{runner} has been silent for more than {RUNNER_GRACE}"),
-        LossReason::NeedsMore(_) => "its pipeline file asks for more CPU or memory than it was scheduled for".to_owned(),
-        LossReason::Reported(text) => text.clone(),
-    }
 }
 
 /// What to do about the loss of `attempt`. Empty where the build ended for another reason before a further attempt.

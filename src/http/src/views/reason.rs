@@ -2,7 +2,7 @@
 
 use swell_model::{
     actor_failure::ActorFailure,
-    build::LossReason,
+    build::{ACKNOWLEDGE_WITHIN, LossReason, RUNNER_GRACE},
     event::{DataKey, Event, EventKind},
     pipeline::SkipReason,
     release::REF_MOVED,
@@ -82,6 +82,17 @@ pub fn not_restored_hint(rollout: &Rollout) -> String {
     match rollout.failures.iter().find(|failed| failed.reverting && rollout.sets.restore_failed.contains(failed.target)) {
         Some(failed) => failed.failure.hint.clone(),
         None => format!("see which targets are not healthy now with `swell why {}`", rollout.pipeline),
+    }
+}
+
+/// Renders the reason why an attempt is lost. `runner` is the subject of the sentence, such as `runner r1`.
+pub fn loss(reason: &LossReason, runner: &str) -> String {
+    match reason {
+        LossReason::NotAcknowledged => format!("{runner} did not acknowledge the attempt within {ACKNOWLEDGE_WITHIN}"),
+        LossReason::NotOnRunner => format!("{runner} no longer has the attempt"),
+        LossReason::RunnerSilent => format!("{runner} has been silent for more than {RUNNER_GRACE}"),
+        LossReason::NeedsMore(_) => "its pipeline file asks for more CPU or memory than it was scheduled for".to_owned(),
+        LossReason::Reported(text) => text.clone(),
     }
 }
 
@@ -239,7 +250,7 @@ fn event_sentence(event: &Event) -> Option<String> {
             format!("{} was deleted, or the source changed: deploy the release by hand if it is meant", data(DataKey::Ref))
         }
         EventKind::PipelinePushSkipped => super::skipped_push::why(SkipReason::named(data(DataKey::Reason))?).to_owned(),
-        _ => super::build_reason::loss(&LossReason::named(data(DataKey::Reason))?, "the runner"),
+        _ => loss(&LossReason::named(data(DataKey::Reason))?, "the runner"),
     })
 }
 
