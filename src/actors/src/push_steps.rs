@@ -98,7 +98,8 @@ mod tests {
     use swell_model::{
         apply::testing::{commit, name},
         build::Build,
-        command::RepositoryAction,
+        command::{ClusterAction, RepositoryAction},
+        interfaces::{Proposal, Proposer as _},
         pipeline::{Retention, Source},
         principal::Principal,
         repository::RefUpdate,
@@ -109,6 +110,8 @@ mod tests {
     async fn branch_that_moves_to_an_earlier_build_gets_its_own_when_git_cannot_be_read() {
         let dir = tempfile::tempdir().unwrap();
         let context = LeaderContext::start(arguments(dir.path()).await).unwrap();
+        let begin = ClusterAction::BeginEpoch { epoch: context.epoch, server: 1 };
+        context.node.propose(Proposal::new(begin, Principal::system(ACTOR))).await.unwrap();
         context.propose(ACTOR, RepositoryAction::Create { name: name("code"), default_branch: "main".into() }).await.unwrap();
         // No bundle has this commit, so the repository cannot be read.
         let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(9)), is_forced: false }];

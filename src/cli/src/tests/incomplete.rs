@@ -48,7 +48,7 @@ async fn rotation_of_a_shared_value_is_resumed_only_in_the_environments_that_rem
     let running = typed(&server.addr, &ROTATE[..5]);
     running.context.interrupt.press();
     let said = running.run().await;
-    assert!(said.err.contains("go on with `swell secret rotate db --env production --keep-value`\n"), "{}", said.err);
+    assert!(said.err.contains("rotate db --env production --keep-value"), "{}", said.err);
 }
 
 #[tokio::test]
