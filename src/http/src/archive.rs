@@ -201,14 +201,14 @@ impl Numbered for Rollout {
     }
 }
 
-/// Continues the part of a list that is in state with the records of the archive that `keep` accepts, up to `limit` in all. `order` is that of
-/// the list, below the same record.
+/// Continues the part of a list that is in state with the records of the archive, up to `limit` in all. `order` is that of the list, below
+/// the same record. `keep` is its filter, where it has one beside the pipeline.
 pub async fn continued<R: Numbered>(
     app: &App,
     order: &Order,
     limit: usize,
     live: Part<R, u64>,
-    keep: impl Fn(&R) -> bool + Send + 'static,
+    keep: Option<impl Fn(&R) -> bool + Send + 'static>,
 ) -> Result<Part<R, u64>, Problem> {
     let roots = app.read(|view| Ok(roots(view, R::KIND)?)).await?;
     let newest = roots.iter().filter_map(|segment| segment.numbers.max()).max();
@@ -216,53 +216,21 @@ pub async fn continued<R: Numbered>(
     if newest.is_none_or(|newest| live.more_below.is_some_and(|floor| newest <= floor)) {
         return Ok(live);
     }
+    // In one read: each costs a block for every pipeline among its records, however few those are.
+    let read = page::<R>(app, R::KIND, order, if keep.is_some() { DECODED_MAX } else { limit }).await?;
+    let more_below = read.more_after.map(|(_, number)| number);
     let since = listed_since(app, order)?;
-    let is_listed = move |record: &R| keep(record) && record.created_at() >= since;
-    let floor = live.more_below.unwrap_or_default();
-    let Part { items: records, more_below } = search::<R>(app, order.clone(), limit, floor, is_listed).await?;
     let archived = app.read(move |view| {
         let mut items = Vec::new();
-        for record in records {
+        for record in read.records {
             // One that state has is what state says.
-            if !record.is_live(view)? {
+            if keep.as_ref().is_none_or(|keep| keep(&record)) && record.created_at() >= since && !record.is_live(view)? {
                 items.push(record);
             }
         }
         Ok(Part { items, more_below })
     });
     Ok(merge(live, archived.await?, limit, R::number))
-}
-
-/// The archived records that `keep` accepts. Reads ever more at a time, until it has `limit` of them, has come down to the number `floor`, or has
-/// read what one request may.
-async fn search<R: Numbered>(
-    app: &App,
-    mut order: Order,
-    limit: usize,
-    floor: u64,
-    keep: impl Fn(&R) -> bool + Send + 'static,
-) -> Result<Part<R, u64>, Problem> {
-    let mut archive = ArchiveRead::begin(app, R::KIND).await?;
-    let mut part: Part<R, u64> = Part { items: Vec::new(), more_below: None };
-    let mut decoded: usize = 0;
-    loop {
-        let roots = archive.roots().await?;
-        let count = limit.max(3 * decoded).min(DECODED_MAX - decoded);
-        let read = records::page::<R>(&mut archive.reader, roots, &order, count).await;
-        if decoded > 0 && matches!(read, Err(SegmentError::OverLimit { .. })) {
-            return Ok(part);
-        }
-        let Some(read) = archive.answer(read) else { continue };
-        let RecordsRead { records, more_after } = read?;
-        decoded += records.len();
-        part.items.extend(records.into_iter().filter(&keep));
-        part.more_below = more_after.map(|(_, number)| number);
-        let wants_more = part.items.len() < limit && decoded < DECODED_MAX;
-        match (&mut order, part.more_below) {
-            (Order::Number { before, .. }, Some(last)) if wants_more && last > floor => *before = last,
-            _ => return Ok(part),
-        }
-    }
 }
 
 /// The time before which archived records are not in a list: they are of a former pipeline of the name.

@@ -11,10 +11,9 @@ use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
 pub const LIMIT_DEFAULT: usize = 50;
 /// The largest page size.
 pub const LIMIT_MAX: usize = 500;
-/// How many records one request decodes for a filter that few of them match. The page may then be short, with a cursor.
-pub const DECODED_MAX: usize = 2000;
-/// How many records are read at once where a page was not full after the first ones.
-const CHUNK: usize = 500;
+/// How many records one request looks at for a filter that few of them match: it costs what the largest page does. The page may then be
+/// short, with a cursor.
+pub const DECODED_MAX: usize = LIMIT_MAX;
 
 /// One page of a list.
 #[derive(Debug, Clone, Serialize, ToSchema)]
@@ -109,7 +108,7 @@ pub fn collect<T: ReadTables, R: Record>(
         if is_last_chunk {
             return Ok((kept, None));
         }
-        chunk = CHUNK;
+        chunk = DECODED_MAX - decoded + 1;
     }
 }
 
@@ -202,6 +201,13 @@ mod tests {
         let tables = Counting(tables(1000), Cell::new(0));
         let (page, last) = collect::<_, OpenBuild>(&tables, scan(Key::all(), None), 50, |_| true).unwrap();
         assert_eq!((page.len(), last.map(|last| last.build.0), tables.1.get()), (50, Some(49), 51));
+    }
+
+    #[test]
+    fn filter_that_nothing_matches_reads_as_much_as_the_largest_page() {
+        let tables = Counting(tables(2000), Cell::new(0));
+        let (page, last) = collect::<_, OpenBuild>(&tables, scan(Key::all(), None), 50, |_| false).unwrap();
+        assert_eq!((page.len(), last.map(|last| last.build.0), tables.1.get()), (0, Some(499), 501));
     }
 
     #[test]

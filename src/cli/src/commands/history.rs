@@ -13,8 +13,8 @@ use crate::{
     views::{self, Build, Rollout},
 };
 
-/// Pages that are searched beyond the full ones that `--limit` takes. The server looks at up to 2,000 entries for each.
-const SEARCHED_PAGES: usize = 10;
+/// Pages that are searched beyond the full ones that `--limit` takes. The server looks at up to 500 entries for each.
+const SEARCHED_PAGES: usize = 40;
 
 /// `swell history [PIPELINE]`
 #[derive(Debug, clap::Args)]

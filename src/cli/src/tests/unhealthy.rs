@@ -129,7 +129,7 @@ async fn search_of_a_long_history_ends_and_says_what_it_left_out() {
     .await;
     let said = typed(&server.addr, &["history", "--env", "production"]).run().await;
     assert!(said.exit == Exit::Done && said.err.contains("older entries were not searched"), "{said:?}");
-    assert_eq!(server.seen_at("GET", "/v1/rollouts").len(), 10);
+    assert_eq!(server.seen_at("GET", "/v1/rollouts").len(), 40);
     let said = typed(&server.addr, &["events", "--subject", "runner/", "--after", "0.0"]).run().await;
     assert!(said.exit == Exit::Done && said.err.contains("--after 7.0"), "{said:?}");
 }

@@ -68,7 +68,7 @@ pub async fn list(State(app): State<App>, Params(query): Params<BuildFilter>) ->
     let of_state = state.clone();
     let mut part = app.read(move |view| live(view, pipeline.as_ref(), of_state.as_deref(), before, limit)).await?;
     if !only_open {
-        let is_wanted = move |build: &Build| state.as_ref().is_none_or(|states| states.contains(&build.state));
+        let is_wanted = state.map(|states| move |build: &Build| states.contains(&build.state));
         part = archive::continued(&app, &order, limit, part, is_wanted).await?;
     }
     app.read(move |view| {

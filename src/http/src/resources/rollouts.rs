@@ -72,6 +72,7 @@ pub async fn list(State(app): State<App>, Params(query): Params<RolloutFilter>) 
     let only_open = states.as_ref().is_some_and(|states| states.iter().all(|state| !state.is_end()));
     let order = Order::Number { pipeline: query.pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };
     let (pipeline, in_environment) = (query.pipeline.clone(), query.environment.clone());
+    let is_filtered = in_environment.is_some() || states.is_some();
     let wanted = move |rollout: &RolloutHead| {
         query.pipeline.as_ref().is_none_or(|pipeline| rollout.pipeline == *pipeline)
             && query.environment.as_ref().is_none_or(|environment| rollout.environment == *environment)
@@ -100,7 +101,8 @@ pub async fn list(State(app): State<App>, Params(query): Params<RolloutFilter>) 
     });
     let mut part = live.await?;
     if !only_open {
-        part = archive::continued(&app, &order, limit, part, move |rollout: &Rollout| wanted(rollout)).await?;
+        let keep = is_filtered.then_some(move |rollout: &Rollout| wanted(rollout));
+        part = archive::continued(&app, &order, limit, part, keep).await?;
     }
     let waits = Arc::clone(&app.waits);
     app.read(move |view| {
