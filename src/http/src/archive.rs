@@ -28,6 +28,9 @@ use swell_model::{
 };
 use swell_raft::View;
 
+/// The code of the problem that a request has read all that it may.
+const OVER_LIMIT: &str = "archive_limit";
+
 /// The segments of `kind` that state names, those with the latest content first.
 pub fn roots<T: ReadTables>(tables: &T, kind: ArchiveKind) -> Result<Vec<SegmentSummary>, TablesError> {
     Ok(segments_of(tables, kind)?.into_iter().map(|segment| segment.summary).collect())
@@ -76,7 +79,7 @@ fn problem(error: SegmentError) -> Problem {
     match error {
         SegmentError::OverLimit { .. } => {
             let hint = "ask for fewer items, or for those of one pipeline or subject; what is newer is read without the archive";
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "archive_limit", error.to_string(), hint)
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, OVER_LIMIT, error.to_string(), hint)
         }
         SegmentError::Damaged { .. } | SegmentError::UnknownFormat { .. } => {
             tracing::error!(%error, "archive cannot be read");
@@ -217,7 +220,8 @@ pub async fn continued<R: Numbered>(
         return Ok(live);
     }
     // In one read: each costs a block for every pipeline among its records, however few those are.
-    let read = page::<R>(app, R::KIND, order, if keep.is_some() { DECODED_MAX } else { limit }).await?;
+    let count = if keep.is_some() { DECODED_MAX } else { limit };
+    let read = read_or_fewer(count, limit, |count| page::<R>(app, R::KIND, order, count)).await?;
     let more_below = read.more_after.map(|(_, number)| number);
     let since = listed_since(app, order)?;
     let archived = app.read(move |view| {
@@ -231,6 +235,18 @@ pub async fn continued<R: Numbered>(
         Ok(Part { items, more_below })
     });
     Ok(merge(live, archived.await?, limit, R::number))
+}
+
+/// Reads `count` records, or `fewer` where the store is too slow for that.
+async fn read_or_fewer<T, F>(count: usize, fewer: usize, read: impl Fn(usize) -> F) -> Result<T, Problem>
+where
+    F: Future<Output = Result<T, Problem>>,
+{
+    match read(count).await {
+        Err(problem) if problem.code() == OVER_LIMIT && fewer < count => {}
+        read => return read,
+    }
+    read(fewer).await
 }
 
 /// The time before which archived records are not in a list: they are of a former pipeline of the name.
@@ -261,6 +277,15 @@ mod tests {
 
     fn part(items: &[u64], more_below: Option<u64>) -> Part<u64, u64> {
         Part { items: items.to_vec(), more_below }
+    }
+
+    #[tokio::test]
+    async fn slow_store_is_asked_for_fewer_records() {
+        let over_limit = || problem(SegmentError::OverLimit { bytes: 1, took: swell_model::units::Millis(5000) });
+        let read = |count: usize| std::future::ready(if count > 50 { Err(over_limit()) } else { Ok(count) });
+        assert_eq!(read_or_fewer(500, 50, read).await.ok(), Some(50));
+        assert_eq!(read_or_fewer(40, 10, read).await.ok(), Some(40));
+        assert_eq!(read_or_fewer(500, 60, read).await.ok(), None);
     }
 
     #[test]
