@@ -13,7 +13,7 @@ use crate::{
     views::{self, Build, Rollout},
 };
 
-/// Pages that are searched beyond the full ones that `--limit` takes. The server looks at up to 500 entries for each.
+/// Pages that are searched beyond four for each full one that `--limit` takes. The server looks at up to 500 entries for each.
 const SEARCHED_PAGES: usize = 40;
 
 /// `swell history [PIPELINE]`
@@ -33,7 +33,7 @@ pub struct HistoryArgs {
 pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
     let client = context.client()?;
     let mut query: Vec<(&str, String)> = args.pipeline.clone().map(|name| ("pipeline", name)).into_iter().collect();
-    let pages = args.limit / PAGE_ITEMS + SEARCHED_PAGES;
+    let pages = args.limit / PAGE_ITEMS * 4 + SEARCHED_PAGES;
     let (builds, older_builds) = match args.env {
         Some(_) => (Vec::new(), None),
         None => client.search(&["v1", "builds"], &query, args.limit, pages).await?,

@@ -43,7 +43,7 @@ async fn rotation_that_is_interrupted_names_remaining_deployments() {
 }
 
 #[tokio::test]
-async fn rotation_of_a_shared_value_is_resumed_only_in_the_environments_that_remain() {
+async fn rotation_of_a_shared_value_is_resumed_by_environment() {
     let server = Fake::start(|seen| rotating(seen, &["billing", "shop"])).await;
     let running = typed(&server.addr, &ROTATE[..5]);
     running.context.interrupt.press();
