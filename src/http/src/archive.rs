@@ -243,7 +243,7 @@ where
     F: Future<Output = Result<T, Problem>>,
 {
     match read(count).await {
-        Err(problem) if problem.code() == OVER_LIMIT && fewer < count => {}
+        Err(problem) if problem.code == OVER_LIMIT && fewer < count => {}
         read => return read,
     }
     read(fewer).await

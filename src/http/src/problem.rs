@@ -110,11 +110,6 @@ impl Problem {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "the server failed to handle the request", hint)
     }
 
-    /// The stable code, for programs.
-    pub fn code(&self) -> &str {
-        &self.0.code
-    }
-
     /// Marks it as worth a retry.
     pub fn retryable(mut self) -> Self {
         self.0.retryable = true;
