@@ -69,6 +69,40 @@ enum RequestKind {
     Upload,
 }
 
+/// Reads a list page by page.
+pub struct Pages<'a> {
+    client: &'a Client,
+    path: &'a [&'a str],
+    query: Vec<(&'a str, String)>,
+    /// Of the next page, unless that is the first.
+    cursor: Option<String>,
+    is_at_end: bool,
+}
+
+impl Pages<'_> {
+    /// Reads a page of at most `limit` items, which may be empty. None after the last.
+    pub async fn read(&mut self, limit: usize) -> Result<Option<Vec<Value>>> {
+        if self.is_at_end {
+            return Ok(None);
+        }
+        let mut query = self.query.clone();
+        query.push(("limit", limit.clamp(1, PAGE_ITEMS).to_string()));
+        if let Some(cursor) = &self.cursor {
+            // Later pages of the event log continue from the cursor, no longer from `after`.
+            query.retain(|(name, _)| *name != "after");
+            query.push(("cursor", cursor.clone()));
+        }
+        let page = self.client.get(self.path, &query).await?;
+        self.cursor = page["next"].as_str().map(str::to_owned);
+        self.is_at_end = self.cursor.is_none();
+        Ok(Some(page["items"].as_array().cloned().unwrap_or_default()))
+    }
+
+    pub fn is_at_end(&self) -> bool {
+        self.is_at_end
+    }
+}
+
 impl Client {
     /// A client for `servers`, at least one. It trusts `authorities`, or else the system's. `timeout` bounds each try of a request.
     pub fn new(
@@ -198,27 +232,20 @@ impl Client {
         limit: usize,
         pages: usize,
     ) -> Result<(Vec<Value>, Option<String>)> {
-        let mut items = Vec::new();
-        let mut cursor: Option<String> = None;
+        let (mut items, mut list) = (Vec::new(), self.pages(path, query));
         for _ in 0..pages {
-            let mut query = query.to_vec();
-            query.push(("limit", (limit - items.len()).clamp(1, PAGE_ITEMS).to_string()));
-            if let Some(cursor) = cursor.take() {
-                // Later pages of the event log continue from the cursor, no longer from `after`.
-                query.retain(|(name, _)| *name != "after");
-                query.push(("cursor", cursor));
-            }
-            let page = self.get(path, &query).await?;
-            items.extend(page.get("items").and_then(Value::as_array).into_iter().flatten().cloned());
-            match page.get("next").and_then(Value::as_str) {
-                Some(next) if items.len() < limit => cursor = Some(next.to_owned()),
-                _ => {
-                    items.truncate(limit);
-                    return Ok((items, None));
-                }
+            items.extend(list.read(limit - items.len()).await?.into_iter().flatten());
+            if list.is_at_end() || items.len() >= limit {
+                items.truncate(limit);
+                return Ok((items, None));
             }
         }
-        Ok((items, cursor))
+        Ok((items, list.cursor))
+    }
+
+    /// The pages of a list, of which none is read yet.
+    pub fn pages<'a>(&'a self, path: &'a [&'a str], query: &[(&'a str, String)]) -> Pages<'a> {
+        Pages { client: self, path, query: query.to_vec(), cursor: None, is_at_end: false }
     }
 
     /// Sends a GET whose answer is a stream. The time limit is for its head; the caller bounds the body.

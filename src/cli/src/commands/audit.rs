@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{events, or_dash};
 use crate::{
-    client::Client,
+    client::{Client, PAGE_ITEMS},
     context::Context,
     failure::{Exit, Failure, Result},
     human,
@@ -57,8 +57,9 @@ pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
     match args.command {
         Some(AuditCommand::Verify { checkpoint }) => verify(context, &client, checkpoint).await?,
         Some(AuditCommand::Export { after }) => {
-            let mut pages = events::Pages::after(&client, &query, after.to_string());
-            while let Some(page) = pages.read().await? {
+            query.push(("after", after.to_string()));
+            let mut pages = client.pages(&["v1", "events"], &query);
+            while let Some(page) = pages.read(PAGE_ITEMS).await? {
                 page.iter().try_for_each(|event| context.output.print(&format!("{event}\n")))?;
             }
         }

@@ -117,11 +117,11 @@ pub async fn tail(client: &Client, query: &[(&str, String)], newest: u64, limit:
     let (mut found, mut searched_from, mut reach) = (Vec::new(), newest, (limit as u64).max(1).saturating_mul(2));
     loop {
         let mut from = newest.saturating_sub(reach);
-        let mut read = Pages::after(client, query, format!("{from}.0")).last(limit, &mut pages_left).await;
+        let mut read = last_after(client, query, from, limit, &mut pages_left).await;
         if read.as_ref().is_err_and(|failure| failure.code() == "cursor_too_old") {
             // Older events were deleted: start with the oldest.
             from = 0;
-            read = Pages::after(client, query, "0.0".to_owned()).last(limit, &mut pages_left).await;
+            read = last_after(client, query, from, limit, &mut pages_left).await;
         }
         let Some(read) = read? else { return Ok((found, Some(searched_from))) };
         if read.len() >= limit || from == 0 {
@@ -131,41 +131,24 @@ pub async fn tail(client: &Client, query: &[(&str, String)], newest: u64, limit:
     }
 }
 
-/// The pages of events from some position up to the newest.
-pub struct Pages<'a> {
-    client: &'a Client,
-    query: &'a [(&'a str, String)],
-    /// The parameter that selects the next page. None after the last.
-    position: Option<(&'static str, String)>,
-}
-
-impl<'a> Pages<'a> {
-    /// The events after the sequence number `after`.
-    pub fn after(client: &'a Client, query: &'a [(&'a str, String)], after: String) -> Self {
-        Self { client, query, position: Some(("after", after)) }
+/// The last `limit` events after the log index `from`. None where `pages_left` do not reach the newest.
+async fn last_after(
+    client: &Client,
+    query: &[(&str, String)],
+    from: u64,
+    limit: usize,
+    pages_left: &mut usize,
+) -> Result<Option<Vec<Value>>> {
+    let mut pages = client.pages(&["v1", "events"], &[query, &[("after", format!("{from}.0"))]].concat());
+    let mut found = Vec::new();
+    while *pages_left > 0
+        && let Some(page) = pages.read(PAGE_ITEMS).await?
+    {
+        *pages_left -= 1;
+        found.extend(page);
+        found.drain(..found.len().saturating_sub(limit));
     }
-
-    /// Reads one page, which may be empty. None after the last.
-    pub async fn read(&mut self) -> Result<Option<Vec<Value>>> {
-        let Some(position) = self.position.take() else { return Ok(None) };
-        let query = [self.query, &[position, ("limit", PAGE_ITEMS.to_string())]].concat();
-        let page = self.client.get(&["v1", "events"], &query).await?;
-        self.position = page["next"].as_str().map(|next| ("cursor", next.to_owned()));
-        Ok(Some(page["items"].as_array().cloned().unwrap_or_default()))
-    }
-
-    /// The last `limit` events. None where `pages_left` do not reach the newest.
-    async fn last(mut self, limit: usize, pages_left: &mut usize) -> Result<Option<Vec<Value>>> {
-        let mut found = Vec::new();
-        while *pages_left > 0
-            && let Some(page) = self.read().await?
-        {
-            *pages_left -= 1;
-            found.extend(page);
-            found.drain(..found.len().saturating_sub(limit));
-        }
-        Ok(self.position.is_none().then_some(found))
-    }
+    Ok(pages.is_at_end().then_some(found))
 }
 
 /// An event on a line.
