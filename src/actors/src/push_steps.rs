@@ -35,59 +35,52 @@ impl PushSteps {
         pipeline: &Pipeline,
         moved: MovedRef,
     ) -> Result<bool, ReconcileError> {
-        let name = pipeline.name.clone();
-        let MovedRef { git_ref, old, new } = moved;
-        let propose = |action: PipelineAction| async move { context.propose(ACTOR, action).await.map(drop) };
-        let Some((commit, pusher)) = new else {
-            self.failures.remove(&git_ref);
-            context.skipped_pushes.skip(name, (git_ref, None), SkipReason::RefDeleted, propose).await?;
-            return Ok(true);
-        };
-        let push = PushedRange { source: pipeline.source.clone(), old, new: commit.clone() };
-        let others = || context.projections().pipeline_files(&pipeline.source);
-        let read = match decide_unread_push(&git_ref) {
-            Some(decision) => Some(decision),
-            None => context.pushes.decision(&push, pipeline, others).await.ok(),
-        };
-        match read.or_else(|| decide_unreadable_push(self.count_failure(&git_ref))) {
-            None => return Ok(false),
-            Some(PushDecision::Build(resources)) => {
-                let Some(again) = self.is_built_again(context, pipeline, &git_ref, &push).await? else { return Ok(false) };
-                self.failures.remove(&git_ref);
-                let request = BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again, resources };
-                let _permit = context.build_requests.acquire().await;
-                context.propose_for(pusher, ACTOR, request).await?;
-            }
-            Some(PushDecision::Skip(reason)) => {
-                self.failures.remove(&git_ref);
-                context.skipped_pushes.skip(name, (git_ref, Some(commit)), reason, propose).await?;
-            }
+        let git_ref = moved.git_ref.clone();
+        let failures = self.failures.remove(&git_ref).unwrap_or(0) + 1;
+        let is_considered = consider_once(context, pipeline, moved, failures).await?;
+        if !is_considered {
+            self.failures.insert(git_ref, failures);
         }
-        Ok(true)
+        Ok(is_considered)
     }
+}
 
-    /// None: the push could not be read, and is to be considered again.
-    async fn is_built_again(
-        &mut self,
-        context: &LeaderContext,
-        pipeline: &Pipeline,
-        git_ref: &str,
-        push: &PushedRange,
-    ) -> Result<Option<bool>, ReconcileError> {
-        if !has_earlier_build(&context.node.view(), &pipeline.name, git_ref, &push.new)? {
-            return Ok(Some(false));
+/// One try of [`PushSteps::consider`]. `failures` includes this try, in case it fails too.
+async fn consider_once(
+    context: &LeaderContext,
+    pipeline: &Pipeline,
+    moved: MovedRef,
+    failures: u32,
+) -> Result<bool, ReconcileError> {
+    let name = pipeline.name.clone();
+    let MovedRef { git_ref, old, new } = moved;
+    let propose = |action: PipelineAction| async move { context.propose(ACTOR, action).await.map(drop) };
+    let Some((commit, pusher)) = new else {
+        context.skipped_pushes.skip(name, (git_ref, None), SkipReason::RefDeleted, propose).await?;
+        return Ok(true);
+    };
+    let push = PushedRange { source: pipeline.source.clone(), old, new: commit.clone() };
+    let others = || context.projections().pipeline_files(&pipeline.source);
+    let read = match decide_unread_push(&git_ref) {
+        Some(decision) => Some(decision),
+        None => context.pushes.decision(&push, pipeline, others).await.ok(),
+    };
+    match read.or_else(|| decide_unreadable_push(failures)) {
+        None => return Ok(false),
+        Some(PushDecision::Build(resources)) => {
+            let again = if has_earlier_build(&context.node.view(), &name, &git_ref, &commit)? {
+                decide_build_again(context.pushes.is_fast_forward(&push, pipeline).await.ok(), failures)
+            } else {
+                Some(false)
+            };
+            let Some(again) = again else { return Ok(false) };
+            let request = BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again, resources };
+            let _permit = context.build_requests.acquire().await;
+            context.propose_for(pusher, ACTOR, request).await?;
         }
-        let is_fast_forward = context.pushes.is_fast_forward(push, pipeline).await.ok();
-        let failures = if is_fast_forward.is_none() { self.count_failure(git_ref) } else { 0 };
-        Ok(decide_build_again(is_fast_forward, failures))
+        Some(PushDecision::Skip(reason)) => context.skipped_pushes.skip(name, (git_ref, Some(commit)), reason, propose).await?,
     }
-
-    /// Returns the failures in a row, with this one.
-    fn count_failure(&mut self, git_ref: &str) -> u32 {
-        let failures = self.failures.entry(git_ref.to_owned()).or_default();
-        *failures += 1;
-        *failures
-    }
+    Ok(true)
 }
 
 #[cfg(test)]
