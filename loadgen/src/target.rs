@@ -6,6 +6,7 @@
 //! new one is healthy and drains until gateways no longer route to it.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
 };
@@ -124,8 +125,8 @@ impl SimulatedTarget {
 
     /// The first message of a session.
     pub fn hello(&self) -> AgentHello {
-        let mut reports_hash = ReportsHash::default();
-        self.pipelines.values().filter_map(|pipeline| pipeline.latest.as_ref()).for_each(|report| reports_hash.add(report));
+        let reports = self.pipelines.values().filter_map(|pipeline| pipeline.latest.as_ref());
+        let reports_hash = ReportsHash(reports.map(|report| hash_of(report).0).fold(0, u128::wrapping_add));
         AgentHello {
             version: PROTOCOL_VERSION,
             info: self.info.clone(),
@@ -408,6 +409,22 @@ fn mix(seed: u64, release: &ReleaseId) -> u64 {
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
+}
+
+/// The hash of one report. Cached for each pipeline, so that the work of thousands of machines takes no processor time from the server.
+fn hash_of(report: &Report) -> ReportsHash {
+    thread_local! {
+        static LAST: RefCell<BTreeMap<PipelineName, (Report, ReportsHash)>> = RefCell::default();
+    }
+    LAST.with_borrow_mut(|last| match last.get(&report.pipeline) {
+        Some((known, hash)) if known == report => *hash,
+        _ => {
+            let mut hash = ReportsHash::default();
+            hash.add(report);
+            last.insert(report.pipeline.clone(), (report.clone(), hash));
+            hash
+        }
+    })
 }
 
 #[cfg(test)]
