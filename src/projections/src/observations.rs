@@ -7,9 +7,9 @@ use std::{
 
 use swell_model::{
     change::{AppliedBatch, Change},
-    fleet::observation::{Observation, Progress, Report, ReportsHash},
+    fleet::observation::{Progress, ReadReports, Report, ReportsHash},
     ids::PipelineName,
-    tables::{KeyPart, ReadTables, Scan, Table, TablesError},
+    tables::{KeyPart, Table, TablesError},
 };
 
 /// What a report counts for in the [`ReportsHash`] of its target. A fleet has as many as targets times pipelines.
@@ -49,14 +49,14 @@ impl Observations {
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
+    pub fn from_tables<T: ReadReports>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
         // Most targets report of a pipeline what the one before does, and comparing costs less than hashing.
         let mut last: Option<(Report, Part)> = None;
-        tables.for_each(Scan::all(), |Observation { target, report, .. }| {
-            let part = last.as_ref().filter(|(last, _)| *last == report).map_or_else(|| Part::of(&report), |(_, part)| *part);
-            all.replace(target, part.pipeline, Some(part));
-            last = Some((report, part));
+        tables.for_each_report(|target, report| {
+            last.take_if(|(last, _)| last != report);
+            let (_, part) = last.get_or_insert_with(|| (report.clone(), Part::of(report)));
+            all.replace(target, part.pipeline, Some(*part));
         })?;
         Ok(all)
     }

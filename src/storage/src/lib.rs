@@ -4,7 +4,7 @@
 //! - `state`: the database `state/`: entities, and the log index up to which entries were applied
 //! - `events`: the database `events/`: what happened
 //! - `tx`, `view`: a transaction on state, and consistent reads of it
-//! - `records`: how both read records from the database
+//! - `records`: how both read records from the database; `reports`: the reports of a whole fleet
 //! - `checkpoint`: snapshots of state as folders
 //! - `dump`: tables as runs of records, for backups
 //! - `codec`: keys and values as bytes
@@ -23,6 +23,7 @@ pub mod log;
 mod open_database;
 mod recent_writes;
 mod records;
+mod reports;
 mod rocks;
 pub mod state;
 mod tx;

@@ -70,6 +70,15 @@ pub(super) struct Cursor<'a, R> {
 }
 
 impl<R: Record> Cursor<'_, R> {
+    /// Calls `each` with the bytes of every record that is left.
+    pub fn for_each_value(mut self, mut each: impl FnMut(&[u8]) -> Result<(), TablesError>) -> Result<(), TablesError> {
+        while let Some(value) = self.iterator.value() {
+            each(value)?;
+            self.advance();
+        }
+        self.iterator.status().map_err(|error| failed("read", R::TABLE, error))
+    }
+
     /// Adds records to `found` until it has `limit` of them, the range ends, or the key `stop` is reached. A record under `stop` is skipped.
     pub fn read_until(&mut self, stop: Option<&[u8]>, limit: usize, found: &mut Vec<R>) -> Result<(), TablesError> {
         while found.len() < limit
@@ -80,11 +89,15 @@ impl<R: Record> Cursor<'_, R> {
                 Ordering::Equal => {}
                 Ordering::Greater => break,
             }
-            match self.backwards {
-                false => self.iterator.next(),
-                true => self.iterator.prev(),
-            }
+            self.advance();
         }
         self.iterator.status().map_err(|error| failed("read", R::TABLE, error))
+    }
+
+    fn advance(&mut self) {
+        match self.backwards {
+            false => self.iterator.next(),
+            true => self.iterator.prev(),
+        }
     }
 }

@@ -7,9 +7,13 @@ use rocksdb::{ReadOptions, Snapshot};
 use super::{
     codec::encode_key,
     records::{self, KeyRange},
+    reports::ReportDecoder,
     state::{Committed, StateDb},
 };
-use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
+use swell_model::{
+    fleet::observation::{Observation, ReadReports, Report},
+    tables::{Key, ReadTables, Record, Scan, TablesError},
+};
 
 /// State as it was at one moment: what is applied later does not show. Cheap to clone. Drop it soon: it keeps old versions of records
 /// on disk.
@@ -42,10 +46,12 @@ impl View {
         (&self.db, self.committed.snapshot())
     }
 
+    fn check_reader(&self) -> Result<(), TablesError> {
+        if self.reader.as_ref().is_some_and(|reader| reader.strong_count() == 0) { Err(TablesError::Abandoned) } else { Ok(()) }
+    }
+
     fn read_options(&self) -> Result<ReadOptions, TablesError> {
-        if self.reader.as_ref().is_some_and(|reader| reader.strong_count() == 0) {
-            return Err(TablesError::Abandoned);
-        }
+        self.check_reader()?;
         let mut options = ReadOptions::default();
         options.set_snapshot(self.committed.snapshot());
         Ok(options)
@@ -63,5 +69,20 @@ impl ReadTables for View {
             range.cursor(self.db.rocks(), self.read_options()?)?.read_until(None, limit, &mut found)?;
         }
         Ok(found)
+    }
+}
+
+impl ReadReports for View {
+    fn for_each_report(&self, mut each: impl FnMut(u32, &Report)) -> Result<(), TablesError> {
+        let Some(range) = KeyRange::of(&Scan::all()) else { return Ok(()) };
+        let (mut options, mut decoder) = (self.read_options()?, ReportDecoder::default());
+        // A scan of all reports would evict everything else from the block cache.
+        options.fill_cache(false);
+        range.cursor::<Observation>(self.db.rocks(), options)?.for_each_value(|value| {
+            self.check_reader()?;
+            let (target, report) = decoder.decode(value).map_err(|error| records::failed("read", Observation::TABLE, error))?;
+            each(target, report);
+            Ok(())
+        })
     }
 }

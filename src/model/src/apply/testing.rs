@@ -18,7 +18,7 @@ use crate::{
         EnvironmentMembers, PolicyLimits, PortRange, Presence, TargetInfo,
         chunk::change_set,
         members,
-        observation::{AssignedBy, Progress, Report, ReportOrigin, TargetReports},
+        observation::{AssignedBy, Progress, ReadReports, Report, ReportOrigin, TargetReports},
     },
     ids::*,
     lifecycle::Cleanup,
@@ -387,6 +387,8 @@ impl<'t> CountedReads<'t> {
         self.reads.get()
     }
 }
+
+impl ReadReports for CountedReads<'_> {}
 
 impl ReadTables for CountedReads<'_> {
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError> {

@@ -10,7 +10,7 @@ use crate::{
     digest::Digest,
     event::cut,
     ids::{AgentId, EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName},
-    tables::{Key, Record, Table, key},
+    tables::{Key, ReadTables, Record, Scan, Table, TablesError, key},
     units::Timestamp,
 };
 
@@ -274,6 +274,18 @@ impl Record for Observation {
     }
 }
 
+/// Read access to all reports. There are as many as targets times pipelines, and a server that starts reads them, so storage has a faster way
+/// than record by record.
+pub trait ReadReports: ReadTables {
+    /// Calls `each` with the target and the report of every [`Observation`], in the order of their keys.
+    fn for_each_report(&self, mut each: impl FnMut(u32, &Report)) -> Result<(), TablesError> {
+        self.for_each(Scan::all(), |seen: Observation| each(seen.target, &seen.report))
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl ReadReports for crate::tables::MemoryTables {}
+
 /// The key of an observation.
 pub fn observation_key(pipeline: &PipelineName, target: u32) -> Key {
     key(pipeline.as_str()).then(target)
@@ -283,18 +295,26 @@ pub fn observation_key(pipeline: &PipelineName, target: u32) -> Key {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::tables::{MemoryTables, Tables as _};
+
+    fn report(serving: bool) -> Report {
+        let (pipeline, progress) = ("shop".parse().unwrap(), Progress::Healthy);
+        Report { pipeline, release: None, assigned_by: None, progress, serving, instances: Vec::new(), failure: None }
+    }
+
+    #[test]
+    fn reports_are_read_in_the_order_of_their_targets() {
+        let (mut tables, mut read) = (MemoryTables::new(), Vec::new());
+        for (target, serving) in [(7, true), (2, false)] {
+            let origin = ReportOrigin { agent: AgentId("a".to_owned()), incarnation: 1, sequence: 1 };
+            tables.put(&Observation { target, report: report(serving), origin, at: Timestamp(1) }).unwrap();
+        }
+        tables.for_each_report(|target, report| read.push((target, report.clone()))).unwrap();
+        assert_eq!(read, [(2, report(false)), (7, report(true))]);
+    }
 
     #[test]
     fn hash_of_reports_depends_on_what_they_say_and_not_on_their_order() {
-        let report = |serving| Report {
-            pipeline: "shop".parse().unwrap(),
-            release: None,
-            assigned_by: None,
-            progress: Progress::Healthy,
-            serving,
-            instances: Vec::new(),
-            failure: None,
-        };
         let of = |reports: &[Report]| {
             let mut hash = ReportsHash::default();
             reports.iter().for_each(|report| hash.add(report));

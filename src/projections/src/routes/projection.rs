@@ -13,7 +13,12 @@ use roaring::RoaringBitmap;
 use swell_model::{
     change::{AppliedBatch, Change},
     cluster::Cluster,
-    fleet::{EnvironmentMembers, Target, chunk::TargetChunk, lost, observation::Observation},
+    fleet::{
+        EnvironmentMembers, Target,
+        chunk::TargetChunk,
+        lost,
+        observation::{Observation, ReadReports, Report},
+    },
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
     release::{Release, release_key},
     rollout::{Deployment, OpenRollout, RolloutHead, assignment::StateVersion},
@@ -116,7 +121,7 @@ impl Routes {
     ///
     /// # Errors
     /// When the tables cannot be read.
-    pub fn from_tables<T: ReadTables>(tables: &T, applied: u64) -> Result<Self, TablesError> {
+    pub fn from_tables<T: ReadReports>(tables: &T, applied: u64) -> Result<Self, TablesError> {
         let cluster = Cluster::load(tables)?;
         let mut routes = Self {
             state_version: StateVersion { cluster: cluster.generation, index: applied },
@@ -143,7 +148,7 @@ impl Routes {
             }
         }
         // Every service that is routed is touched by its deployment.
-        tables.for_each(Scan::all(), |observation: Observation| drop(routes.set_instances(&observation, &mut touched)))?;
+        tables.for_each_report(|target, report| drop(routes.set_instances(target, report, &mut touched)))?;
         routes.read_releases(tables, &mut touched)?;
         routes.finish(touched);
         Ok(routes)
@@ -351,18 +356,14 @@ impl Routes {
     }
 
     fn set_observation(&mut self, observation: &Observation, touched: &mut Touched) {
-        let changed = self.set_instances(observation, touched);
+        let changed = self.set_instances(observation.target, &observation.report, touched);
         self.touch_observed(&observation.report.pipeline, observation.target, changed, touched);
     }
 
     /// Returns the services whose instances changed.
-    fn set_instances(
-        &mut self,
-        Observation { target, report, .. }: &Observation,
-        touched: &mut Touched,
-    ) -> BTreeSet<ServiceName> {
+    fn set_instances(&mut self, target: u32, report: &Report, touched: &mut Touched) -> BTreeSet<ServiceName> {
         report.instances.iter().for_each(|instance| self.note_release(&instance.release, touched));
-        self.instances.entry(report.pipeline.clone()).or_default().set(*target, &report.instances)
+        self.instances.entry(report.pipeline.clone()).or_default().set(target, &report.instances)
     }
 
     fn touch_observed(&self, pipeline: &PipelineName, target: u32, services: BTreeSet<ServiceName>, touched: &mut Touched) {
