@@ -26,6 +26,7 @@ use swell_model::{
     tables::{Key, ReadTables, key},
     units::{Amount, Millis},
 };
+use swell_raft::View;
 
 /// Lists environments by name, with the number of their targets.
 #[utoipa::path(
@@ -56,12 +57,21 @@ pub async fn get(State(app): State<App>, At(name): At<EnvironmentName>) -> Resul
 }
 
 async fn shown(app: &App, name: EnvironmentName) -> Result<Answer<EnvironmentView>, Problem> {
-    app.read(move |view| {
-        let environment: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
+    /// Each name is a record; so few are read sooner than another thread wakes up.
+    const NAMED_HERE_MAX: u64 = 8;
+    let load = move |view: &View| existing::<Environment>(view, &key(name.as_str()), || Subject::Environment(name.clone()));
+    let answer = |view: &View, environment: Environment| {
         let revision = environment.revision;
         Ok(Answer::read(view, EnvironmentView::new(view, environment, NAMED_MAX)?, Some(revision)))
-    })
-    .await
+    };
+    let small = app.read_here(|view| {
+        let environment = load(view)?;
+        (environment.target_count <= NAMED_HERE_MAX).then(|| answer(view, environment)).transpose()
+    })?;
+    match small {
+        Some(answer) => Ok(answer),
+        None => app.read(move |view| answer(view, load(view)?)).await,
+    }
 }
 
 /// Lists the deployments of an environment, by pipeline: health, stable release, open rollout, history and quarantined releases.
