@@ -39,7 +39,14 @@ async fn build_that_is_queued_again_is_explained_by_its_wait() {
     let server = queued_build().await;
     let more = Resources { cpu_millis: 64_000, ..Resources::asked_by(&Default::default()) };
     end_attempt(&server, 1, AttemptEnd::Lost(LossReason::NeedsMore(more))).await;
-    let (_, why) = server.get("/v1/why/b1").await;
+    // What the build waited for when it was requested is kept for several times as long as it took to work out.
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(5);
+    let why = loop {
+        let (_, why) = server.get("/v1/why/b1").await;
+        if why["build"]["wait_code"] != "assignment" || std::time::Instant::now() > deadline {
+            break why;
+        }
+    };
     assert!(why["summary"].as_str().unwrap().starts_with("b1 is queued: a larger runner"), "{why}");
     assert_eq!(why["hint"], Value::Null);
     let hint = why["build"]["attempts"][0]["failure"]["hint"].as_str().unwrap();
