@@ -37,8 +37,15 @@ const ROLLOUTS_MAX: usize = 1024;
 pub struct Waits {
     sessions: Arc<dyn SessionSink>,
     /// By a hash of the connected runners, which come and go without a change of state.
-    queue: Memo<u64, QueueStatus>,
+    queue: Memo<u64, QueueWaits>,
     rollouts: Memo<RolloutId, StageWait>,
+}
+
+/// The status of the queue at one index of the log. It says nothing of a build that has changed since.
+#[derive(Debug)]
+pub struct QueueWaits {
+    pub status: QueueStatus,
+    applied: u64,
 }
 
 /// What a rollout waits for.
@@ -62,15 +69,15 @@ impl Waits {
         Self { sessions, queue: Memo::new(1), rollouts: Memo::new(ROLLOUTS_MAX) }
     }
 
-    /// The status of the queue, recent enough to know the builds `queued`. Blocking.
+    /// The status of the queue, no older than the log index `since`. Blocking.
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn queue(&self, view: &View, queued: &[BuildId]) -> Result<Arc<QueueStatus>, TablesError> {
+    pub fn queue(&self, view: &View, since: u64) -> Result<Arc<QueueWaits>, TablesError> {
         let connected = self.sessions.available_runners();
         let runners = BuildHasherDefault::<DefaultHasher>::new().hash_one(&connected);
-        let knows_all = |status: &QueueStatus| queued.iter().all(|build| status.waits.contains_key(build));
-        self.queue.get(runners, view.applied(), Duration::ZERO, knows_all, || queue_status(view, &connected))
+        let decide = || Ok(QueueWaits { status: queue_status(view, &connected)?, applied: view.applied() });
+        self.queue.get(runners, view.applied(), Duration::ZERO, |older| older.applied >= since, decide)
     }
 
     /// What the queued ones of `builds` wait for. Blocking.
@@ -78,13 +85,10 @@ impl Waits {
     /// # Errors
     /// When state cannot be read.
     pub fn of_builds(&self, view: &View, builds: &[Build]) -> Result<BTreeMap<BuildId, BuildWait>, Problem> {
-        let queued: Vec<BuildId> =
-            builds.iter().filter(|build| build.state == BuildState::Queued).map(|build| build.id).collect();
-        if queued.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        let status = self.queue(view, &queued)?;
-        Ok(queued.into_iter().filter_map(|build| Some((build, status.waits.get(&build)?.clone()))).collect())
+        let queued = builds.iter().filter(|build| build.state == BuildState::Queued);
+        let Some(last_change) = queued.clone().map(|build| build.revision).max() else { return Ok(BTreeMap::new()) };
+        let queue = self.queue(view, last_change)?;
+        Ok(queued.filter_map(|build| Some((build.id, queue.status.waits.get(&build.id)?.clone()))).collect())
     }
 
     /// What `rollout` waits for; nothing after its end. Blocking.

@@ -9,7 +9,7 @@ use super::{
 use crate::waits::{RolloutWait, Waits};
 use swell_model::{
     apply::testing::{FILE, evidence, info, lost, name},
-    build::{ATTEMPTS_MAX, AttemptEnd, LossReason, Resources},
+    build::{ATTEMPTS_MAX, AttemptEnd, Build, LossReason, Resources},
     command::{BuildAction, FleetAction, RolloutAction},
     fleet::{
         TargetInfo,
@@ -17,6 +17,7 @@ use swell_model::{
     },
     ids::RolloutId,
     rollout::{Gate, Rollout, Verdict, WaitReason},
+    tables::{ReadTables as _, key},
     units::Millis,
 };
 
@@ -39,18 +40,24 @@ async fn build_that_is_queued_again_is_explained_by_its_wait() {
     let server = queued_build().await;
     let more = Resources { cpu_millis: 64_000, ..Resources::asked_by(&Default::default()) };
     end_attempt(&server, 1, AttemptEnd::Lost(LossReason::NeedsMore(more))).await;
-    // What the build waited for when it was requested is kept for several times as long as it took to work out.
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(5);
-    let why = loop {
-        let (_, why) = server.get("/v1/why/b1").await;
-        if why["build"]["wait_code"] != "assignment" || std::time::Instant::now() > deadline {
-            break why;
-        }
-    };
+    let (_, why) = server.get("/v1/why/b1").await;
     assert!(why["summary"].as_str().unwrap().starts_with("b1 is queued: a larger runner"), "{why}");
     assert_eq!(why["hint"], Value::Null);
     let hint = why["build"]["attempts"][0]["failure"]["hint"].as_str().unwrap();
     assert!(hint.contains("queued again with what it asks for"), "{hint}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wait_for_an_earlier_attempt_is_not_given_again() {
+    let server = queued_build().await;
+    let first = server.node.view();
+    let more = Resources { cpu_millis: 64_000, ..Resources::asked_by(&Default::default()) };
+    end_attempt(&server, 1, AttemptEnd::Lost(LossReason::NeedsMore(more))).await;
+    let asked = [first, server.node.view()].map(|view| (view.get::<Build>(&key(1_u64)).unwrap().unwrap(), view));
+    // One right after the other, while the first answer is kept.
+    let waits = Waits::new(server.sessions.clone());
+    let [before, after] = asked.map(|(build, view)| waits.of_builds(&view, &[build]).unwrap());
+    assert_ne!(before[&BuildId(1)], after[&BuildId(1)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
