@@ -18,7 +18,7 @@ use crate::{
     },
 };
 use swell_model::{
-    command::EnvironmentAction,
+    command::{EnvironmentAction, Outcome},
     event::Subject,
     fleet::{Environment, PolicyLimits},
     ids::{EnvironmentName, IdError, PipelineName, ReleaseId},
@@ -53,25 +53,23 @@ pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Res
     responses((status = OK, body = EnvironmentView)),
 )]
 pub async fn get(State(app): State<App>, At(name): At<EnvironmentName>) -> Result<Answer<EnvironmentView>, Problem> {
-    shown(&app, name).await
+    with_names(&app, name).await
 }
 
-async fn shown(app: &App, name: EnvironmentName) -> Result<Answer<EnvironmentView>, Problem> {
-    /// Each name is a record; so few are read sooner than another thread wakes up.
-    const NAMED_HERE_MAX: u64 = 8;
-    let load = move |view: &View| existing::<Environment>(view, &key(name.as_str()), || Subject::Environment(name.clone()));
-    let answer = |view: &View, environment: Environment| {
-        let revision = environment.revision;
-        Ok(Answer::read(view, EnvironmentView::new(view, environment, NAMED_MAX)?, Some(revision)))
-    };
-    let small = app.read_here(|view| {
-        let environment = load(view)?;
-        (environment.target_count <= NAMED_HERE_MAX).then(|| answer(view, environment)).transpose()
-    })?;
-    match small {
-        Some(answer) => Ok(answer),
-        None => app.read(move |view| answer(view, load(view)?)).await,
-    }
+/// The environment with the names of its first targets, each of which is a record.
+async fn with_names(app: &App, name: EnvironmentName) -> Result<Answer<EnvironmentView>, Problem> {
+    app.read(move |view| shown(view, &name, NAMED_MAX)).await
+}
+
+/// The answer to a change that concerns no target: one record, however large the environment is.
+fn changed(app: &App, name: &EnvironmentName, outcome: &Outcome) -> Result<Answer<EnvironmentView>, Problem> {
+    Ok(app.read_here(|view| shown(view, name, 0))?.after(outcome))
+}
+
+fn shown(view: &View, name: &EnvironmentName, named_max: usize) -> Result<Answer<EnvironmentView>, Problem> {
+    let environment: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
+    let revision = environment.revision;
+    Ok(Answer::read(view, EnvironmentView::new(view, environment, named_max)?, Some(revision)))
 }
 
 /// Lists the deployments of an environment, by pipeline: health, stable release, open rollout, history and quarantined releases.
@@ -189,7 +187,7 @@ pub async fn create(
     let action = EnvironmentAction::Create { name: name.clone(), selector, policy: PolicyLimits { min_bake, max_first_wave } };
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/environments/{name}");
-    Ok(shown(&app, name).await?.after(&outcome).created(location))
+    Ok(with_names(&app, name).await?.after(&outcome).created(location))
 }
 
 /// Freeze of an environment.
@@ -215,7 +213,7 @@ pub async fn freeze(
     Body(FreezeEnvironment { why }): Body<FreezeEnvironment>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
     let outcome = app.propose(caller, guards, EnvironmentAction::Freeze { name: name.clone(), why }).await?;
-    Ok(shown(&app, name).await?.after(&outcome))
+    changed(&app, &name, &outcome)
 }
 
 /// Allows deploys to a frozen environment again.
@@ -231,7 +229,7 @@ pub async fn unfreeze(
     At(name): At<EnvironmentName>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
     let outcome = app.propose(caller, guards, EnvironmentAction::Unfreeze { name: name.clone() }).await?;
-    Ok(shown(&app, name).await?.after(&outcome))
+    changed(&app, &name, &outcome)
 }
 
 /// Allows a quarantined release to be deployed to the environment again.
@@ -247,5 +245,5 @@ pub async fn clear_quarantine(
     At((name, release)): At<(EnvironmentName, ReleaseId)>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
     let outcome = app.propose(caller, guards, EnvironmentAction::ClearQuarantine { name: name.clone(), release }).await?;
-    Ok(shown(&app, name).await?.after(&outcome))
+    changed(&app, &name, &outcome)
 }

@@ -122,6 +122,18 @@ async fn change_with_stale_etag_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn targets_of_an_environment_are_named_unless_the_request_concerns_none() {
+    let server = super::rollouts::fleet_with(Options::default(), 2).await;
+    let created = server.done("/v1/environments", json!({ "name": "all" })).await;
+    assert_eq!(created["members"]["names"].as_array().unwrap().len(), 2, "{created}");
+    assert_eq!(server.get("/v1/environments/all").await.1["members"], created["members"]);
+    for (change, body) in [("freeze", json!({ "why": "audit" })), ("unfreeze", json!({}))] {
+        let changed = server.done(&format!("/v1/environments/all/{change}"), body).await;
+        assert_eq!(changed["members"], json!({ "count": 2, "names": [] }));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn freeze_without_a_reason_is_refused() {
     let server = Server::start().await;
     server.done("/v1/environments", json!({ "name": "production" })).await;

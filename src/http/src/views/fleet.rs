@@ -28,7 +28,7 @@ pub struct EnvironmentView {
     pub name: String,
     /// Labels that its targets have.
     pub selector: BTreeMap<String, String>,
-    /// Targets with these labels; without names in lists.
+    /// Targets with these labels; with names only where the environment is created or asked for by its name.
     pub members: TargetSet,
     /// The freeze, if deploys are forbidden.
     pub frozen: Option<FreezeView>,
