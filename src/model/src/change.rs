@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    build::{Build, OpenBuild, Runner},
+    build::{Build, Runner},
     cluster::Cluster,
     event::Event,
     fleet::{
@@ -30,7 +30,6 @@ pub enum Change {
     /// The trigger of this pipeline changed, or it has a commit status to send.
     Trigger(PipelineName),
     Build(Arc<Build>),
-    OpenBuild(Arc<OpenBuild>),
     Artifact(Arc<Artifact>),
     Release(Arc<Release>),
     Environment(Arc<Environment>),

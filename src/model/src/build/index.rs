@@ -1,13 +1,10 @@
 //! Indexes of builds: the open and the queued ones, and the load of pipelines and runners. Updated wherever a build is written, so that
 //! no rule has to scan all open builds.
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 
 use crate::{
     build::{Attempt, AttemptEnd, Build, BuildState, LossReason, Resources},
-    change::Change,
     ids::{BuildId, PipelineName, RunnerName},
     tables::{Key, Record, Table, Tables, TablesError, key},
     units::Timestamp,
@@ -22,14 +19,9 @@ pub struct OpenBuild {
 
 impl Record for OpenBuild {
     const TABLE: Table = Table::OpenBuilds;
-    const IS_FOLLOWED: bool = true;
 
     fn key(&self) -> Key {
         key(self.build.0)
-    }
-
-    fn change(record: Arc<Self>) -> Option<Change> {
-        Some(Change::OpenBuild(record))
     }
 }
 
