@@ -77,7 +77,8 @@ impl NumberRanges {
         let place = self.0.partition_point(|range| range.0 <= first);
         self.0.insert(place, (first, last));
         self.join(|before, after| after.0 <= before.1.saturating_add(1));
-        while self.0.len() > NUMBER_RANGES_MAX {
+        // There is at most one range too many, so closing one gap is enough.
+        if self.0.len() > NUMBER_RANGES_MAX {
             let gap = |pair: &[(u64, u64)]| pair[1].0 - pair[0].1;
             let narrowest = self.0.windows(2).map(gap).min().unwrap_or_default();
             self.join(|before, after| after.0 - before.1 <= narrowest);
