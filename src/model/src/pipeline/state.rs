@@ -140,9 +140,8 @@ impl Record for Pipeline {
     /// The newest releases, as many as its retention keeps, and with them the default one.
     fn uses(&self) -> Uses {
         let oldest = self.next_release.saturating_sub(self.retention.releases.into()).max(self.first_release);
-        let default = self.default_release.filter(|_| self.retention.releases > 0);
         Uses {
-            needed: (oldest..self.next_release).chain(default).map(|number| self.release(number)).collect(),
+            needed: (oldest..self.next_release).chain(self.default_release).map(|number| self.release(number)).collect(),
             ..Uses::default()
         }
     }
