@@ -144,6 +144,24 @@ mod tests {
     }
 
     #[test]
+    fn own_clock_counts_while_it_is_within_two_seconds_of_the_majority() {
+        let adopted = |own| majority_time(Timestamp(own), &[Some(Timestamp(START)); 2]).0;
+        assert_eq!(
+            [START - 2001, START - 2000, START + 2000, START + 2001].map(adopted),
+            [START, START - 2000, START + 2000, START]
+        );
+    }
+
+    #[test]
+    fn wall_clock_disagrees_only_when_it_stays_more_than_five_seconds_ahead() {
+        for (ahead, disagrees) in [(5000, false), (5001, true)] {
+            let mut clock = running(1);
+            clock.advance(Timestamp(START + 7000 + ahead), at(1, 2000));
+            assert_eq!((clock.now, clock.disagreement.is_some()), (Timestamp(START + 7000), disagrees));
+        }
+    }
+
+    #[test]
     fn clock_follows_a_correct_wall_clock_exactly() {
         assert_eq!(running(100).now, Timestamp(START + 100_000));
         assert_eq!(running(100).disagreement, None);

@@ -97,4 +97,18 @@ mod tests {
         assert_eq!(rmp_serde::from_slice::<Digest>(&rmp_serde::to_vec(&digest).unwrap()).unwrap(), digest);
         assert!("sha256:12".parse::<Digest>().is_err());
     }
+
+    #[test]
+    fn messages_show_a_digest_in_hexadecimal_digits() {
+        let digest = Digest::of(b"abc");
+        assert_eq!(digest.short(), "ba7816bf8f01");
+        assert_eq!(format!("{digest:?}"), digest.to_string());
+    }
+
+    #[test]
+    fn digest_of_the_wrong_size_is_refused_with_the_right_one() {
+        // MessagePack of two bytes.
+        let error = rmp_serde::from_slice::<Digest>(&[0xc4, 2, 0, 0]).unwrap_err().to_string();
+        assert!(error.contains("expected 32 bytes"), "{error}");
+    }
 }

@@ -79,3 +79,30 @@ pub fn cut(text: &str, bytes_max: usize) -> String {
     let end = text.floor_char_boundary(bytes_max.saturating_sub('…'.len_utf8()));
     format!("{}…", &text[..end])
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        apply::testing::{World, name},
+        ids::TokenId,
+        principal::Role,
+    };
+
+    #[test]
+    fn audit_lists_all_that_people_did_and_of_machines_only_what_concerns_security() {
+        let event = World::new().applied.remove(0).events.remove(0);
+        for (role, subject, kind, is_audited) in [
+            (Role::Developer, Subject::Cluster, EventKind::BackupStarted, true),
+            (Role::System, Subject::Cluster, EventKind::BackupStarted, false),
+            (Role::System, Subject::Token(TokenId(1)), event.kind, true),
+            (Role::Runner, Subject::Secret(name("key")), event.kind, true),
+            (Role::Agent, Subject::Cluster, EventKind::AccessDenied, true),
+            (Role::Server, Subject::Cluster, EventKind::ServerJoined, true),
+            (Role::System, Subject::Cluster, EventKind::ClusterEventsLost, true),
+        ] {
+            let event = Event { principal: Principal::new(role, "ada"), subject, kind, ..event.clone() };
+            assert_eq!(event.is_audited(), is_audited, "{event:?}");
+        }
+    }
+}

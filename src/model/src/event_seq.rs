@@ -51,3 +51,21 @@ impl<'de> Deserialize<'de> for EventSeq {
         Ok(Self { index, ordinal })
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sequence_number_is_text_for_people_and_a_pair_in_state() {
+        let seq = EventSeq { index: 120, ordinal: 3 };
+        assert_eq!(serde_json::to_string(&seq).unwrap(), r#""120.3""#);
+        assert_eq!(serde_json::from_str::<EventSeq>(r#""120.3""#).unwrap(), seq);
+        assert_eq!(rmp_serde::to_vec(&seq).unwrap(), [0x92, 120, 3]);
+        assert_eq!(rmp_serde::from_slice::<EventSeq>(&[0x92, 120, 3]).unwrap(), seq);
+        for bad in ["", "120", "120.", ".3", "120.3.1"] {
+            assert!(bad.parse::<EventSeq>().is_err(), "{bad}");
+        }
+    }
+}

@@ -135,7 +135,7 @@ pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: 
 mod tests {
     use super::*;
     use crate::{
-        apply::testing::{FILE, World, request},
+        apply::testing::{FILE, World, name, request},
         command::{ClusterAction, FleetAction},
         fleet::observation::Progress,
         rollout::Verdict,
@@ -193,11 +193,46 @@ mod tests {
     }
 
     #[test]
+    fn summary_of_failed_instances_and_troubles_of_servers_notify_and_a_requested_pause_does_not() {
+        let event = World::new().applied.remove(0).events.remove(0);
+        let topic = |kind, data: &[(DataKey, &str)]| {
+            Topic::of(&Event {
+                kind,
+                data: data.iter().map(|(key, value)| (*key, (*value).to_owned())).collect(),
+                ..event.clone()
+            })
+        };
+        let failed = [(DataKey::Failed, "80"), (DataKey::Restarts, "0")];
+        assert_eq!(topic(EventKind::FleetInstancesChanged, &failed), Some(Topic::FailedInstance));
+        for kind in [
+            EventKind::ServerSteppedAside,
+            EventKind::ServerDiverged,
+            EventKind::ClusterEventsLost,
+            EventKind::ClusterContentLevelChanged,
+        ] {
+            assert_eq!(topic(kind, &[]), Some(Topic::FailedServer), "{kind}");
+        }
+        assert_eq!(topic(EventKind::RolloutPaused, &[(DataKey::Reason, "requested")]), None);
+    }
+
+    #[test]
+    fn each_receiver_has_its_own_cursor() {
+        let mut world = World::new();
+        let cursor = |receiver, seq| NotificationCursor { receiver: name(receiver), delivered: name(seq), batch_end: name(seq) };
+        let cursors = [cursor("chat", "7.0"), cursor("pager", "9.1")];
+        for cursor in cursors.clone() {
+            world.ok(ClusterAction::RecordNotified { cursor });
+        }
+        assert_eq!(["chat", "pager"].map(|receiver| world.get::<NotificationCursor>(key(receiver))), cursors);
+    }
+
+    #[test]
     fn actor_that_keeps_failing_notifies_and_its_recovery_does_not() {
         let mut world = World::new();
         for why in [Some("it fails".to_owned()), None] {
             world.ok(ClusterAction::RecordActorFailure { subject: Subject::Archive, why });
         }
+        assert_eq!(topics(&world), [Topic::FailedServer]);
         let subject = Subject::Pipeline("shop".parse().unwrap());
         world.ok(ClusterAction::RecordActorFailure { subject, why: Some("its branch is gone".into()) });
         assert_eq!(topics(&world), [Topic::FailedServer]);

@@ -350,4 +350,9 @@ mod tests {
         let bytes = rmp_serde::to_vec(&vec![0_u8; BYTES - 1]).unwrap();
         assert!(rmp_serde::from_slice::<TargetChunk>(&bytes).is_err());
     }
+
+    #[test]
+    fn chunk_shows_its_members_by_their_numbers_within_it() {
+        assert_eq!(format!("{:?}", TargetChunk::of(&[1025, 1030].into(), 1)), "{1, 6}");
+    }
 }

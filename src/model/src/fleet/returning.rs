@@ -92,6 +92,7 @@ mod tests {
         assert_eq!(agent.sufficient(&both), None);
         agent.report(2, &[report("blog"), report("cron")]);
         assert_eq!(agent.sufficient(&both), Some(2));
+        assert_eq!(Vec::from_iter(agent.reported().iter().map(PipelineName::as_str)), ["blog", "cron", "shop"]);
     }
 
     #[test]

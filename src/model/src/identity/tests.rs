@@ -90,6 +90,17 @@ fn joiner_claims_only_what_its_token_allows() {
 }
 
 #[test]
+fn hint_for_a_refused_claim_names_the_option_that_helps() {
+    let mut world = joined();
+    let mut hint = |zone, address| {
+        let applicant = Applicant::Agent { name: "db".into(), region: None, zone, labels: BTreeMap::new(), address };
+        world.try_apply(join(1, 11, applicant)).unwrap_err().hint()
+    };
+    assert!(hint(Some("b".into()), None).contains("`swell cluster token` with --zone"));
+    assert!(hint(None, Some([192_u8, 0, 2, 7].into())).contains("the --address that it connects from"));
+}
+
+#[test]
 fn join_token_names_environments_only_for_gateways_and_labels_only_with_printable_or_empty_values() {
     let environments = |count: usize| {
         let listed = (0..count).map(|number| name(&format!("stage-{number}"))).collect();
@@ -223,6 +234,17 @@ fn rotation_ends_the_join_tokens_from_before() {
         token.shown_state(&world.tables, token.created_at).unwrap()
     };
     assert_eq!([2, 3, 11].map(shown), [TokenState::Revoked, TokenState::Active, TokenState::Active]);
+}
+
+#[test]
+fn join_token_made_right_after_a_rotation_is_valid() {
+    let mut world = World::new();
+    world.ok(set_authority(1));
+    world.ok(set_authority(2));
+    // Each command comes a second after `world.now`, so the next one comes in the same millisecond.
+    world.now.0 -= 1000;
+    world.ok(join_token(1, Role::Agent, uses(1)));
+    world.ok(join(1, 10, agent("web")));
 }
 
 #[test]

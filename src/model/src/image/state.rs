@@ -171,6 +171,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn image_name_is_bounded_begins_with_a_letter_or_digit_and_has_only_the_characters_of_a_reference() {
+        for good in ["debian:13", "registry.example:5000/my_team/base-image@sha256:0a", &"x".repeat(255)] {
+            assert!(good.parse::<ImageName>().is_ok(), "{good}");
+        }
+        for bad in ["", "-x", "../x", "a b", "a,b", &"x".repeat(256)] {
+            assert!(bad.parse::<ImageName>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
     fn chain_id_covers_its_layer_and_all_below_it() {
         let [base, middle, top] = [1, 2, 3].map(|byte| Digest([byte; 32]));
         let layers = [base, middle, top].map(|diff_id| Layer { digest: Digest::default(), size: 1, diff_id }).to_vec();

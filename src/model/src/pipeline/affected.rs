@@ -163,6 +163,7 @@ mod tests {
         let (mut affected, mut reads) =
             (AffectedFiles::new(["0".to_owned()].into(), Some(vec![format!("d{changed}/main.c")])), 0);
         while let Some(paths) = affected.take_unread() {
+            assert!(!paths.is_empty(), "git is asked for nothing");
             for path in paths {
                 let Some(others) = graph.get(path.parse::<usize>().unwrap()) else { continue };
                 let others: Vec<String> = others.iter().map(usize::to_string).collect();
@@ -182,6 +183,32 @@ mod tests {
         assert_eq!(is_built(&tree, 9999), (true, 1 + DEPENDENCIES_MAX));
         for path in ["../a", "/a", ":(top)a", "libs/*"] {
             assert_eq!(PipelineFile::parse(&format!("depends_on = ['{path}']")).unwrap_err()[0].code, "bad_path");
+        }
+    }
+
+    #[test]
+    fn push_is_built_when_dependencies_have_too_many_bytes_and_files_of_pipelines_do_not_count() {
+        let money = "paths = ['money/**']";
+        let is_built = |other: &str, bytes| {
+            let mut affected = AffectedFiles::new(["blog", "shop"].map(String::from).into(), Some(vec!["README".to_owned()]));
+            affected.add(other, PushedFile::Text(&" ".repeat(bytes)));
+            affected.add("shop", PushedFile::Text("paths = ['shop/**']\ndepends_on = ['money']"));
+            affected.add("money", PushedFile::Text(money));
+            matches!(affected.decisions()["shop"], PushDecision::Build(_))
+        };
+        assert!(!is_built("library", DEPENDENCY_BYTES_MAX - money.len()));
+        assert!(is_built("library", DEPENDENCY_BYTES_MAX - money.len() + 1));
+        assert!(!is_built("blog", DEPENDENCY_BYTES_MAX));
+    }
+
+    #[test]
+    fn globs_are_matched_up_to_the_bound_of_their_work() {
+        // 256 bytes of globs for each of 4 MiB of paths are 2^30 steps.
+        let text = format!("paths = ['*.{}']", "x".repeat(254));
+        for (paths, is_built) in [(4096, false), (4097, true)] {
+            let mut affected = AffectedFiles::new(["shop".to_owned()].into(), Some(vec!["a".repeat(1024); paths]));
+            affected.add("shop", PushedFile::Text(&text));
+            assert_eq!(matches!(affected.decisions()["shop"], PushDecision::Build(_)), is_built, "{paths}");
         }
     }
 

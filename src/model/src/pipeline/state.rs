@@ -253,4 +253,12 @@ mod tests {
         written.as_object_mut().unwrap().remove("history").unwrap();
         assert_eq!(serde_json::from_value::<Retention>(written).unwrap(), Retention::default());
     }
+
+    #[test]
+    fn skip_reason_is_found_by_the_name_that_events_have() {
+        assert_eq!(
+            ["ref-deleted", "no-pipeline-file", "no-matching-path", "other"].map(SkipReason::named),
+            [Some(SkipReason::RefDeleted), Some(SkipReason::NoPipelineFile), Some(SkipReason::NoMatchingPath), None]
+        );
+    }
 }

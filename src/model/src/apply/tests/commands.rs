@@ -4,6 +4,7 @@ use crate::{
     actor_failure::{ActorFailure, actor_failure_key},
     apply::testing::*,
     build::Build,
+    change::Change,
     cluster::{Cluster, Epoch, IDEMPOTENCY_KEY_AGE_MAX, IdempotencyRecord},
     command::*,
     digest::Digest,
@@ -56,6 +57,21 @@ fn generations_only_grow() {
     world.ok(ClusterAction::BeginGeneration { generation: 2 });
     assert_eq!(world.get::<Cluster>(Key::all()).generation, 2);
     assert_eq!(world.story().last().unwrap(), "cluster cluster.generation-begun 2");
+}
+
+#[test]
+fn changed_records_are_published_as_they_are_now() {
+    let (mut world, _) = World::with_fleet(2, FILE);
+    world.connect(1, &[0].into());
+    world.ok(FleetAction::DeclareLost { targets: [1].into() });
+    world.request(7);
+    world.ok(ClusterAction::BeginGeneration { generation: 2 });
+    let published = || world.applied.iter().flat_map(|applied| &applied.changes);
+    assert!(published().any(|change| matches!(change, Change::Pipeline(pipeline) if pipeline.name.as_str() == "shop")));
+    assert!(published().any(|change| matches!(change, Change::Presence(presence) if presence.connected.len() == 1)));
+    assert!(published().any(|change| matches!(change, Change::LostTargets(lost) if lost.targets.contains(1))));
+    assert!(published().any(|change| matches!(change, Change::ConsideredRef(considered) if considered.commit == commit(7))));
+    assert!(published().any(|change| matches!(change, Change::Cluster(cluster) if cluster.generation == 2)));
 }
 
 #[test]

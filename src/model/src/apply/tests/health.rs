@@ -59,6 +59,8 @@ fn health_follows_reports_and_presence_after_the_rollout() {
     world.connect(1, &set(0..3));
     world.ok(world.reports(vec![(0, crashed(&release, 38, Progress::Healthy))]));
     assert_eq!(brief(&world), (HealthState::Healthy, 3, 38));
+    world.ok(world.reports(vec![(0, crashed(&release, 39, Progress::Healthy))]));
+    assert_eq!(brief(&world), (HealthState::Healthy, 3, 39), "a restart counts also where nothing else changed");
 }
 
 #[test]
@@ -135,4 +137,18 @@ fn lost_target_keeps_the_time_of_its_loss_until_it_returns() {
     assert_eq!(second.data[&DataKey::Targets], "web-1");
     world.connect(1, &set([1]));
     assert_eq!(world.get::<LostTargets>(key(0_u32)).since, [(0, first.at)].into());
+}
+
+#[test]
+fn event_counts_the_lost_targets_that_returned_and_is_left_out_when_none_did() {
+    let (mut world, _) = World::with_fleet(3, FILE);
+    world.connect(1, &set([]));
+    world.ok(FleetAction::DeclareLost { targets: set([1, 2]) });
+    let mut said = |connected| {
+        let event =
+            world.connect(1, &connected).events.into_iter().find(|event| event.kind == EventKind::FleetLostTargetsChanged);
+        event.map(|event| [DataKey::Lost, DataKey::Returned, DataKey::Targets].map(|key| event.data[&key].clone()))
+    };
+    assert_eq!(said(set([0])), None);
+    assert_eq!(said(set(0..3)).unwrap(), ["0", "2", "web-1, web-2"]);
 }

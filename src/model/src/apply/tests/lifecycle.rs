@@ -14,7 +14,7 @@ use crate::{
     fleet::{Environment, EnvironmentEdit, PolicyLimits, PortLeases, Target, TargetInfo, observation::Progress},
     ids::ReleaseId,
     lifecycle::{Blocker, Consequence, Leftovers, cleanup::CLEANED_AT_ONCE_MAX, consequences},
-    pipeline::{GitLogin, Pipeline, PipelineEdit, Retention, Source, SourceAccessEdit},
+    pipeline::{ConsideredRef, GitLogin, Pipeline, PipelineEdit, Retention, SkipReason, Source, SourceAccessEdit},
     pipeline_file::PipelineFile,
     principal::Principal,
     rejection::{Rejection, RuleError},
@@ -122,6 +122,7 @@ fn quarantine_outlasts_undeploy_and_renames() {
     let rename = EnvironmentAction::Rename { name: name("production"), to: name("live") };
     let deployed = Blocker::Deployment { environment: name("production"), pipeline: name("shop") };
     assert_eq!(blockers(&mut world, rename.clone()), [deployed]);
+    assert!(world.try_apply(rename.clone()).unwrap_err().hint().contains("`swell undeploy shop --env production`"));
     world.ok(undeploy());
     assert_eq!(world.refused(deploy("shop@2", "production")), "quarantined");
     let named = Consequence::NamedInFile { environment: name("production"), pipeline: name("shop") };
@@ -269,6 +270,15 @@ fn edit_that_changes_only_a_login_or_its_host_key_is_stored() {
 }
 
 #[test]
+fn event_of_a_login_with_a_token_names_its_address_and_secret_and_no_host_keys() {
+    let (mut world, _) = World::with_fleet(0, FILE);
+    let login = GitLogin { address: "https://git.example/team".into(), secret: name("token"), user: None, host_keys: Vec::new() };
+    let access = Box::new(SourceAccessEdit { login: Some(login), ..SourceAccessEdit::default() });
+    world.ok(PipelineAction::Edit { name: name("shop"), edit: PipelineEdit { access, ..PipelineEdit::default() } });
+    assert_eq!(world.story().last().unwrap(), "pipeline/shop pipeline.edited https://git.example/team with token");
+}
+
+#[test]
 fn changes_of_a_pipeline_announce_new_builds_lost_history_and_data_that_stays() {
     let (mut world, file) = World::with_fleet(0, FILE);
     world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
@@ -303,6 +313,35 @@ fn removal_leaves_only_used_numbers_and_a_new_pipeline_of_the_name_inherits_noth
     world.ok(create("shop", remote()));
     assert_eq!(world.get::<Pipeline>(key("shop")).newest_release(), None);
     assert!(!world.tables.in_use().contains(&Table::ReleaseUses));
+}
+
+#[test]
+fn step_of_a_cleanup_deletes_one_kind_of_record_and_none_that_the_rest_names() {
+    let (mut world, _) = rolled_back();
+    world.ok(undeploy());
+    world.ok(PipelineAction::Remove { name: name("shop") });
+    let order =
+        [Table::Builds, Table::Rollouts, Table::Releases, Table::ArtifactsByPipeline, Table::Observations, Table::Cleanups];
+    for done in 0..=order.len() {
+        let left = world.tables.in_use();
+        assert_eq!(Vec::from_iter(order.into_iter().filter(|table| left.contains(table))), order[done..]);
+        world.ok(ClusterAction::CleanUp { subject: Subject::Pipeline(name("shop")) });
+    }
+}
+
+#[test]
+fn names_that_are_given_up_together_each_wait_for_their_cleanup() {
+    let (mut world, file) = World::with_fleet(0, FILE);
+    world.release(1, &file);
+    world.ok(create("blog", remote()));
+    let (git_ref, file) = ("HEAD".into(), Box::new(file));
+    world.ok(BuildAction::ImportArtifact { pipeline: name("blog"), commit: commit(2), git_ref, artifact: artifact(2), file });
+    for pipeline in ["shop", "blog"] {
+        world.ok(PipelineAction::Remove { name: name(pipeline) });
+    }
+    assert_eq!(["shop", "blog"].map(|pipeline| world.refused(create(pipeline, remote()))), ["cleaning_up"; 2]);
+    world.clean_up();
+    assert_eq!(world.tables.records::<Release>().count(), 0);
 }
 
 #[test]
@@ -348,6 +387,21 @@ fn renamed_pipeline_takes_its_history_along_in_bounded_steps_and_no_id_is_given_
     assert_eq!((releases(&world), uses(&world)), (numbered("shop", count + 1), before));
     let pipeline: Pipeline = world.get(key("shop"));
     assert_eq!((pipeline.default_release, pipeline.newest_release()), (Some(2 * count as u64), releases(&world).pop()));
+}
+
+#[test]
+fn renamed_pipeline_keeps_its_considered_refs_and_inherits_no_release_of_its_new_name() {
+    let (mut world, file) = World::with_fleet(0, FILE);
+    world.release(1, &file);
+    world.ok(PipelineAction::Remove { name: name("shop") });
+    world.clean_up();
+    world.ok(create("blog", remote()));
+    let pipelines = [(name("blog"), SkipReason::NoPipelineFile)].into();
+    world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
+    world.ok(PipelineAction::Rename { name: name("blog"), to: name("shop") });
+    let pipeline: Pipeline = world.get(key("shop"));
+    assert_eq!((pipeline.newest_release(), pipeline.revision), (None, world.index));
+    assert_eq!(world.get::<ConsideredRef>(key("shop").then("refs/heads/main")).commit, commit(2));
 }
 
 #[test]

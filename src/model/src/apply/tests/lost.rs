@@ -7,10 +7,11 @@ use crate::{
     cluster::Cluster,
     command::*,
     fleet::{
-        ObservedTargets, PortLeases, PortRange, Target, TargetByAddress, TargetByName, TargetInfo, connected, lost,
+        ObservedTargets, PortLeases, PortRange, RegisteredGateway, Target, TargetByAddress, TargetByName, TargetInfo, connected,
+        lost,
         observation::{InstanceObserved, InstanceState, Observation, Progress, Report},
     },
-    ids::ReleaseId,
+    ids::{GatewayId, ReleaseId},
     pipeline::{Retention, Source},
     routing::derive::route_table,
     tables::{Key, ReadTables, Scan, key},
@@ -187,4 +188,14 @@ fn target_that_just_disconnected_is_not_removed_unless_it_is_cordoned() {
     let (mut world, _) = serving();
     world.connect(1, &set([0, 2]));
     assert_eq!(world.refused(FleetAction::Remove { name: name("web-1") }), "not_cordoned");
+}
+
+#[test]
+fn forgotten_gateway_leaves_another_of_its_name_registered() {
+    let mut world = World::new();
+    for id in ["5e", "6f"] {
+        world.ok(FleetAction::RegisterGateway { id: GatewayId(id.into()), name: "edge".into() });
+    }
+    world.ok(FleetAction::ForgetGateways { gateways: vec![GatewayId("6f".into())] });
+    assert_eq!(Vec::from_iter(world.tables.records::<RegisteredGateway>().map(|gateway| gateway.id.0.as_str())), ["5e"]);
 }
