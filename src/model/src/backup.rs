@@ -191,6 +191,16 @@ mod tests {
     fn later_restore_of_one_backup_has_the_later_generation_and_no_clock_lowers_it() {
         assert!(next_generation(1, Timestamp(9000)) > next_generation(1, Timestamp(8000)));
         assert_eq!(next_generation(50, Timestamp(0)), 51);
+        assert_eq!(next_generation(1, Timestamp(9999)), 9, "the time in seconds");
+    }
+
+    #[test]
+    fn backup_with_other_content_has_another_name() {
+        let name_of = |content: &[u8]| {
+            BackupManifest { sections: [("builds".into(), Digest::of(content))].into(), ..BackupManifest::default() }.digest()
+        };
+        assert_eq!(name_of(b"one"), name_of(b"one"));
+        assert_ne!(name_of(b"one"), name_of(b"other"));
     }
 
     #[test]

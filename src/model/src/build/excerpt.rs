@@ -175,6 +175,16 @@ mod tests {
     }
 
     #[test]
+    fn long_line_has_dots_only_where_it_was_cut() {
+        let long = "x".repeat(5000);
+        let dots = |line: String| {
+            let text = excerpt(Some("needle"), 0, &[&line]).lines.remove(0).text;
+            (text.starts_with('…'), text.ends_with('…'))
+        };
+        assert_eq!([format!("needle{long}"), format!("{long}needle")].map(dots), [(false, true), (true, false)]);
+    }
+
+    #[test]
     fn search_finds_text_across_chunks_of_a_long_line_and_keeps_little() {
         let long = "€".repeat(5000);
         let found = excerpt(Some("nee.dle"), 0, &["neexdle\n", &long, &format!("{long}NEE"), &format!(".dle{long}"), &long]);

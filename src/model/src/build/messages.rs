@@ -128,3 +128,17 @@ impl LogChunk {
         size_of::<Self>() + self.phase.len() + self.text.len()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunk_counts_against_a_batch_with_each_byte_of_phase_and_text_and_also_when_it_is_empty() {
+        let bytes = |phase: &str, text: &str| {
+            LogChunk { start: 0, end: 0, at: Timestamp(1), stderr: false, phase: phase.into(), text: text.into() }.bytes()
+        };
+        assert!(bytes("", "") >= 24, "its offsets and its time");
+        assert_eq!(bytes("test", "5 €\n"), bytes("", "") + 10);
+    }
+}

@@ -232,6 +232,7 @@ mod tests {
         assert_eq!(settings.proxy_for("a.test", 443).unwrap().url(), "http://u:hunter2@p.test:3128");
         assert_eq!(settings.proxy_for("a.site.test", 443), None);
         assert!(!format!("{settings:?}").contains("hunter2"));
+        assert_eq!(format!("{:?}", settings.proxy), "Some(p.test:3128)");
         for text in ["p.test:1", "socks5://p.test:1", "http://p.test", "http://*:1"] {
             assert!(Proxy::try_from(text.to_owned()).is_err(), "{text}");
         }

@@ -14,7 +14,7 @@ use crate::{
     command::*,
     digest::Digest,
     event::{Event, EventKind, EventSeq},
-    ids::BuildId,
+    ids::{BuildId, RolloutId},
     pipeline::Retention,
     release::{Artifact, Release, release_key, retention::expired_artifacts},
     rollout::{Deployment, Purpose, RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutTargets, Verdict},
@@ -111,6 +111,28 @@ fn release_leaves_state_with_the_last_record_that_names_it() {
     archive(&mut world);
     assert_eq!(count::<Build>(&world), 1, "the one that its branch stands at");
     assert_eq!(count::<Release>(&world), 3, "those that the pipeline's retention names");
+}
+
+#[test]
+fn release_stays_in_state_as_long_as_its_build() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    world.retain(history(1000));
+    (1..=6).for_each(|commit| drop(world.release(commit, &file)));
+    world.retain(history(100_000_000));
+    archive(&mut world);
+    assert_eq!((count::<Build>(&world), count::<Release>(&world)), (6, 6));
+}
+
+#[test]
+fn refusal_to_archive_names_the_record_or_the_kind_of_the_segment() {
+    let mut world = World::new();
+    let mut refusal = |due_at| {
+        let entry = ArchiveEntry { due_at: Timestamp(due_at), what: Archivable::Rollout(RolloutId(7)) };
+        let (entries, segment) = (vec![SealedEntry { entry, revision: 0 }], segment(ArchiveKind::Builds, 1));
+        world.try_apply(ArchiveAction::ArchiveRecords { entries, segment }).unwrap_err().to_string()
+    };
+    assert_eq!(refusal(u64::MAX), "r7 is not due for the archive yet");
+    assert_eq!(refusal(1), "the segment is one of builds, not of these records");
 }
 
 #[test]

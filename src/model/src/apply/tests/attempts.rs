@@ -34,6 +34,7 @@ fn phase_is_recorded_when_it_begins_and_when_it_ends() {
     record(PhaseRecord { ended_at: None, exit_code: None, ..phase_record(Phase::Build) });
     let ended = record(phase_record(Phase::Build));
     assert_eq!(ended[0].data[&DataKey::ExitCode], "0");
+    assert_eq!(ended[0].data[&DataKey::Phase], "build");
     let skipped = record(PhaseRecord { skipped: true, ..phase_record(Phase::Test) });
     assert_eq!(skipped.last().unwrap().data[&DataKey::Skipped], "true");
     let phases = &world.get::<Build>(key(build.0)).attempts[0].phases;
@@ -52,6 +53,19 @@ fn end_of_an_attempt_says_why_and_a_lost_one_queues_the_build_anew() {
     take(&mut world, build, 2);
     let failed = world.ok(end(build, 2, failed(Phase::Build))).events;
     assert_eq!(failed.last().unwrap().why.as_deref(), Some("exit 1"));
+}
+
+#[test]
+fn reason_of_a_loss_is_read_back_from_its_event() {
+    let needs_more = LossReason::NeedsMore(Resources::default());
+    for reason in [LossReason::NotAcknowledged, LossReason::NotOnRunner, LossReason::RunnerSilent, needs_more] {
+        let (mut world, _) = World::with_fleet(0, FILE);
+        let build = world.request(1);
+        take(&mut world, build, 1);
+        let events = world.ok(end(build, 1, AttemptEnd::Lost(reason.clone()))).events;
+        assert_eq!(LossReason::named(&events[0].data[&DataKey::Reason]), Some(reason));
+    }
+    assert_eq!(LossReason::named("reported"), None, "the name does not have the text");
 }
 
 #[test]

@@ -112,6 +112,15 @@ fn default_branch_is_built_before_older_builds_and_when_other_branches_fill_the_
 }
 
 #[test]
+fn build_has_the_short_name_of_its_branch_and_none_for_a_tag_or_a_fork() {
+    let mut world = world();
+    for (git_ref, expected) in [("refs/heads/release/7", Some("release/7")), ("refs/tags/v7", None), (FORK, None)] {
+        let build = build_for(&mut world, git_ref, 1, Cause::Manual);
+        assert_eq!(world.get::<Build>(key(build.0)).branch(), expected);
+    }
+}
+
+#[test]
 fn commit_of_a_fork_is_built_again_once_it_is_merged() {
     let mut world = world();
     let of_fork = build_for(&mut world, FORK, 1, Cause::Push);
@@ -175,6 +184,35 @@ fn default_release_is_forgotten_when_another_branch_becomes_the_default() {
         world.ok(RepositoryAction::SetDefaultBranch { name: name("code"), branch: branch.into() });
         assert_eq!(world.get::<Pipeline>(key("shop")).default_release, expected, "{branch}");
     }
+}
+
+#[test]
+fn import_is_the_default_release_unless_it_names_another_branch() {
+    for (git_ref, expected) in [("HEAD", Some(1)), (MAIN, Some(1)), (TOPIC, None)] {
+        let (mut world, file) = (world(), Box::new(PipelineFile::parse(FILE).unwrap()));
+        let (pipeline, commit, artifact) = (name("shop"), commit(1), artifact(1));
+        world.ok(BuildAction::ImportArtifact { pipeline, commit, git_ref: git_ref.into(), artifact, file });
+        assert_eq!(world.get::<Pipeline>(key("shop")).default_release, expected, "{git_ref}");
+    }
+}
+
+#[test]
+fn build_by_hand_is_the_default_release_only_if_it_names_the_default_branch_even_before_any_push() {
+    for (git_ref, expected) in [(MAIN, Some(1)), ("HEAD", None)] {
+        let mut world = world();
+        let build = build_for(&mut world, git_ref, 1, Cause::Manual);
+        world.built(build, 1, &PipelineFile::parse(FILE).unwrap());
+        assert_eq!(world.get::<Pipeline>(key("shop")).default_release, expected, "{git_ref}");
+    }
+}
+
+#[test]
+fn default_release_of_the_head_is_replaced_by_a_later_build_of_the_head() {
+    let (mut world, file) = (world(), PipelineFile::parse(FILE).unwrap());
+    world.release(1, &file);
+    let repeated = pushed(&mut world, MAIN, true);
+    world.built(repeated, 1, &file);
+    assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(2));
 }
 
 #[test]

@@ -6,9 +6,10 @@ use crate::{
     apply::{Applied, testing::*},
     build::apply::OPEN_BUILDS_MAX,
     build::{
-        AttemptEnd, Build, BuildFailure, BuildState, Cause, LiveAttempt, OpenBuild, Phase, PipelineLoad, QueuedBuild,
+        AttemptEnd, Build, BuildCount, BuildFailure, BuildState, Cause, LiveAttempt, OpenBuild, Phase, PipelineLoad, QueuedBuild,
         QueuedByRef, Resources, RunnerLoad,
     },
+    change::Change,
     command::*,
     event::{EventKind, Subject},
     ids::BuildId,
@@ -231,6 +232,12 @@ fn runner_is_recorded_again_only_with_other_resources() {
 }
 
 #[test]
+fn drained_runner_is_published_for_the_scheduler() {
+    let changes = world().ok(FleetAction::EditRunner { name: name("r1"), labels: None, is_drained: Some(true) }).changes;
+    assert!(changes.iter().any(|change| matches!(change, Change::Runner(runner) if runner.is_drained)), "{changes:?}");
+}
+
+#[test]
 fn imported_artifact_is_a_release_at_once() {
     let (mut world, file) = World::with_fleet(2, FILE);
     let (pipeline, git_ref, file) = (name("shop"), "refs/heads/main".to_owned(), Box::new(file));
@@ -333,6 +340,10 @@ fn check_indexes(world: &World) {
     assert_eq!(found.iter().map(|queued| queued.build).collect::<BTreeSet<_>>(), queued.iter().copied().collect());
     let found: Vec<LiveAttempt> = world.tables.scan(&Scan::all(), 1000).unwrap();
     assert_eq!(found.iter().map(|live| live.build).collect::<Vec<_>>(), live.iter().map(|build| build.id).collect::<Vec<_>>());
+    for state in BuildState::ALL {
+        let count = open.iter().filter(|build| build.state == state).count() as u64;
+        assert_eq!(world.tables.get(&key(state.name())).unwrap(), (count > 0).then_some(BuildCount { state, count }));
+    }
     let load: Option<PipelineLoad> = world.tables.get(&key("shop")).unwrap();
     let counts = load.map_or((0, 0), |load| (load.open as usize, load.running as usize));
     assert_eq!(counts, (open.len(), live.len()));

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     apply::testing::{FILE, World, artifact, commit, name, phase_record},
     archive::apply::remove_build,
-    build::{AttemptEnd, Build, BuildState, Cause, Phase, Resources},
+    build::{AttemptEnd, Build, BuildState, Cause, Phase, Resources, facts::AttemptFacts},
     command::{ArtifactAction, BuildAction, PipelineAction, RepositoryAction},
     content::Level,
     digest::Digest,
@@ -20,6 +20,7 @@ use crate::{
     pipeline_file::{CACHES_MAX, PipelineFile},
     release::Artifact,
     tables::{ReadTables, Scan, key},
+    units::Timestamp,
 };
 
 const MAIN: &str = "refs/heads/main";
@@ -124,6 +125,15 @@ fn key_whose_globs_could_take_too_long_follows_all_files() {
 }
 
 #[test]
+fn key_follows_only_the_files_that_it_names_up_to_the_last_step_that_is_allowed() {
+    // With those for all below them, the globs have 1024 bytes from their wildcards on: 2^30 steps for 1024 paths of 1024 bytes.
+    let [first, second] = [253, 254].map(|length| format!("q*{}", "b".repeat(length)));
+    let file = PipelineFile::parse(&format!("[[cache]]\nkey = ['{first}', '{second}']\npaths = ['deps']")).unwrap();
+    let named = |count| cache_key(&file, &file.cache[0], "host", &vec![("a".repeat(1024), String::new()); count]).1;
+    assert_eq!([1024, 1025].map(named), [0, 1025]);
+}
+
+#[test]
 fn build_falls_back_to_its_branch_then_the_default_one_and_never_to_another() {
     let world = &mut world();
     assert_eq!(push(world, MAIN, 1, 1), None);
@@ -174,6 +184,32 @@ fn fork_reads_no_cache_from_when_the_pipeline_had_private_submodules() {
     give(world, SourceAccess::default());
     let fork = request(world, "refs/pull/7/head", 2, Cause::Push);
     assert_eq!(start(world, fork, 2, 1).caches, [None]);
+}
+
+/// Both are stored. With another owner, an upgrade would lose all caches, or give forks the private ones.
+#[test]
+fn owner_of_caches_and_key_of_their_totals_stay_the_same_between_versions() {
+    let world = &mut world();
+    world.put(&Pipeline { created_at: Timestamp(7), ..world.get(key("shop")) });
+    push(world, MAIN, 1, 1);
+    // SHA-256 of "shop", "shop" and "7", each after its length.
+    let owner = "1b1e52f2bbb1e341330643904a90831f51766dd1c8f4a36ede6e68bb1f3dddaa";
+    assert_eq!(world.tables.records::<SavedCache>().next().unwrap().owner.hex(), owner);
+    assert_eq!(world.get::<CacheTotals>(key(0_u64)).count, 1);
+}
+
+#[test]
+fn hits_and_misses_are_counted_once_when_their_attempt_ends() {
+    let world = &mut world();
+    let build = request(world, MAIN, 1, Cause::Push);
+    start(world, build, 1, 1);
+    let caches =
+        [CacheResult::Miss, CacheResult::Hit, CacheResult::Miss].map(|result| CacheOutcome { result, ..CacheOutcome::default() });
+    let facts = Box::new(AttemptFacts { caches: caches.into(), ..AttemptFacts::default() });
+    world.ok(BuildAction::RecordFacts { build, attempt: 1, facts });
+    assert_eq!(CacheTotals::load(&world.tables).unwrap().results, [0, 0, 0]);
+    succeed(world, build, "");
+    assert_eq!(CacheTotals::load(&world.tables).unwrap().results, [1, 0, 2]);
 }
 
 #[test]

@@ -80,6 +80,15 @@ fn large_build_is_overtaken_until_it_is_overdue() {
 }
 
 #[test]
+fn each_pipeline_has_resources_kept_free_for_one_overdue_build() {
+    for (second, assigned) in [("a", vec![2_u64]), ("b", vec![])] {
+        let mut input = input(9, &[4, 4], &[("a", "main", 4, 11), (second, "main", 4, 10), ("b", "main", 1, 0)]);
+        input.runners.iter_mut().for_each(|capacity| capacity.left = cpus(3));
+        assert_eq!(order(&input), assigned, "the second one is of {second}");
+    }
+}
+
+#[test]
 fn build_goes_where_its_pipeline_was_built_unless_that_is_busy_or_avoided() {
     let mut input = input(2, &[1, 8], &[("a", "main", 1, 1), ("a", "main", 1, 0)]);
     let runners = |input: &SchedulerInput| Vec::from_iter(input.schedule().assign.iter().map(|(_, runner)| runner.to_string()));
