@@ -144,7 +144,7 @@ fn read_batch(
         page.retain(|event| event.seq <= up_to);
         let Some(last) = page.last() else { break };
         end = last.seq;
-        page.into_iter().for_each(|event| coalesce(&mut batch, topics, event));
+        page.iter().for_each(|event| coalesce(&mut batch, topics, event));
     }
     Ok((batch, end))
 }

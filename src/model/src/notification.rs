@@ -52,26 +52,29 @@ impl Topic {
         Self::Approval,
     ];
 
-    fn of(event: &Event) -> Option<Self> {
+    fn of(event: &Event) -> &'static [Self] {
         let says = |key, wanted: &str| event.data.get(&key).is_some_and(|value| value == wanted);
         let counts = |key| event.data.get(&key).is_some_and(|count| count != "0");
         match event.kind {
-            EventKind::BuildFailed | EventKind::BuildTimedOut | EventKind::BuildExhausted => Some(Self::FailedBuild),
-            EventKind::RolloutRollbackStarted | EventKind::RolloutFailed => Some(Self::Rollback),
-            EventKind::RolloutCreated if says(DataKey::Purpose, Purpose::Rollback.name()) => Some(Self::Rollback),
-            EventKind::InstanceRestarted => Some(Self::Restart),
-            EventKind::FleetInstancesChanged if counts(DataKey::Restarts) => Some(Self::Restart),
-            EventKind::InstanceFailed => Some(Self::FailedInstance),
-            EventKind::FleetInstancesChanged if counts(DataKey::Failed) => Some(Self::FailedInstance),
-            EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => Some(Self::LostTarget),
+            EventKind::BuildFailed | EventKind::BuildTimedOut | EventKind::BuildExhausted => &[Self::FailedBuild],
+            EventKind::RolloutRollbackStarted | EventKind::RolloutFailed => &[Self::Rollback],
+            EventKind::RolloutCreated if says(DataKey::Purpose, Purpose::Rollback.name()) => &[Self::Rollback],
+            EventKind::FleetInstancesChanged if counts(DataKey::Restarts) && counts(DataKey::Failed) => {
+                &[Self::Restart, Self::FailedInstance]
+            }
+            EventKind::InstanceRestarted => &[Self::Restart],
+            EventKind::FleetInstancesChanged if counts(DataKey::Restarts) => &[Self::Restart],
+            EventKind::InstanceFailed => &[Self::FailedInstance],
+            EventKind::FleetInstancesChanged if counts(DataKey::Failed) => &[Self::FailedInstance],
+            EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => &[Self::LostTarget],
             EventKind::ServerSteppedAside
             | EventKind::ServerDiverged
             | EventKind::ClusterEventsLost
-            | EventKind::ClusterContentLevelChanged => Some(Self::FailedServer),
+            | EventKind::ClusterContentLevelChanged => &[Self::FailedServer],
             // Any developer can make the schedule of a pipeline fail.
-            EventKind::ActorFailed if !matches!(event.subject, Subject::Pipeline(_)) => Some(Self::FailedServer),
-            EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => Some(Self::Approval),
-            _ => None,
+            EventKind::ActorFailed if !matches!(event.subject, Subject::Pipeline(_)) => &[Self::FailedServer],
+            EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => &[Self::Approval],
+            _ => &[],
         }
     }
 }
@@ -98,7 +101,7 @@ impl Record for NotificationCursor {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notification {
     pub topic: Topic,
-    /// The chain's hash at its last event: the same for each retry, and another one in a cluster that was restored.
+    /// Digest of its topic and of the chain's hash at its last event: the same for each retry, and another one in a cluster that was restored.
     pub id: Digest,
     /// Time of its last event.
     pub at: Timestamp,
@@ -118,15 +121,17 @@ impl Notification {
 /// The notifications about a range of the event log: at most one for each topic, whatever happened.
 pub type NotificationBatch = BTreeMap<Topic, Notification>;
 
-/// Adds the next `event` of the log to `batch`, if it is of one of `topics`.
-pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: Event) {
-    let Some(topic) = Topic::of(&event).filter(|topic| topics.contains(topic)) else { return };
-    let (id, at) = (event.chain_hash(), event.at);
-    let notification = batch.entry(topic).or_insert(Notification { topic, id, at, count: 0, events: Vec::new() });
-    (notification.id, notification.at) = (id, at);
-    notification.count += 1;
-    if notification.events.len() < EVENTS_SHOWN_MAX {
-        notification.events.push(event);
+/// Adds the next `event` of the log to `batch`, for each of `topics` that it is of.
+pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: &Event) {
+    for &topic in Topic::of(event).iter().filter(|topic| topics.contains(topic)) {
+        // Receivers drop an id that they have seen, and one event may be the last of two messages.
+        let (id, at) = (Digest::of(&[event.chain_hash().0.as_slice(), &[topic as u8]].concat()), event.at);
+        let notification = batch.entry(topic).or_insert(Notification { topic, id, at, count: 0, events: Vec::new() });
+        (notification.id, notification.at) = (id, at);
+        notification.count += 1;
+        if notification.events.len() < EVENTS_SHOWN_MAX {
+            notification.events.push(event.clone());
+        }
     }
 }
 
@@ -142,7 +147,7 @@ mod tests {
     };
 
     fn topics(world: &World) -> Vec<Topic> {
-        world.applied.iter().flat_map(|applied| &applied.events).filter_map(Topic::of).collect()
+        world.applied.iter().flat_map(|applied| &applied.events).flat_map(Topic::of).copied().collect()
     }
 
     #[test]
@@ -187,9 +192,9 @@ mod tests {
         let topic = |kind, restarts: &str| {
             Topic::of(&Event { kind, data: [(DataKey::Restarts, restarts.to_owned())].into(), ..event.clone() })
         };
-        assert_eq!(topic(EventKind::InstanceRestarted, "1"), Some(Topic::Restart));
-        assert_eq!(topic(EventKind::FleetInstancesChanged, "500"), Some(Topic::Restart));
-        assert_eq!(topic(EventKind::FleetInstancesChanged, "0"), None);
+        assert_eq!(topic(EventKind::InstanceRestarted, "1"), [Topic::Restart]);
+        assert_eq!(topic(EventKind::FleetInstancesChanged, "500"), [Topic::Restart]);
+        assert_eq!(topic(EventKind::FleetInstancesChanged, "0"), []);
     }
 
     #[test]
@@ -203,16 +208,28 @@ mod tests {
             })
         };
         let failed = [(DataKey::Failed, "80"), (DataKey::Restarts, "0")];
-        assert_eq!(topic(EventKind::FleetInstancesChanged, &failed), Some(Topic::FailedInstance));
+        assert_eq!(topic(EventKind::FleetInstancesChanged, &failed), [Topic::FailedInstance]);
         for kind in [
             EventKind::ServerSteppedAside,
             EventKind::ServerDiverged,
             EventKind::ClusterEventsLost,
             EventKind::ClusterContentLevelChanged,
         ] {
-            assert_eq!(topic(kind, &[]), Some(Topic::FailedServer), "{kind}");
+            assert_eq!(topic(kind, &[]), [Topic::FailedServer], "{kind}");
         }
-        assert_eq!(topic(EventKind::RolloutPaused, &[(DataKey::Reason, "requested")]), None);
+        assert_eq!(topic(EventKind::RolloutPaused, &[(DataKey::Reason, "requested")]), []);
+    }
+
+    #[test]
+    fn summary_of_restarts_and_failures_reaches_those_who_ask_for_either() {
+        let data = [(DataKey::Restarts, "1".to_owned()), (DataKey::Failed, "80".to_owned())].into();
+        let event = Event { kind: EventKind::FleetInstancesChanged, data, ..World::new().applied.remove(0).events.remove(0) };
+        for asked in [vec![Topic::Restart], vec![Topic::FailedInstance], vec![Topic::Restart, Topic::FailedInstance]] {
+            let mut batch = NotificationBatch::new();
+            coalesce(&mut batch, &asked.iter().copied().collect(), &event);
+            assert_eq!(BTreeSet::from_iter(batch.values().map(|sent| sent.id)).len(), asked.len());
+            assert_eq!(Vec::from_iter(batch.into_keys()), asked);
+        }
     }
 
     #[test]
@@ -243,7 +260,7 @@ mod tests {
         let event = World::with_fleet(1, FILE).0.ok(request(1)).events.remove(0);
         let mut batch = NotificationBatch::new();
         for kind in [EventKind::BuildFailed, EventKind::BuildQueued, EventKind::RolloutFailed].repeat(1000) {
-            coalesce(&mut batch, &[Topic::FailedBuild].into(), Event { kind, ..event.clone() });
+            coalesce(&mut batch, &[Topic::FailedBuild].into(), &Event { kind, ..event.clone() });
         }
         let notification = &batch[&Topic::FailedBuild];
         assert_eq!((batch.len(), notification.count, notification.events.len()), (1, 1000, EVENTS_SHOWN_MAX));
