@@ -93,7 +93,6 @@ impl PipelineFile {
             return Ok(file);
         }
         found.sort_by_key(|diagnostic| (diagnostic.line, diagnostic.column));
-        found.truncate(DIAGNOSTICS_MAX);
         Err(found)
     }
 

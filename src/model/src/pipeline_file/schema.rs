@@ -26,16 +26,11 @@ pub fn json_schema() -> Value {
 
 /// Removes defaults that say nothing in TOML.
 fn tidy(value: &mut Value) {
-    match value {
-        Value::Object(object) => {
-            if object.get("default").is_some_and(is_no_news) {
-                object.remove("default");
-            }
-            object.values_mut().for_each(tidy);
-        }
-        Value::Array(items) => items.iter_mut().for_each(tidy),
-        _ => {}
+    let Value::Object(object) = value else { return };
+    if object.get("default").is_some_and(is_no_news) {
+        object.remove("default");
     }
+    object.values_mut().for_each(tidy);
 }
 
 /// Whether a default is null, which TOML does not have, or that of a section, which only repeats those of its keys.

@@ -129,7 +129,7 @@ fn count_release<T: Tables>(
         tables.put(&after)?
     }
     let Some(release) = tables.get::<Release>(&release_key(&after.release))? else { return Ok(()) };
-    if before.named > 0 && after.named == 0 {
+    if after.named == 0 {
         // What named it stayed for that long after its own end: the release need not stay as long again.
         let due_at = at.max(release.created_at.plus(history_of(tables, &release.id.pipeline)?));
         tables.put(&ArchiveEntry { due_at, what: Archivable::Release(release.id) })?;
