@@ -87,4 +87,10 @@ mod tests {
             assert!(text.parse::<Destination>().is_err(), "{text}");
         }
     }
+
+    #[test]
+    fn destination_has_an_address_only_if_it_is_written_as_one() {
+        let address = |text: &str| text.parse::<Destination>().map(|destination| destination.address());
+        assert_eq!([address("10.0.0.1:80"), address("a.test:80")], [Ok(Some(Ipv4Addr::new(10, 0, 0, 1))), Ok(None)]);
+    }
 }

@@ -102,3 +102,22 @@ pub(super) mod exact_size_if_any {
         Option::deserialize(deserializer)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn number_with_three_decimals_is_read_exactly_although_no_double_equals_it() {
+        for (text, thousandths) in [("0", 0), ("1.005", 1005), ("1024.003", 1_024_003), ("1e12", 1_000_000_000_000_000)] {
+            assert_eq!(text.parse(), Ok(Thousandths(thousandths)), "{text}");
+        }
+    }
+
+    #[test]
+    fn number_that_is_negative_too_large_or_too_fine_is_refused() {
+        for text in ["-1", "1e13", "inf", "nan", "1.0005", "9.999999999999999e-10"] {
+            assert!(text.parse::<Thousandths>().is_err(), "{text}");
+        }
+    }
+}

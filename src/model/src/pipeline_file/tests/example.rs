@@ -66,6 +66,33 @@ fn defaults_follow_what_is_said() {
 }
 
 #[test]
+fn service_has_the_user_folders_and_signal_that_are_written() {
+    let file = parse("[service.a]\ncommand = ['a']\nuser = 'www-data'\ndata = ['state', '/srv/a']\nstop.signal = 'QUIT'");
+    let service = &file.service[&"a".parse().unwrap()];
+    assert_eq!((service.user.as_deref(), service.stop.signal.name()), (Some("www-data"), "QUIT"));
+    assert_eq!(service.data, ["state", "/srv/a"]);
+}
+
+#[test]
+fn traffic_goes_to_the_port_named_http_else_the_probed_one_else_the_only_one() {
+    for (lines, expected) in [
+        ("ports = { admin = 81, http = 80 }\nhealth.port = 'admin'", Some("http")),
+        ("ports = { admin = 81, web = 80 }\nhealth.port = 'web'", Some("web")),
+        ("ports = { web = 80 }", Some("web")),
+        ("ports = { admin = 81, web = 80 }", None),
+    ] {
+        let file = parse(&format!("[service.a]\ncommand = ['a']\n{lines}"));
+        assert_eq!(file.service[&"a".parse().unwrap()].traffic_port().map(|port| port.as_str()), expected, "{lines}");
+    }
+}
+
+#[test]
+fn traffic_may_stay_the_same_from_one_wave_to_the_next() {
+    let file = parse("service.a = { command = ['a'], ports.http = 'auto' }\ndeploy.x.traffic = ['5%', '5%', '50%', '100%']");
+    assert_eq!(file.deploy_to(&"x".parse().unwrap()).traffic, [500, 500, 5000, 10_000].map(BasisPoints));
+}
+
+#[test]
 fn what_is_not_built_yet_is_said_with_its_line() {
     let found = listed(&parse(EXAMPLE).unsupported());
     let line_of = |text: &str| EXAMPLE.lines().position(|line| line.starts_with(text)).unwrap() + 1;
@@ -96,6 +123,30 @@ fn state_keeps_it_whole_in_any_encoding() {
     }
     let json = serde_json::to_string(&file).unwrap();
     assert_eq!(serde_json::from_str::<PipelineFile>(&json).unwrap(), file);
+}
+
+#[test]
+fn json_keeps_an_image_a_network_and_a_size_that_is_not_round() {
+    let json = serde_json::to_string(&parse("[build]\nimage = 'debian:13'\nnetwork = ['a.test']\nmemory = '1500MB'")).unwrap();
+    let build = serde_json::from_str::<PipelineFile>(&json).unwrap().build;
+    assert_eq!((build.image, build.memory), (Image::Oci("debian:13".to_owned()), ByteSize(1_500_000_000)));
+    assert_eq!(build.network, Network::Allow(vec!["a.test:443".parse().unwrap()]));
+}
+
+#[test]
+fn decoding_refuses_what_no_file_can_say() {
+    assert!(serde_json::from_str::<Network>(r#""all""#).is_err());
+    for port in ["0", r#""any""#] {
+        assert!(serde_json::from_str::<Port>(port).is_err(), "{port}");
+    }
+    let error = rmp_serde::from_slice::<PipelineFile>(&[7]).unwrap_err().to_string();
+    assert!(error.contains("expected a packed pipeline file"), "{error}");
+}
+
+#[test]
+fn debug_output_counts_the_places_of_keys_instead_of_listing_them() {
+    let shown = format!("{:?}", parse("[build]\nrun = 'make'"));
+    assert!(shown.contains("Marks(of 2 keys)"), "{shown}");
 }
 
 #[test]

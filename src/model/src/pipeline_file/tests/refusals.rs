@@ -2,7 +2,7 @@
 
 use crate::pipeline_file::{
     FILE_BYTES_MAX, Network,
-    tests::{PipelineFile, listed},
+    tests::{PipelineFile, listed, parse},
 };
 
 fn refused(text: &str) -> Vec<String> {
@@ -13,6 +13,9 @@ fn refused(text: &str) -> Vec<String> {
 fn each_mistake_is_reported_with_its_place_and_a_way_out() {
     let cases: &[(&str, &[&str])] = &[
         ("[build]\nmemroy = \"4GiB\"\n", &["2:1 unknown_key: unknown key `memroy` in `build` (did you mean `memory`?)"]),
+        ("[build]\nmamori = \"4GiB\"\n", &["2:1 unknown_key: unknown key `mamori` in `build` (did you mean `memory`?)"]),
+        ("[build]\nrun = \" \"\n", &["2:7 bad_value: `build.run`: an empty text; write one such as \"make\""]),
+        ("[build]\ncpu = 0x10\n", &["2:7 wrong_type: `build.cpu` must be a number such as 1.5, found a whole number"]),
         ("[biuld]\n", &["1:2 unknown_key: unknown key `biuld` (did you mean `build`?)"]),
         (
             "[build]\nwhatever = 1\n",
@@ -149,6 +152,12 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
                 "2:17 bad_waves: wave 10% adds no target to those before it (each wave says how many are changed when it is done: let them grow)",
             ],
         ),
+        (
+            "[deploy.x]\nwaves = [\"10%\", \"10%\", \"100%\"]\n",
+            &[
+                "2:17 bad_waves: wave 10% adds no target to those before it (each wave says how many are changed when it is done: let them grow)",
+            ],
+        ),
         ("[deploy.x]\nwaves = [\"100%\", 5]\n", &["2:10 bad_waves: 100% is not the last wave (remove the waves after it)"]),
         (
             "[deploy.x]\nwaves = [0, \"100%\"]\n",
@@ -230,6 +239,40 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
 }
 
 #[test]
+fn mistake_hides_no_contradiction_of_another_section_and_causes_none() {
+    let codes = |text: &str| Vec::from_iter(PipelineFile::parse(text).unwrap_err().iter().map(|found| found.code));
+    assert_eq!(codes("service.a.command = 1\n[service.b]"), ["wrong_type", "missing_key"]);
+    assert_eq!(codes("task.migrate = 1\ndeploy.x.before = 'migrate'"), ["wrong_type"]);
+}
+
+#[test]
+fn variables_of_an_environment_are_refused_where_systemd_runs_every_service() {
+    let (unit, variables) = ("service.a.systemd = 'a.service'\n", "environment.e.env.LOG = 'warn'\n");
+    assert_eq!(
+        refused(&format!("{unit}{variables}")),
+        ["2:15 contradiction: no service here takes variables: systemd runs them all"]
+    );
+    parse(&format!("{unit}service.b.command = ['b']\n{variables}"));
+    parse(&format!("{unit}[environment.e]"));
+    parse(variables);
+}
+
+#[test]
+fn malformed_unit_user_or_data_folder_is_refused() {
+    let units = ["systemd = 'a'", "systemd = '../a.service'", "systemd = 'a b.service'"];
+    for line in units.into_iter().chain(["user = 'a:b'", "user = '-a'", "data = ['/']", "data = ['a/../..']"]) {
+        let found = refused(&format!("[service.a]\n{line}"));
+        assert!(found.len() == 1 && found[0].contains("bad_value"), "{line}: {found:?}");
+    }
+}
+
+#[test]
+fn value_of_several_lines_is_marked_to_the_end_of_its_first() {
+    let found = PipelineFile::parse("[build]\ncpu = [1,\n2]\n").unwrap_err();
+    assert_eq!((found[0].line, found[0].column, found[0].end_column), (2, 7, 10));
+}
+
+#[test]
 fn a_problem_is_shown_with_its_line() {
     let text = "[build]\n\tmemroy = \"4GiB\" # é\n";
     let found = PipelineFile::parse(text).unwrap_err();
@@ -255,6 +298,15 @@ fn a_long_line_is_cut_around_the_problem() {
 }
 
 #[test]
+fn line_is_cut_40_columns_before_a_problem_that_more_than_120_precede() {
+    for (before, shown_before) in [(120, 120), (121, 40)] {
+        let text = format!("{}biuld = 1", " ".repeat(before));
+        let shown = PipelineFile::parse(&text).unwrap_err()[0].render("swell.toml", &text);
+        assert!(shown.contains(&format!(" 1 | {}biuld = 1\n", " ".repeat(shown_before))), "{shown}");
+    }
+}
+
+#[test]
 fn sizes_are_bounded() {
     let large = format!("# {}", "x".repeat(FILE_BYTES_MAX));
     assert_eq!(PipelineFile::parse(&large).unwrap_err()[0].code, "too_large");
@@ -274,6 +326,7 @@ fn build_reaches_only_single_hosts() {
     let read = |network: &str| PipelineFile::parse(&format!("[build]\nnetwork = {network}\n")).map(|file| file.build.network);
     let hosts = ["registry.example.com:443", "10.0.0.1:8080"];
     assert_eq!(read(&format!("{hosts:?}")).unwrap(), Network::Allow(hosts.map(|host| host.parse().unwrap()).to_vec()));
+    assert_eq!(read("['a.test', 'A.test:443']").unwrap(), Network::Allow(vec!["a.test:443".parse().unwrap()]), "each once");
     assert_eq!((read("\"none\"").unwrap(), read("[]").unwrap()), (Network::None, Network::None));
     for bad in ["[::1]:8080", ":443", "a b:443", "https://a:443", "me@a:443", "*.a:443", "a:0", "a:http"] {
         assert!(read(&format!("[{bad:?}]")).is_err(), "{bad}");
