@@ -162,4 +162,9 @@ mod tests {
         }
         assert!("system".parse::<Role>().is_err());
     }
+
+    #[test]
+    fn principal_is_written_as_role_and_name() {
+        assert_eq!(Principal::new(Role::Developer, "ada").to_string(), "developer:ada");
+    }
 }

@@ -436,4 +436,19 @@ mod tests {
         let runner = Subject::Runner("build-1".parse().unwrap());
         assert!(Rejection::NotFound(runner).hint().contains("`swell runner ls`"));
     }
+
+    #[test]
+    fn hint_names_its_subject_as_the_command_takes_it() {
+        let frozen = Rejection::Frozen(Subject::Environment("production".parse().unwrap()));
+        assert!(frozen.hint().contains("`swell env unfreeze production`"), "{}", frozen.hint());
+    }
+
+    #[test]
+    fn subject_in_use_is_refused_with_each_blocker_and_its_way_out() {
+        let blockers = ["shop", "blog"].map(|name| Blocker::Pipeline(name.parse().unwrap())).to_vec();
+        let in_use = Rejection::InUse { subject: Subject::Repository("code".parse().unwrap()), blockers };
+        assert_eq!(in_use.to_string(), "repository/code is in use: pipeline shop builds it; pipeline blog builds it");
+        let hint = in_use.hint();
+        assert!(hint.contains("`swell pipeline rm shop`") && hint.contains("`swell pipeline rm blog`"), "{hint}");
+    }
 }

@@ -145,3 +145,14 @@ pub struct RefUpdate {
     /// Whether a branch moves to a commit that does not descend from `old`, as the server that has the objects found.
     pub is_forced: bool,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_name_of_a_commit_is_its_first_ten_digits() {
+        let commit: CommitId = "0123456789abcdef0123456789abcdef01234567".parse().unwrap();
+        assert_eq!(commit.short(), "0123456789");
+    }
+}

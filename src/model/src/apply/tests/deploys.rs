@@ -49,6 +49,16 @@ fn default_release_is_of_another_branch_only_once_that_is_merged() {
 }
 
 #[test]
+fn default_release_is_not_replaced_by_an_earlier_build_that_ends_later() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let earlier = push(&mut world, "main", 1);
+    let (pipeline, git_ref, imported) = (name("shop"), "HEAD".to_owned(), Box::new(file.clone()));
+    world.ok(BuildAction::ImportArtifact { pipeline, commit: commit(2), git_ref, artifact: artifact(2), file: imported });
+    assert_eq!(world.built(earlier, 1, &file).number, 2);
+    assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(1));
+}
+
+#[test]
 fn queued_build_passes_to_the_branch_that_waits_for_it_when_its_own_moves_on() {
     let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
     let merged = push(&mut world, "topic", 1);

@@ -435,6 +435,7 @@ fn repository_takes_refs_bundles_and_pipelines_to_its_new_name_and_goes_after_th
     let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)), is_forced: false }];
     let bundle = Some((artifact(1).digest, ByteSize(1)));
     let published = world.ok(RepositoryAction::Push { repository: name("code"), updates, bundle }).changes;
+    assert!(published.iter().any(|one| matches!(one, Change::Repository(_))));
     assert!(published.iter().any(|one| matches!(one, Change::Ref(_))));
     assert!(published.iter().any(|one| matches!(one, Change::Bundle(_))));
     world.ok(create("shop", Source::Hosted(name("code"))));

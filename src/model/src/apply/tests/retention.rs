@@ -6,6 +6,7 @@ use crate::{
     apply::testing::*,
     backup::{essential_content, left_out_artifacts},
     build::Build,
+    change::Change,
     command::*,
     content::Level,
     digest::Digest,
@@ -121,6 +122,37 @@ fn water_mark_ends_the_retention_only_of_old_artifacts_that_nothing_needs() {
     assert_eq!(evictable_artifacts(&crowded, 1).unwrap(), [old], "behind young ones that expire earlier");
     assert_eq!(world.refused(delete(vec![stable])), "needed");
     world.ok(delete(vec![old]));
+}
+
+#[test]
+fn search_for_evictable_artifacts_reads_no_more_than_it_needs() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    world.retain(SHORT);
+    (1..=6).for_each(|commit| drop(world.release(commit, &file)));
+    world.now = Timestamp(world.now.0 + 3_600_000);
+    // The cluster's record, and at a water mark an entry of the index with its artifact.
+    for (level, found, reads) in [(Level::Normal, 0, 1), (Level::Low, 1, 3)] {
+        world.ok(ArtifactAction::RecordLevel { level });
+        let tables = CountedReads::new(&world.tables);
+        assert_eq!((evictable_artifacts(&tables, 1).unwrap().len(), tables.reads()), (found, reads), "{level:?}");
+    }
+}
+
+#[test]
+fn expired_artifact_is_kept_again_once_a_rollout_needs_it() {
+    let (mut world, Artifact { digest, .. }) = with_age_raised(Millis(0));
+    assert_eq!(expired_artifacts(&world.tables, world.now, 9).unwrap(), [digest]);
+    world.start(&name("shop@1"), Purpose::Deploy).unwrap();
+    assert_eq!(expired_artifacts(&world.tables, world.now, 9).unwrap(), []);
+}
+
+#[test]
+fn new_release_and_its_artifact_are_published_as_changes() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let id = world.release(1, &file);
+    let published = &world.applied.last().unwrap().changes;
+    assert!(published.iter().any(|one| matches!(one, Change::Release(release) if release.id == id)));
+    assert!(published.iter().any(|one| matches!(one, Change::Artifact(stored) if stored.digest == artifact(1).digest)));
 }
 
 #[test]
