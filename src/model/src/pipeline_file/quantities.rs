@@ -26,10 +26,9 @@ impl Thousandths {
     }
 
     fn from_f64(number: f64) -> Option<Self> {
-        let scaled = number * 1000.0;
-        let is_exact = (scaled - scaled.round()).abs() < 1e-6 * scaled.abs().max(1.0);
-        let is_possible = number.is_finite() && number >= 0.0 && scaled <= THOUSANDTHS_MAX as f64 && is_exact;
-        is_possible.then(|| Self(scaled.round() as u64))
+        let nearest = Self((number * 1000.0).round() as u64);
+        // Up to the maximum the division rounds as the parser does, so only a number with more decimals differs.
+        (nearest.0 <= THOUSANDTHS_MAX && nearest.as_f64() == number).then_some(nearest)
     }
 }
 
@@ -114,9 +113,18 @@ mod tests {
         }
     }
 
+    proptest::proptest! {
+        #[test]
+        fn each_number_with_three_decimals_is_read_exactly(thousandths in 0..=THOUSANDTHS_MAX, shift in 0..50) {
+            let thousandths = thousandths >> shift;
+            let text = format!("{}.{:03}", thousandths / 1000, thousandths % 1000);
+            proptest::prop_assert_eq!(text.parse(), Ok(Thousandths(thousandths)));
+        }
+    }
+
     #[test]
     fn number_that_is_negative_too_large_or_too_fine_is_refused() {
-        for text in ["-1", "1e13", "inf", "nan", "1.0005", "9.999999999999999e-10"] {
+        for text in ["-1", "1e13", "inf", "nan", "1.0005", "1000.0004", "1e-10"] {
             assert!(text.parse::<Thousandths>().is_err(), "{text}");
         }
     }
