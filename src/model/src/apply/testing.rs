@@ -329,6 +329,7 @@ impl World {
         while !self.rollout(id).state.is_end() {
             assert!(gates.next().is_some(), "the rollout does not end");
             let rollout = self.rollout(id);
+            assert!((rollout.wave as usize) < rollout.plan.waves.len(), "the rollout goes on after its last wave");
             if rollout.gate == Gate::Convergence {
                 self.change_wave(id);
                 for target in self.wave_targets(id) {

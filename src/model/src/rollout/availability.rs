@@ -119,3 +119,71 @@ pub fn violation(rollout: &Rollout, at_risk: &RoaringBitmap, stopping: &RoaringB
     let zones = zones_of(rollout, at_risk).len() as u64;
     (rollout.plan.spread_zone && zones > 1).then_some(AvailabilityViolation::Zones(zones))
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::{
+        apply::testing::{FILE, World},
+        rollout::{Purpose, TargetSets},
+    };
+
+    /// A rollout that changes six targets, which run a stable release, in place.
+    fn in_place(state: RolloutState, sets: TargetSets) -> (Rollout, RoaringBitmap) {
+        let (mut world, file) = World::with_fleet(6, FILE);
+        world.deployed(1, &file);
+        let release = world.release(2, &file);
+        let id = world.start(&release, Purpose::Deploy).unwrap();
+        let mut rollout = Rollout { sets, ..world.rollout(id) };
+        rollout.state = state;
+        rollout.settings.in_place = true;
+        rollout.settings.batched = true;
+        (rollout, world.members())
+    }
+
+    /// A rollback in which no target is restored yet: 1 and 2 were down before, 2 and 3 missed the deadline, 4 was at risk from the start.
+    fn rolling_back() -> (Rollout, RoaringBitmap) {
+        let sets = TargetSets {
+            changed: (0..4).collect(),
+            reverted: (0..5).collect(),
+            down_before: [1, 2].into(),
+            given_up: [2, 3].into(),
+            disturbed: [4].into(),
+            ..TargetSets::default()
+        };
+        in_place(RolloutState::RollingBack, sets)
+    }
+
+    #[test]
+    fn target_that_was_at_risk_from_the_start_stays_so_when_it_is_changed() {
+        let sets = TargetSets { disturbed: [0, 1].into(), changed: [0].into(), ..TargetSets::default() };
+        let (rollout, members) = in_place(RolloutState::Deploying, sets);
+        assert_eq!(Vec::from_iter(at_risk(&rollout, &members, &RoaringBitmap::new())), [0, 1]);
+    }
+
+    #[test]
+    fn rollback_counts_no_target_that_was_down_is_late_or_is_lost() {
+        let (rollout, members) = rolling_back();
+        assert_eq!(Vec::from_iter(at_risk(&rollout, &members, &RoaringBitmap::new())), [0, 4]);
+        assert_eq!(Vec::from_iter(at_risk(&rollout, &members, &[0].into())), [4]);
+    }
+
+    #[test]
+    fn next_rollout_takes_over_no_target_that_was_down_and_late_ones_only_if_it_stops_instances() {
+        let (open, members) = rolling_back();
+        let (mut next, _) = in_place(RolloutState::Deploying, TargetSets::default());
+        assert_eq!(Vec::from_iter(left_behind(&open, &next, &members)), [0, 3, 4]);
+        next.settings.in_place = false;
+        next.settings.batched = false;
+        assert_eq!(Vec::from_iter(left_behind(&open, &next, &members)), [0, 4]);
+    }
+
+    #[test]
+    fn rolling_rollout_goes_back_at_once_where_instances_start_beside() {
+        let (mut rollout, _) = rolling_back();
+        assert!(is_stepwise(&rollout));
+        rollout.settings.in_place = false;
+        assert!(!is_stepwise(&rollout));
+    }
+}

@@ -106,6 +106,7 @@ mod tests {
         let (mut clock, mut now, mut looks, mut records) = (StageClock::default(), Millis(7), 0, 0);
         loop {
             looks += 1;
+            assert!(looks < 1000, "the leader never rests");
             let rollout = world.rollout(id);
             let elapsed = clock.elapsed(&rollout, now);
             let due = Some(due).filter(|due| *due > elapsed);

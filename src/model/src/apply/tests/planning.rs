@@ -153,6 +153,28 @@ fn guarded() -> PipelineFile {
 }
 
 #[test]
+fn only_a_deploy_whose_file_asks_for_it_goes_region_by_region() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let (by_region, plain) = (world.deployed(1, &guarded()), world.deployed(2, &file));
+    let region =
+        |release, purpose| planned(&world.tables, &name(PRODUCTION), release, purpose).unwrap().plan.waves.remove(0).region;
+    assert_eq!(region(&by_region, Purpose::Deploy).as_deref(), Some("eu"));
+    assert_eq!([region(&by_region, Purpose::Rollback), region(&plain, Purpose::Deploy)], [None, None]);
+}
+
+#[test]
+fn rollout_is_in_place_if_its_release_or_the_stable_one_starts_so() {
+    let (beside, in_place) = (PipelineFile::parse(FILE).unwrap(), guarded());
+    for (stable, next, expected) in [(&beside, &beside, false), (&beside, &in_place, true), (&in_place, &beside, true)] {
+        let (mut world, _) = World::with_fleet(1, FILE);
+        world.deployed(1, stable);
+        let release = world.release(2, next);
+        let id = world.start(&release, Purpose::Deploy).unwrap();
+        assert_eq!(world.rollout(id).settings.in_place, expected);
+    }
+}
+
+#[test]
 fn rollout_begins_only_by_a_plan_that_still_fits_its_targets() {
     let (mut world, _) = selected(6);
     let release = world.release(1, &guarded());

@@ -88,6 +88,16 @@ fn first_failure_of_each_target_is_kept_in_each_direction() {
 }
 
 #[test]
+fn failures_of_a_rollout_are_stored_also_without_a_new_verdict() {
+    let (mut world, id, _) = changed(2);
+    (0..2).for_each(|target| fail(&mut world, target, "exit 1"));
+    let mut rollout = world.rollout(id);
+    rollout.failures.remove(0);
+    world.store(rollout);
+    assert_eq!(kept(&world, id), [(1, false, "exit 1".to_owned())]);
+}
+
+#[test]
 fn failures_beyond_those_that_are_kept_still_count() {
     let count = FAILURES_KEPT_MAX as u32 + 2;
     let (mut world, id, _) = changed(count);

@@ -10,7 +10,7 @@ use crate::{
     apply::testing::*,
     command::{EnvironmentAction, FleetAction},
     fleet::observation::{AssignedBy, Progress},
-    rollout::{BlockReason, Purpose, RestartState, RolloutState, restart_steps::next},
+    rollout::{BlockReason, Purpose, RestartState, RolloutState, restart_steps::next, stragglers::Pace},
     units::Millis,
 };
 
@@ -86,6 +86,28 @@ fn restart_that_fails_stops_and_breaks_no_further_target_when_repeated() {
     world.ok(restart(None));
     assert_eq!([step(&mut world, 0), step(&mut world, 1)], [set([2]), set([2])]);
     assert_eq!((step(&mut world, LATE), outcome(&world)), (set([]), (RestartState::Failed, 0)));
+}
+
+#[test]
+fn batch_of_a_restart_has_all_of_its_deadline() {
+    let mut world = running(1);
+    world.ok(restart(None));
+    step(&mut world, 0);
+    let deadline = Pace::of(&world.tables, &world.deployment()).unwrap().unwrap().deadline;
+    let after = |waited| next(&world.tables, &world.deployment(), waited).unwrap();
+    let late = EnvironmentAction::AdvanceRestart { name: name("production"), pipeline: name("shop"), overdue: set([0]) };
+    assert_eq!((after(deadline), after(Millis(deadline.0 + 1))), (None, Some(late)));
+}
+
+#[test]
+fn restart_begins_in_the_zone_of_a_straggler_that_is_on_its_way() {
+    let mut world = running(3);
+    let mut deployment = world.deployment();
+    deployment.catching_up = set([1]);
+    world.put(&deployment);
+    world.report(1, Some(&name("shop@1")), Progress::Healthy, true);
+    world.ok(restart(None));
+    assert_eq!(step(&mut world, 0), set([1, 3]));
 }
 
 #[test]

@@ -278,8 +278,21 @@ fn rollback_is_refused_to_a_newer_release_that_was_never_deployed() {
     world.complete(id);
     let new = world.release(3, &file);
     assert_eq!(world.start(&new, Purpose::Rollback).unwrap_err().code(), "never_ran", "that is a deploy without its gates");
+    let canceled = world.start(&new, Purpose::Deploy).unwrap();
+    world.ok(abort(canceled));
+    assert_eq!(world.start(&new, Purpose::Rollback).unwrap_err().code(), "never_ran", "its rollout did not get through");
     let back = world.start(&old, Purpose::Rollback).unwrap();
     assert_eq!(world.rollout(back).plan.waves.len(), 1);
+}
+
+#[test]
+fn rollback_leads_to_a_newer_release_that_was_deployed_before() {
+    let (mut world, file) = World::with_fleet(3, FILE);
+    let (old, new) = (world.release(1, &file), world.deployed(2, &file));
+    let id = world.start(&old, Purpose::Deploy).unwrap();
+    world.complete(id);
+    let back = world.start(&new, Purpose::Rollback).unwrap();
+    assert_eq!(world.rollout(back).state, RolloutState::Deploying);
 }
 
 #[test]

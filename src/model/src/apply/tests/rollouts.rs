@@ -1,9 +1,12 @@
 //! Rollouts forward: waves, gates, pauses, what blocks them, and what is refused.
 
+use std::sync::Arc;
+
 use roaring::RoaringBitmap;
 
 use crate::{
     apply::testing::*,
+    change::Change,
     command::*,
     event::DataKey,
     fleet::{
@@ -12,7 +15,7 @@ use crate::{
         observation::{AssignedBy, Progress, ReportOrigin, TargetReports},
     },
     pipeline_file::PipelineFile,
-    rollout::{BlockReason, Gate, Purpose, RolloutState, RolloutTargets, Verdict, plan_input::planned},
+    rollout::{BlockReason, Gate, Purpose, Rollout, RolloutState, RolloutTargets, Verdict, plan_input::planned},
     tables::{ReadTables as _, Tables as _, key},
     units::{Amount, Millis},
     wire::AgentId,
@@ -216,10 +219,38 @@ fn chunk_in_which_only_former_assignments_change_is_written_once() {
     rollout.before = vec![(Some(release), RoaringBitmap::from([CHUNK_TARGETS]))];
     world.store(rollout.clone());
     assert!(world.get::<RolloutTargets>(chunk.clone()).is_touched(CHUNK_TARGETS));
+    assert!(!world.get::<RolloutTargets>(chunk.clone()).is_touched(CHUNK_TARGETS + 1));
 
     world.tables.delete::<RolloutTargets>(&chunk).unwrap();
     world.store(rollout);
     assert_eq!(world.tables.get::<RolloutTargets>(&chunk).unwrap(), None, "nothing changed, so nothing is written");
+}
+
+#[test]
+fn rollout_publishes_that_it_is_open_and_which_targets_it_plans_and_changes() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let release = world.release(1, &file);
+    let id = world.start(&release, Purpose::Deploy).unwrap();
+    world.change_wave(id);
+    let chunk = key(id.0).then(0_u32);
+    for change in [
+        Change::OpenRollout(Arc::new(world.get(key("shop").then(id.0)))),
+        Change::RolloutPlanTargets(Arc::new(world.get(chunk.clone()))),
+        Change::RolloutTargets(Arc::new(world.get(chunk))),
+    ] {
+        assert!(world.applied.iter().any(|applied| applied.changes.contains(&change)), "{change:?}");
+    }
+}
+
+#[test]
+fn rollout_that_has_not_begun_is_read_from_one_record() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let release = world.release(1, &file);
+    world.ok(freeze("holidays"));
+    let id = world.start(&release, Purpose::Deploy).unwrap();
+    let counted = CountedReads::new(&world.tables);
+    let rollout = Rollout::load(&counted, id).unwrap().unwrap();
+    assert_eq!((rollout.state, counted.reads()), (RolloutState::Blocked, 1));
 }
 
 #[test]

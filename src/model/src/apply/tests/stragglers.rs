@@ -87,7 +87,9 @@ fn last_straggler_that_does_not_become_healthy_is_given_up() {
     world.ok(catch_up([5], []));
     assert_eq!(step(&world, 0), None, "it has time until the deadline of its step");
     assert_eq!(step(&world, LATE), Some(catch_up([], [5])));
+    assert!(world.deployment().is_catching_up());
     assert!(world.ok(catch_up([], [5])).events.is_empty());
+    assert!(!world.deployment().is_catching_up());
     assert_eq!(step(&world, LATE), None);
     let id = world.start(&old, Purpose::Deploy).unwrap();
     assert_eq!(world.rollout(id).sets.disturbed, set([]), "it does not count against the next rollout");
@@ -102,6 +104,16 @@ fn step_of_stragglers_has_all_of_its_deadline() {
         let after = |waited| next(&world.tables, &world.deployment(), waited).unwrap();
         assert_eq!((after(deadline), after(Millis(deadline.0 + 1))), (None, Some(late)));
     }
+}
+
+#[test]
+fn stragglers_take_what_a_restart_leaves_of_the_limit_in_its_zone() {
+    let (mut world, _, new) = joined_late(4..8, "strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = 3\n");
+    world.ok(EnvironmentAction::Restart { name: name("production"), pipeline: name("shop"), target: None, why: None });
+    world.ok(EnvironmentAction::AdvanceRestart { name: name("production"), pipeline: name("shop"), overdue: set([]) });
+    assert_eq!(world.deployment().restart.unwrap().batch, set([0, 2, 4]));
+    world.report(0, Some(&new), Progress::Healthy, true);
+    assert_eq!(step(&world, 0), Some(catch_up([4, 6], [])), "the first is at risk already");
 }
 
 #[test]

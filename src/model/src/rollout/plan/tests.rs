@@ -9,6 +9,7 @@ use proptest::{collection::vec, prelude::*, strategy::Strategy as Generator};
 use crate::rollout::plan::{allowed::is_allowed, *};
 use crate::{
     pipeline_file::{PipelineFile, Strategy},
+    rollout::Settings,
     units::{ByteSize, Millis},
 };
 
@@ -107,11 +108,49 @@ fn the_first_wave_tells_something() {
 }
 
 #[test]
+fn each_target_is_the_canary_of_some_release() {
+    let canary_of = |rollout_seed| {
+        plan(&PlanInput { rollout_seed, ..canary(vec![target(0, "a", "a"), target(1, "a", "a"), target(2, "a", "a")]) })
+            .unwrap()
+            .waves
+            .remove(0)
+            .targets
+    };
+    assert_eq!(bitmap((0..32).flat_map(canary_of)), bitmap(0..3));
+}
+
+#[test]
+fn small_zone_is_spread_evenly_over_the_later_waves() {
+    let targets = (0..12).map(|index| target(index, "east", if index < 3 { "small" } else { "big" })).collect();
+    let waves = [2, 4, 7, 10].map(Amount::Count).into_iter().chain([ALL]).collect();
+    let planned = plan(&PlanInput { waves, ..canary(targets) }).unwrap();
+    let of_small: Vec<_> = planned.waves.iter().map(|wave| wave.targets.intersection_len(&bitmap(0..3))).collect();
+    assert_eq!(of_small, [1, 0, 1, 1, 0], "after the first wave, the middle one of every five");
+}
+
+#[test]
 fn what_cannot_be_planned_is_refused() {
     assert_eq!(plan(&canary(vec![])), Err(PlanError::NoTargets));
     assert_eq!(plan(&canary(vec![target(3, "a", "a"), target(3, "b", "b")])), Err(PlanError::DuplicateTarget(3)));
     assert_eq!(plan(&PlanInput { waves: vec![share(50)], ..canary(fleet(4, 1)) }), Err(PlanError::WavesEndEarly));
     assert_eq!(plan(&PlanInput { waves: vec![ALL; 33], ..canary(fleet(4, 1)) }), Err(PlanError::TooManyWaves(33)));
+}
+
+#[test]
+fn more_targets_than_the_most_are_refused() {
+    let mut input = canary(vec![target(0, "", ""); TARGETS_MAX + 1]);
+    assert_eq!(plan(&input), Err(PlanError::TooManyTargets(TARGETS_MAX + 1)));
+    input.targets.pop();
+    assert_eq!(plan(&input), Err(PlanError::DuplicateTarget(0)), "their number is allowed");
+}
+
+#[test]
+fn plan_without_targets_or_with_other_waves_or_regions_is_not_allowed() {
+    let (input, members) = (canary((0..6).map(|index| target(index, "east", "a")).collect()), bitmap(0..6));
+    assert!(!is_allowed(&Plan { max_unavailable: 1, ..Plan::default() }, &input, &members));
+    for other in [PlanInput { strategy: Strategy::Rolling, ..input.clone() }, PlanInput { by_region: true, ..input.clone() }] {
+        assert!(!is_allowed(&plan(&other).unwrap(), &input, &members), "{other:?}");
+    }
 }
 
 #[test]
@@ -151,6 +190,36 @@ fn the_least_times_are_sums_of_what_must_pass() {
     assert_eq!(least_rollback_duration(&planned, &beside), Millis::from_secs(10));
     let by_zone = plan(&PlanInput { spread_zone: true, ..canary(fleet(100, 2)) }).unwrap();
     assert!(least_duration(&by_zone, &timing) > Millis::from_secs(11 * 20 + 3 * 300), "no batch has two zones");
+}
+
+/// The timing of a service that starts beside its predecessor.
+fn timing_of(strategy: &str) -> Timing {
+    let service = "[service.a]\ncommand = ['a']\nports = { http = 'auto' }\nhealth = { port = 'http', http = '/' }";
+    let file = PipelineFile::parse(&format!("{service}\n[deploy.x]\nstrategy = '{strategy}'")).unwrap();
+    Timing::of(&file, &file.deploy_to(&"x".parse().unwrap()))
+}
+
+#[test]
+fn service_that_starts_beside_is_changed_in_batches_only_by_a_rolling_rollout() {
+    assert_eq!(["canary", "rolling"].map(|strategy| timing_of(strategy).batched), [false, true]);
+}
+
+#[test]
+fn settings_of_a_rollout_replace_the_timing_of_its_file() {
+    let (of_file, bake, batch_deadline) = (timing_of("canary"), Millis(7), Millis(8));
+    let settings = Settings {
+        canary: true,
+        in_place: true,
+        batched: true,
+        bake,
+        batch_deadline,
+        rollback_deadline: Millis(9),
+        rollback_max_unavailable: 1,
+        irreversible: false,
+    };
+    let expected = Timing { bake, in_place: true, batched: true, batch_deadline, ..of_file };
+    assert_eq!(of_file.within(&settings, Some(&"a@1".parse().unwrap())), expected);
+    assert_eq!(of_file.within(&settings, None), Timing { in_place: false, batched: false, ..expected }, "nothing has to stop");
 }
 
 fn bitmap(members: impl IntoIterator<Item = u32>) -> RoaringBitmap {
