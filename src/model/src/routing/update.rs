@@ -199,6 +199,7 @@ impl RouteTable {
 mod tests {
     use super::*;
     use crate::{
+        ids::{NAME_BYTES_MAX, ReleaseId},
         routing::{
             messages::{GatewayToServer, ServerToGateway},
             table::{Instance, InstanceState},
@@ -282,6 +283,7 @@ mod tests {
         let (before, after) = (table(3, &[1, 2]), table(5, &[1, 3]));
         let gap = table(4, &[1, 2]).updated(change(&before, &after)).unwrap_err();
         assert_eq!(gap, UpdateError::Gap { from: state_version(3), current: state_version(4) });
+        assert_eq!(gap.to_string(), "the update changes routes of state version 1.3, not the current ones, 1.4");
         let differs = table(3, &[2, 2]).updated(change(&before, &after)).unwrap_err();
         assert_eq!(differs, UpdateError::HashDiffers { to: state_version(5) });
         assert!(gap.needs_snapshot() && differs.needs_snapshot());
@@ -328,6 +330,35 @@ mod tests {
     fn small_services_share_a_frame_and_one_that_is_too_large_has_its_own() {
         let frames = RouteUpdate::snapshot(&table(9, &[200, 1, 1, 200])).into_frames(10_000);
         assert_eq!(Vec::from_iter(frames.iter().map(|frame| frame.services.len())), [1, 2, 1]);
+    }
+
+    #[test]
+    fn frame_is_filled_up_to_its_limit() {
+        let update = RouteUpdate { removed: (0..5).map(key).collect(), ..RouteUpdate::snapshot(&table(9, &[])) };
+        assert_eq!(Vec::from_iter(update.into_frames(2 * ENTRY_BYTES_MAX).iter().map(|frame| frame.removed.len())), [2, 2, 1]);
+    }
+
+    #[test]
+    fn frames_keep_their_limit_with_the_longest_names_and_many_releases_or_none() {
+        let (long, bytes_max) = ("n".repeat(NAME_BYTES_MAX), 16_000);
+        let keys: Vec<ServiceKey> =
+            (0..100).map(|number| format!("{long}/{long}/{number:0NAME_BYTES_MAX$}").parse().unwrap()).collect();
+        let release = |number: u64| format!("{long}@{number}").parse::<ReleaseId>().unwrap();
+        for (releases, shares) in [(0, 0), (20, 0), (0, 20)] {
+            let weights =
+                Weights { version: 1, shares: (1..=shares).map(|number| (release(number), BasisPoints::ALL)).collect() };
+            let releases = (1..=releases).map(|number| (release(number), Vec::new())).collect();
+            let route = Arc::new(ServiceRoute { version: 1, releases, weights });
+            let update = RouteUpdate {
+                services: keys.iter().map(|key| (key.clone(), Arc::clone(&route))).collect(),
+                weights: keys.iter().map(|key| (key.clone(), route.weights.clone())).collect(),
+                ..RouteUpdate::snapshot(&table(9, &[]))
+            };
+            for frame in update.into_frames(bytes_max) {
+                let bytes = rmp_serde::to_vec_named(&ServerToGateway::Routes(frame)).unwrap().len();
+                assert!(bytes <= bytes_max, "{bytes} bytes for {route:?}");
+            }
+        }
     }
 
     #[test]
