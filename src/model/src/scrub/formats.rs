@@ -261,3 +261,20 @@ impl Format {
         Some((len, word))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_text_is_passed_unless_three_bytes_end_a_keyword() {
+        for (text, passed) in [(b"KIA", 2), (b"xIA", 3), (b"KxA", 3), (b"KIx", 3)] {
+            assert_eq!(pass_plain_text(0, text).0, passed, "{text:?}");
+            assert_eq!(
+                pass_plain_text(u16::from_be_bytes([text[0], text[1]]), &text[2..]).0,
+                passed - 2,
+                "{text:?} in two parts"
+            );
+        }
+    }
+}

@@ -66,3 +66,28 @@ pub(super) fn padded(bytes: &[u8]) -> u64 {
         None => bytes.iter().rfold(0, |head, byte| head << 8 | u64::from(*byte)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::digest::Digest;
+
+    #[test]
+    fn fewer_than_one_look_in_700_finds_a_candidate_in_vain() {
+        let hex = |number: u32| Digest::of(&number.to_le_bytes()).hex().into_bytes();
+        // As full as a filter gets: two words for each key.
+        let patterns: Vec<Box<[u8]>> = (0..64).map(|number| hex(number).into()).collect();
+        let heads = Heads::of(&patterns);
+        let text: Vec<u8> = (64..1814).flat_map(hex).collect();
+        let looks = text.chunks(HEAD_BYTES_MAX);
+        let in_vain = looks.clone().filter(|head| heads.may_contain(padded(head))).count();
+        assert!(700 * in_vain < looks.len(), "{in_vain} of {}", looks.len());
+    }
+
+    #[test]
+    fn head_is_as_long_as_the_longest_stride_allows() {
+        let heads = Heads::of(&[b"abcdefghijklmno".as_slice().into()]);
+        assert_eq!(heads.first_candidates(b".......abcdefgh"), 0..8);
+        assert!(heads.first_candidates(b".......abcdefg.").is_empty());
+    }
+}

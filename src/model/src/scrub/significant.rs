@@ -103,4 +103,13 @@ mod tests {
         let starts: Vec<_> = Significant::of(&raw, true).groups.iter().map(|(_, at)| *at as usize).chain([raw.len()]).collect();
         assert!(starts.windows(2).all(|pair| pair[1] - pair[0] <= GROUP_BYTES), "{starts:?}");
     }
+
+    #[test]
+    fn color_is_left_out_however_many_escapes_are_near_it() {
+        assert_eq!(Significant::of(b"ab\x1b[m\x1b[mcdef", true).text, b"abcdef");
+        for escapes in 0..=2 * GROUP_BYTES {
+            let before = vec![ESCAPE; escapes];
+            assert_eq!(Significant::of(&[before.as_slice(), b"\x1b[m"].concat(), true).text, before);
+        }
+    }
 }

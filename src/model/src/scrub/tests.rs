@@ -84,6 +84,7 @@ fn lines_of_a_value_are_masked_together_and_alone() {
     assert_eq!(scrubbed(&value, "first-line\r\n  {\r\n  second-line\n"), format!("{MASK}\n").repeat(3));
     assert_eq!(scrubbed(&value, "> second-line\n> {\n"), format!("> {MASK}\n> {{\n"));
     assert_eq!(scrubbed(&value, r"$'first-line\n{\nsecond-line'"), format!("$'{MASK}'"));
+    assert_eq!(scrubbed(&["first-line\nfalse"], "it is false"), "it is false", "a short line is ordinary text");
 }
 
 #[test]
@@ -122,6 +123,28 @@ fn known_formats_are_masked_and_named() {
     };
     assert!(!scrubbed(&[], &key(&varied(64), "12:00 INFO ShortLastLine+Q==")).contains("Short"));
     assert_eq!(scrubbed(&[], &key(&varied(64), "x+/Q==")), key("[masked private-key]", "[masked private-key]"));
+}
+
+#[test]
+fn key_without_an_end_is_cut_off_by_many_short_words() {
+    let line = varied(64);
+    let after = |words: usize| scrubbed(&[], &format!("-----BEGIN PRIVATE KEY-----\n{line}\n{}{line}", "a ".repeat(words)));
+    assert!(after(32).ends_with("a a [masked private-key]"));
+    assert!(after(33).ends_with(&format!("a a {line}")));
+}
+
+#[test]
+fn line_of_a_key_that_is_longer_than_eight_kibibytes_is_masked_in_parts() {
+    let key = |line: &str| format!("-----BEGIN PRIVATE KEY-----\n{line}\n");
+    for (len, parts) in [(8192, 1), (8193, 2)] {
+        assert_eq!(Scrubber::default().scrub_text(&key(&varied(len))), key(&"[masked private-key]".repeat(parts)));
+    }
+}
+
+#[test]
+fn keyword_within_a_word_that_follows_a_value_is_none() {
+    let word = format!("xAKIA{}", varied(16));
+    assert_eq!(scrubbed(&["abcdef"], &format!("abcdef{word}")), format!("{MASK}{word}"));
 }
 
 #[test]
@@ -172,10 +195,13 @@ fn value_is_masked_at_every_place_around_the_end_of_a_block() {
 #[test]
 fn only_a_possible_beginning_is_retained_and_never_much() {
     let (mut scrubber, mut out) = (Scrubber::new([SECRET]), Vec::new());
+    assert!(!scrubber.retains_line());
     scrubber.push(b"waiting: p4", &mut out);
     assert!(out == b"waiting: " && !scrubber.retains_line());
     scrubber.push(b"\n\x1b[0m", &mut out);
     assert!(out == b"waiting: " && scrubber.retains_line());
+    scrubber.push("ß".as_bytes(), &mut out);
+    assert!(out == b"waiting: " && !scrubber.retains_line(), "the next line has begun");
     for (start, filler) in [("p4", b' '), ("\x1b[", b'0'), (" ghp_", b'x')] {
         out.clear();
         scrubber.push(start.as_bytes(), &mut out);
