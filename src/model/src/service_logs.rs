@@ -91,3 +91,46 @@ impl LogPage {
         weight <= LOG_PAGE_BYTES + 4 * LOG_LINE_BYTES_MAX && self.next.len() <= LOG_RUNS_MAX && !(self.has_more && weight == 0)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::testing::name;
+
+    /// A last page with lines of these lengths.
+    fn page(lengths: &[usize]) -> LogPage {
+        let line = |bytes: &usize| ServiceLine {
+            at: Timestamp(0),
+            service: name("web"),
+            run: 1,
+            stderr: false,
+            text: "x".repeat(*bytes),
+        };
+        LogPage { lines: lengths.iter().map(line).collect(), ..LogPage::default() }
+    }
+
+    #[test]
+    fn nearly_full_page_may_end_with_the_longest_line_of_replacement_characters() {
+        assert!(page(&[8 << 10, 8 << 10, 8 << 10, 7 << 10, 24 << 10]).is_bounded());
+    }
+
+    #[test]
+    fn page_with_too_much_text_or_too_many_empty_lines_is_out_of_bounds() {
+        assert!(!page(&[8 << 10; 9]).is_bounded());
+        assert!(!page(&[0; 1000]).is_bounded());
+    }
+
+    #[test]
+    fn page_has_positions_of_at_most_256_processes() {
+        let with_runs =
+            |count: u64| LogPage { next: (0..count).map(|run| (run, LogPosition::default())).collect(), ..page(&[1]) };
+        assert_eq!([256, 257].map(|count| with_runs(count).is_bounded()), [true, false]);
+    }
+
+    #[test]
+    fn only_the_last_page_may_have_no_lines() {
+        assert!(page(&[]).is_bounded());
+        assert!(!LogPage { has_more: true, ..page(&[]) }.is_bounded());
+        assert!(LogPage { has_more: true, ..page(&[0]) }.is_bounded());
+    }
+}

@@ -512,6 +512,16 @@ mod tests {
     }
 
     #[test]
+    fn scan_after_a_key_leaves_that_key_out_in_both_directions() {
+        let open = |number| OpenBuild { build: BuildId(number), pipeline: "shop".parse().unwrap() };
+        let mut tables = MemoryTables::new();
+        (1..=5).for_each(|number| tables.put(&open(number)).unwrap());
+        let after = Scan::all().after(key(3_u64));
+        assert_eq!(tables.scan::<OpenBuild>(&after, 9).unwrap(), [4, 5].map(open));
+        assert_eq!(tables.scan::<OpenBuild>(&after.backwards(), 9).unwrap(), [2, 1].map(open));
+    }
+
+    #[test]
     fn for_each_reads_each_record_once_wherever_the_last_page_ends() {
         for count in [0, 1, PAGE_RECORDS - 1, PAGE_RECORDS, PAGE_RECORDS + 1, 2 * PAGE_RECORDS] {
             let (mut tables, mut read) = (MemoryTables::new(), Vec::new());

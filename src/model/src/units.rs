@@ -350,6 +350,11 @@ mod tests {
     }
 
     #[test]
+    fn share_is_shown_without_trailing_zeros() {
+        assert_eq!([1000, 9950, 25, 105].map(|points| BasisPoints(points).to_string()), ["10%", "99.5%", "0.25%", "1.05%"]);
+    }
+
+    #[test]
     fn shares_round_as_the_planner_needs() {
         let tenth = Amount::Share(BasisPoints(1000));
         assert_eq!((tenth.rounded_up(6), tenth.rounded_down(6)), (1, 0));

@@ -167,6 +167,16 @@ fn each_credential_proves_only_its_own_kind_of_request() {
 }
 
 #[test]
+fn revoked_key_or_join_token_proves_no_kind_of_request() {
+    let mut world = joined();
+    for (number, proof) in [(10, Proof::Key(hash(10))), (1, Proof::Secret(hash(1), [192, 0, 2, 1].into()))] {
+        world.ok(TokenAction::Revoke { token: id(number), why: None });
+        let denials = [Usage::Join, Usage::Renewal, Usage::Other].map(|usage| denial(&world, proof, usage));
+        assert_eq!(denials, [Some(Denial::TokenRevoked); 3], "{proof:?}");
+    }
+}
+
+#[test]
 fn renewal_is_due_once_the_clock_has_moved_a_day_either_way() {
     let is_due = |now| is_renewal_due(Timestamp(DAY.0), Timestamp(now));
     assert_eq!([0, 1, 2 * DAY.0 - 1, 2 * DAY.0].map(is_due), [true, false, false, true]);

@@ -114,6 +114,24 @@ fn value_is_text_only_as_utf8_without_a_zero_byte() {
 }
 
 #[test]
+fn debug_output_hides_the_value() {
+    assert_eq!(format!("{:?}", SecretValue(b"hunter2".to_vec())), "SecretValue(..)");
+}
+
+#[test]
+fn place_in_vault_is_shown_with_its_version_and_field() {
+    let reference = VaultReference { path: "secret/data/shop".into(), field: "password".into(), version: 3 };
+    assert_eq!(reference.to_string(), "secret/data/shop?version=3#password");
+}
+
+#[test]
+fn scope_is_shown_with_all_that_it_allows() {
+    let wide = Scope { builds: true, hosts: ["git.example".into()].into(), branches: ["main".into()].into(), ..shop() };
+    assert_eq!(wide.to_string(), "builds, services, host git.example, branch main, pipeline shop");
+    assert_eq!(Scope::default().to_string(), "administrators");
+}
+
+#[test]
 fn service_gets_a_value_that_is_not_text_only_as_a_file() {
     for (secrets, is_refused) in [("B = { file = 'db' }", false), ("A = 'db'", true), ("A = 'db', B = { file = 'db' }", true)] {
         let service = format!("[service.web]\nsecrets = {{ {secrets} }}");
@@ -161,6 +179,28 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
         assert!(refusal(ask(other, Cause::Push)).contains("--branch"), "{other}");
     }
     assert!(refusal(ask("refs/heads/main", Cause::Manual)).contains("--branch"));
+}
+
+#[test]
+fn pushed_build_gets_the_secret_of_its_branch_after_that_has_moved_on() {
+    let (mut world, _) = fleet();
+    world.ok(set(None, Scope { builds: true, branches: ["main".into()].into(), ..shop() }));
+    let build = world.request(1);
+    world.ok(BuildAction::Assign { build, runner: name("r1") });
+    world.request(2);
+    assert_eq!(for_build(&world.tables, &world.get(key(build.0)), &[name("db")]).unwrap().len(), 1);
+}
+
+#[test]
+fn import_of_an_administrator_gets_the_secret_of_the_branch_that_it_names() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, Scope { branches: ["main".into()].into(), ..shop() }));
+    let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
+    let import = BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(1), git_ref, artifact: artifact(1), file };
+    let by_admin = Command { principal: Principal::new(Role::Admin, "grace"), ..world.command(import) };
+    world.propose(by_admin).unwrap();
+    world.start(&name("shop@1"), Deploy).unwrap();
+    assert_eq!(given(&world, &name("shop@1")), Some(1));
 }
 
 #[test]

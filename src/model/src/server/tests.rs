@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::{
     apply::admit,
     decide::{MembershipStep, RaftMembers, needs_health, next_step},
-    feature_level::check_needed,
+    feature_level::{check_action, check_needed},
     health::{ServerProblem, ServerReport, Survey, diverged},
     majority::successor,
     *,
@@ -108,6 +108,19 @@ fn removal_that_loses_the_majority_takes_force_and_the_last_voter_stays() {
 }
 
 #[test]
+fn refused_removal_names_the_unhealthy_servers_and_the_way_out() {
+    let refusal = with_voters(4).try_apply(remove(2, &[1, 2], false)).unwrap_err();
+    assert_eq!(refusal.to_string(), "without server 2 no majority of 3 voters would be left; not healthy: server 3, server 4");
+    assert!(refusal.hint().contains("--force"), "{}", refusal.hint());
+}
+
+#[test]
+fn states_of_a_server_have_stable_names() {
+    let states = [ServerState::Learner, ServerState::Voter, ServerState::Leaving];
+    assert_eq!(states.map(ServerState::name), ["learner", "voter", "leaving"]);
+}
+
+#[test]
 fn of_disks_that_fill_together_only_a_minority_steps_aside() {
     let mut world = with_voters(3);
     let aside = |server, has_stopped| ServerAction::StepAside { server, healthy: [1, 2, 3].into(), has_stopped };
@@ -157,6 +170,16 @@ fn feature_level_rises_once_all_support_it_and_then_keeps_older_programs_out() {
     assert_eq!(world.refused(ServerAction::RaiseFeatureLevel { level: level - 1 }), "feature_level");
     assert_eq!(world.refused(ServerAction::Announce { server: 1, info: server_info(1).into() }), "feature_level");
     assert_eq!(join(&mut world, &server_info(3)), Err("feature_level"));
+}
+
+#[test]
+fn action_that_every_cluster_allows_is_checked_without_reading_state() {
+    assert_eq!(check_action(&ServerAction::Promote { server: 1 }.into(), || panic!("the level was read")), Ok(()));
+}
+
+#[test]
+fn supported_feature_levels_are_shown_as_one_number_or_as_a_range() {
+    assert_eq!([2, 4].map(|max| FeatureLevels { min: 2, max }.to_string()), ["2", "2 to 4"]);
 }
 
 #[test]

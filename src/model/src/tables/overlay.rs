@@ -80,5 +80,7 @@ mod tests {
         [4, 5].into_iter().for_each(|number| tables.put(&open(number)).unwrap());
         assert_eq!(tables.scan::<OpenBuild>(&Scan::all(), 3).unwrap(), [2, 4, 5].map(open));
         assert_eq!(tables.scan::<OpenBuild>(&Scan::all().backwards().after(key(5_u64)), 9).unwrap(), [4, 2].map(open));
+        assert_eq!(tables.scan::<OpenBuild>(&Scan::all().after(key(4_u64)), 9).unwrap(), [5, 6].map(open));
+        assert_eq!(tables.scan::<OpenBuild>(&Scan::all().after(key(5_u64)), 9).unwrap(), [open(6)], "beyond all writes");
     }
 }

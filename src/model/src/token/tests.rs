@@ -107,6 +107,12 @@ fn token_lasts_90_days_for_people_and_a_year_for_machines_by_default() {
 }
 
 #[test]
+fn terms_of_a_join_token_are_shown_without_the_empty_lists() {
+    let (zones, labels) = (["a".into(), "b".into()].into(), [("role".into(), ["web".into()].into())].into());
+    assert_eq!(JoinTerms { uses_left: 3, zones, labels, ..JoinTerms::default() }.to_string(), "uses=3 zones=a,b labels=role=web");
+}
+
+#[test]
 fn secret_with_the_same_id_proves_nothing() {
     let mut world = World::new();
     world.ok(create(1, ada()));

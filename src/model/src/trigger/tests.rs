@@ -2,13 +2,13 @@
 
 use super::{
     refs::{compare, waits},
-    status::PendingStatus,
+    status::{CommitState, PendingStatus},
     testing::{at_forge, forge},
     *,
 };
 use crate::{
-    apply::testing::{FILE, World, artifact, commit, name, request},
-    build::{BuildState, Cause, PipelineLoad},
+    apply::testing::{FILE, World, artifact, commit, name, phase_record, request},
+    build::{BuildState, Cause, Phase, PipelineLoad},
     change::Change,
     command::{BuildAction, Command, PipelineAction},
     pipeline::ConsideredRef,
@@ -59,6 +59,16 @@ fn poll_is_set_within_its_bounds_and_events_show_the_change() {
         let changes = Vec::from_iter(events.iter().map(|event| (event.from.as_deref(), event.to.as_deref())));
         assert_eq!(changes, [(Some(from), Some(to))]);
     }
+}
+
+#[test]
+fn refs_are_compared_every_ten_minutes_unless_a_poll_is_set() {
+    let mut world = world();
+    let poll = |world: &World| world.get::<Trigger>(key("shop")).poll();
+    assert_eq!(poll(&world), Millis(600_000));
+    let settings = TriggerSettings { poll: Some(Millis(60_000)), ..Default::default() };
+    world.ok(TriggerAction::Set { pipeline: name("shop"), settings });
+    assert_eq!(poll(&world), Millis(60_000));
 }
 
 #[test]
@@ -134,6 +144,47 @@ fn trigger_follows_the_narrowest_forge_and_the_name_of_its_pipeline() {
         let command = world.command(TriggerAction::SetForge(wrong.into()));
         assert_eq!(world.propose(command).unwrap_err().code(), "invalid");
     }
+}
+
+#[test]
+fn commit_is_marked_as_failed_only_if_its_build_found_fault_with_it() {
+    use BuildState::*;
+    for (expected, states) in [
+        (CommitState::Pending, vec![Queued]),
+        (CommitState::Running, vec![Building, Testing, Packaging, Uploading]),
+        (CommitState::Success, vec![ReadyToDeploy, Passed]),
+        (CommitState::Failure, vec![BuildFailed, TestFailed, TimedOut]),
+        (CommitState::Stopped, vec![Canceled, Superseded, Exhausted]),
+    ] {
+        for state in states {
+            assert_eq!(CommitState::from(state), expected, "{state:?}");
+        }
+    }
+}
+
+#[test]
+fn running_build_sends_one_status_for_all_its_phases() {
+    let mut world = world();
+    let build = world.request(1);
+    world.ok(BuildAction::Assign { build, runner: name("r1") });
+    world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
+    let done: Vec<PendingStatus> = all(&world);
+    assert_eq!(done[0].state, BuildState::Building);
+    world.ok(TriggerAction::RecordStatuses { pipeline: name("shop"), done, failure: None });
+    for phase in Phase::ALL {
+        world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
+    }
+    assert_eq!(all::<PendingStatus>(&world), []);
+}
+
+#[test]
+fn scheduled_build_and_import_send_no_status() {
+    let mut world = world();
+    let (git_ref, cause, resources) = ("refs/heads/main".into(), Cause::Schedule(None), Default::default());
+    world.ok(BuildAction::Request { pipeline: name("shop"), commit: commit(1), git_ref, cause, again: false, resources });
+    let (git_ref, file) = ("HEAD".into(), Box::new(PipelineFile::parse(FILE).unwrap()));
+    world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(2), git_ref, artifact: artifact(2), file });
+    assert_eq!(all::<PendingStatus>(&world), []);
 }
 
 #[test]

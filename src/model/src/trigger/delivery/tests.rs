@@ -26,6 +26,21 @@ fn read(provider: Provider, event: &str, body: Value) -> String {
 }
 
 #[test]
+fn event_is_looked_for_in_the_header_that_its_forge_documents() {
+    for (provider, header) in [
+        (Provider::Github, "x-github-event"),
+        (Provider::Gitlab, "x-gitlab-event"),
+        (Provider::Gitea, "x-gitea-event"),
+        (Provider::Forgejo, "x-forgejo-event"),
+        (Provider::Gogs, "x-gogs-event"),
+        (Provider::BitbucketCloud, "x-event-key"),
+        (Provider::BitbucketDc, "x-event-key"),
+    ] {
+        assert!(event_headers(provider).contains(&header), "{provider:?}");
+    }
+}
+
+#[test]
 fn events_of_github_and_its_kin_are_understood() {
     let pull = |state: &str, head: Value| json!({ "pull_request": { "number": 7, "state": state, "head": head, "base": { "repo": { "id": 1 } } } });
     let of_gogs = json!({ "number": 7, "pull_request": { "state": "open", "head_repo": { "id": 1 }, "base_repo": { "id": 1 } } });
