@@ -14,7 +14,7 @@ use crate::{
     pipeline::{ConsideredRef, Pipeline},
     release::{Artifact, Release, Uses},
     repository::{Bundle, Ref, Repository},
-    rollout::{Deployment, OpenRollout, RolloutHead, RolloutPlanTargets, RolloutTargets},
+    rollout::{Deployment, RolloutHead, RolloutPlanTargets, RolloutTargets},
     tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError},
 };
 
@@ -41,7 +41,6 @@ pub enum Change {
     Rollout(Arc<RolloutHead>),
     RolloutPlanTargets(Arc<RolloutPlanTargets>),
     RolloutTargets(Arc<RolloutTargets>),
-    OpenRollout(Arc<OpenRollout>),
     Observation(Arc<Observation>),
     PortLeases(Arc<PortLeases>),
     Runner(Arc<Runner>),

@@ -297,14 +297,9 @@ impl OpenRollout {
 
 impl Record for OpenRollout {
     const TABLE: Table = Table::OpenRollouts;
-    const IS_FOLLOWED: bool = true;
 
     fn key(&self) -> Key {
         key(self.pipeline.as_str()).then(self.rollout.0)
-    }
-
-    fn change(record: Arc<Self>) -> Option<Change> {
-        Some(Change::OpenRollout(record))
     }
 }
 

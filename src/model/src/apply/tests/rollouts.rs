@@ -227,17 +227,15 @@ fn chunk_in_which_only_former_assignments_change_is_written_once() {
 }
 
 #[test]
-fn rollout_publishes_that_it_is_open_and_which_targets_it_plans_and_changes() {
+fn rollout_publishes_which_targets_it_plans_and_changes() {
     let (mut world, file) = World::with_fleet(2, FILE);
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
     let chunk = key(id.0).then(0_u32);
-    for change in [
-        Change::OpenRollout(Arc::new(world.get(key("shop").then(id.0)))),
-        Change::RolloutPlanTargets(Arc::new(world.get(chunk.clone()))),
-        Change::RolloutTargets(Arc::new(world.get(chunk))),
-    ] {
+    for change in
+        [Change::RolloutPlanTargets(Arc::new(world.get(chunk.clone()))), Change::RolloutTargets(Arc::new(world.get(chunk)))]
+    {
         assert!(world.applied.iter().any(|applied| applied.changes.contains(&change)), "{change:?}");
     }
 }
