@@ -73,13 +73,13 @@ static ENDINGS: [[u64; 256]; 3] = {
     endings
 };
 
-/// A longer word is judged in parts.
+/// A longer word is masked in parts.
 const WORD_BYTES_MAX: usize = 8 << 10;
 
 /// The fewest different characters of a credential. Placeholders such as `xxxx` have fewer.
 const VARIETY_MIN: u32 = 7;
 
-/// Short words in a row after which a key counts as cut off. Headers and prefixes of lines have fewer.
+/// The most short words in a row in a key; with more it counts as cut off. Headers and prefixes of lines have fewer.
 const SHORT_WORDS_MAX: u8 = 32;
 
 /// A short word of a key is masked if it has so many bytes, or follows a whole line.
@@ -91,10 +91,22 @@ enum Place {
     #[default]
     Outside,
     AfterKeyword(&'static Format),
+    /// After a part of a credential that is longer than [`WORD_BYTES_MAX`].
+    InLongWord(&'static Format),
     /// In the label of a PEM block, after so many words.
     InLabel(u8),
     /// In a private key, after so many short words in a row.
     InKey(u8),
+}
+
+/// A word at the beginning of a text.
+struct Word {
+    /// Its length in the text.
+    len: usize,
+    /// Without color codes.
+    bytes: Vec<u8>,
+    /// Whether it ends only because it has reached [`WORD_BYTES_MAX`].
+    is_cut: bool,
 }
 
 /// The second stage of a scrubber.
@@ -134,20 +146,24 @@ impl FormatMasker {
         let first = *text.first()?;
         let (len, masked_as) = match (code_len(text, is_last)?, self.place) {
             (0, Place::Outside) => (self.find_keyword(text, is_last), None),
-            (0, Place::AfterKeyword(format)) => {
-                let (len, word) = format.word(text, is_last)?;
-                self.place = Place::Outside;
+            (0, Place::AfterKeyword(format) | Place::InLongWord(format)) => {
+                let Word { len, bytes: word, is_cut } = format.word(text, is_last)?;
                 if self.hidden.touches(len, len.min(size_of::<u128>())) {
                     // Where a value ends in the word, the rest may be the beginning of the next keyword.
                     self.recent = self.recent_after(&word, word.len());
                 }
                 let variety = word.iter().fold(0_u128, |seen, byte| seen | (1_u128 << *byte)).count_ones();
-                (len, (word.len() >= format.word_bytes_min && variety >= VARIETY_MIN).then_some(format.kind))
+                let is_secret = match self.place {
+                    Place::InLongWord(_) => !word.is_empty(),
+                    _ => word.len() >= format.word_bytes_min && variety >= VARIETY_MIN,
+                };
+                self.place = if is_secret && is_cut { Place::InLongWord(format) } else { Place::Outside };
+                (len, is_secret.then_some(format.kind))
             }
             (0, _) if !PEM.allows(first) => (1, None),
             (0, _) => {
-                let (len, word) = PEM.word(text, is_last)?;
-                (len, self.pass_pem_word(&word).then_some(PEM.kind))
+                let word = PEM.word(text, is_last)?;
+                (word.len, self.pass_pem_word(&word.bytes).then_some(PEM.kind))
             }
             (code, _) => (code, None),
         };
@@ -244,8 +260,8 @@ impl Format {
         byte.is_ascii_alphanumeric() || self.punctuation.contains(&byte)
     }
 
-    /// The length of the word with which `text` begins, and the word without colors. None if its end is still to come.
-    fn word(&self, text: &[u8], is_last: bool) -> Option<(usize, Vec<u8>)> {
+    /// The word with which `text` begins. None if its end is still to come.
+    fn word(&self, text: &[u8], is_last: bool) -> Option<Word> {
         let (mut word, mut at, mut len) = (Vec::new(), 0, 0);
         while at < WORD_BYTES_MAX {
             match (code_len(&text[at..], is_last)?, text.get(at)) {
@@ -258,7 +274,7 @@ impl Format {
                 (code, _) => at += code,
             }
         }
-        Some((len, word))
+        Some(Word { len, bytes: word, is_cut: at >= WORD_BYTES_MAX })
     }
 }
 

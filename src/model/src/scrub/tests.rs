@@ -142,6 +142,16 @@ fn line_of_a_key_that_is_longer_than_eight_kibibytes_is_masked_in_parts() {
 }
 
 #[test]
+fn token_that_is_longer_than_eight_kibibytes_is_masked_to_its_end() {
+    for (len, parts) in [(8191, 1), (8192, 1), (8193, 2), (20_000, 3)] {
+        let masked = format!("eyJhbGciOi{} and so on", "[masked jwt]".repeat(parts));
+        assert_eq!(Scrubber::default().scrub_text(&format!("eyJhbGciOi{} and so on", varied(len))), masked, "{len}");
+    }
+    let placeholder = format!("eyJhbGciOi{}", "x".repeat(9000));
+    assert_eq!(Scrubber::default().scrub_text(&placeholder), placeholder);
+}
+
+#[test]
 fn keyword_within_a_word_that_follows_a_value_is_none() {
     let word = format!("xAKIA{}", varied(16));
     assert_eq!(scrubbed(&["abcdef"], &format!("abcdef{word}")), format!("{MASK}{word}"));
