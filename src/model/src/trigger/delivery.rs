@@ -72,7 +72,7 @@ impl ForgeEvent {
     }
 }
 
-/// The headers in which a provider names the event, its own first.
+/// The headers in which a provider may name the event.
 pub fn event_headers(provider: Provider) -> &'static [&'static str] {
     match provider {
         Provider::Github => &["x-github-event"],

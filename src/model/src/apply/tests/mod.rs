@@ -16,6 +16,7 @@ mod health;
 mod judging;
 mod lifecycle;
 mod lost;
+mod names;
 mod planning;
 mod progress;
 mod restarts;

@@ -1,0 +1,62 @@
+//! The stable names of states and kinds, on which scripts, URLs and stored data rely.
+
+use std::collections::BTreeSet;
+
+use serde::de::DeserializeOwned;
+
+use crate::{
+    build::{
+        cache::{CacheCall, CacheResult},
+        egress::EgressOutcome,
+        report::UploadKind,
+    },
+    content::Level,
+    fleet::{
+        TargetState,
+        observation::{InstanceState, Progress},
+    },
+    health::{HealthState, TargetHealth},
+    rollout::{RestartState, WaveStatus},
+    tables::Table,
+    token::Denial,
+    trigger::Provider,
+};
+
+/// Asserts that each of the `names` is read as the value that is shown by it.
+fn assert_read_back<T: DeserializeOwned>(name_of: fn(T) -> &'static str, names: &str) {
+    for name in names.split(' ') {
+        assert_eq!(name_of(serde_json::from_value(name.into()).unwrap()), name);
+    }
+}
+
+#[test]
+fn name_that_is_shown_is_the_one_that_is_read() {
+    assert_read_back(CacheCall::name, "lookup get missing put save");
+    assert_read_back(CacheResult::name, "hit fallback miss");
+    assert_read_back(UploadKind::name, "artifact manifest tests log");
+    assert_read_back(EgressOutcome::name, "reached not-listed other-host unreachable proxy-failed");
+    assert_read_back(EgressOutcome::name, "private-address protected-address");
+    assert_read_back(Progress::name, "fetching starting healthy unhealthy failed stopping stopped");
+    assert_read_back(InstanceState::name, "starting serving unhealthy draining");
+    assert_read_back(HealthState::name, "stopped healthy starting degraded down unknown");
+    assert_read_back(RestartState::name, "restarting restarted failed superseded");
+    assert_read_back(Provider::name, "github gitlab gitea forgejo gogs bitbucket-cloud bitbucket-dc");
+    assert_read_back(Denial::name, "unknown-token token-expired token-revoked token-used-up bad-signature forbidden");
+    assert_read_back(Denial::name, "unknown-certificate certificate-expired certificate-needed other-generation");
+}
+
+#[test]
+fn states_that_are_only_shown_keep_their_names() {
+    assert_eq!([Level::Normal, Level::Low, Level::High].map(Level::name), ["normal", "low-water", "high-water"]);
+    let states = [TargetState::Connected, TargetState::Disconnected, TargetState::Lost];
+    assert_eq!(states.map(TargetState::name), ["connected", "disconnected", "lost"]);
+    let health = [TargetHealth::Healthy, TargetHealth::Starting, TargetHealth::Unhealthy, TargetHealth::Unreachable];
+    assert_eq!(health.map(TargetHealth::name), ["healthy", "starting", "unhealthy", "unreachable"]);
+    let waves = [WaveStatus::Waiting, WaveStatus::Active, WaveStatus::Passed, WaveStatus::Failed];
+    assert_eq!(waves.map(WaveStatus::name), ["waiting", "active", "passed", "failed"]);
+}
+
+#[test]
+fn no_two_tables_share_a_column_family() {
+    assert_eq!(BTreeSet::from(Table::ALL.map(Table::name)).len(), Table::ALL.len());
+}
