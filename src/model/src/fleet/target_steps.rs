@@ -39,7 +39,8 @@ pub(super) fn change_lost<T: Tables>(
         newly_lost |= added;
         returned |= (before - after).bitmap(chunk);
     }
-    let moved = TargetSample::of(context.tables, &(&newly_lost | &returned))?;
+    let changed = &newly_lost | &returned;
+    let moved = TargetSample::of(context.tables, &changed)?;
     if moved.count > 0 {
         let names: Vec<&str> = moved.names.iter().map(|name| name.as_str()).collect();
         let event = context.event(Subject::Cluster, EventKind::FleetLostTargetsChanged);
