@@ -6,7 +6,7 @@ use crate::{
     cluster::Cluster,
     content::{LEASE, Level},
     digest::Digest,
-    fleet::observation::Observation,
+    fleet::observation::ReadReports,
     ids::PipelineName,
     image::StoredImage,
     pipeline::Pipeline,
@@ -104,7 +104,7 @@ pub fn without_layers<T: ReadTables>(tables: &T, mut artifacts: Vec<Digest>) -> 
 ///
 /// `tables` must not be older than `stored`. The caller keeps content that was put or leased lately, since a command that refers to it
 /// may be on its way, the objects of caches, and archive segments that other segments list.
-pub fn unnamed_content<T: ReadTables>(tables: &T, mut stored: Vec<Digest>) -> Result<Vec<Digest>, TablesError> {
+pub fn unnamed_content<T: ReadReports>(tables: &T, mut stored: Vec<Digest>) -> Result<Vec<Digest>, TablesError> {
     stored.sort_unstable();
     let mut is_named = vec![false; stored.len()];
     let mut name = |digest: Digest| {
@@ -123,9 +123,7 @@ pub fn unnamed_content<T: ReadTables>(tables: &T, mut stored: Vec<Digest>) -> Re
     tables.for_each(Scan::all(), |segment: ArchiveSegment| name(segment.summary.digest))?;
     tables.for_each(Scan::all(), |bundle: Bundle| name(bundle.digest))?;
     tables.for_each(Scan::all(), |build: Build| build.attempts.iter().flat_map(Attempt::content).for_each(&mut name))?;
-    tables.for_each(Scan::all(), |seen: Observation| {
-        seen.report.failure.and_then(|failure| failure.output_blob).into_iter().for_each(&mut name);
-    })?;
+    tables.for_each_report(|_, report| report.failure.iter().filter_map(|failure| failure.output_blob).for_each(&mut name))?;
     tables.for_each(Scan::all(), |evidence: RolloutEvidence| {
         evidence.failures.iter().filter_map(|failed| failed.failure.output_blob).for_each(&mut name);
     })?;
