@@ -28,7 +28,6 @@ pub const KNOWN: &[(&str, &str)] = &[
     ("src/storage/src/state.rs", "src/storage/src/checkpoint.rs"),
     ("src/storage/src/state.rs", "src/storage/src/tx.rs"),
     ("src/storage/src/state.rs", "src/storage/src/view.rs"),
-    ("src/model/src/change.rs", "src/model/src/build/index.rs"),
     ("src/model/src/change.rs", "src/model/src/release/uses.rs"),
     ("src/model/src/command.rs", "src/model/src/rollout/reason.rs"),
     ("src/model/src/pipeline/state.rs", "src/model/src/release/uses.rs"),
