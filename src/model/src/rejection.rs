@@ -449,6 +449,6 @@ mod tests {
         let in_use = Rejection::InUse { subject: Subject::Repository("code".parse().unwrap()), blockers };
         assert_eq!(in_use.to_string(), "repository/code is in use: pipeline shop builds it; pipeline blog builds it");
         let hint = in_use.hint();
-        assert!(hint.contains("`swell pipeline rm shop`") && hint.contains("`swell pipeline rm blog`"), "{hint}");
+        assert!(["shop", "blog"].iter().all(|name| hint.contains(&format!("`swell pipeline rm {name}`"))), "{hint}");
     }
 }
