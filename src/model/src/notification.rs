@@ -264,7 +264,7 @@ mod tests {
         }
         let notification = &batch[&Topic::FailedBuild];
         assert_eq!((batch.len(), notification.count, notification.events.len()), (1, 1000, EVENTS_SHOWN_MAX));
-        let last_try = event.at.plus(RETRIED_FOR);
+        let last_try = event.at.plus(Millis::from_secs(12 * 3600));
         assert!(!notification.is_expired(last_try) && notification.is_expired(last_try.plus(Millis(1))));
     }
 }

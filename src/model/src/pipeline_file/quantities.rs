@@ -103,6 +103,7 @@ pub(super) mod exact_size_if_any {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 
@@ -120,6 +121,15 @@ mod tests {
             let text = format!("{}.{:03}", thousandths / 1000, thousandths % 1000);
             proptest::prop_assert_eq!(text.parse(), Ok(Thousandths(thousandths)));
         }
+    }
+
+    #[test]
+    fn size_is_written_in_the_largest_unit_that_is_exact() {
+        let written = |text: &str| exact_size::serialize(&text.parse().unwrap(), serde_json::value::Serializer).unwrap();
+        assert_eq!(
+            ["1024GiB", "1025GiB", "1025MiB", "1025KiB", "1025B"].map(written),
+            ["1TiB", "1025GiB", "1025MiB", "1025KiB", "1025B"]
+        );
     }
 
     #[test]
