@@ -82,7 +82,7 @@ fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
             (format!("the token {id} of {holder}"), "ask an administrator for a new one, then run `swell login`")
         }
         Credential::Key => (format!("the certificate {id} of {holder}"), JOIN_AGAIN),
-        Credential::Join(_) => (format!("the join token {id}"), "`swell cluster token` makes another"),
+        Credential::Join { .. } => (format!("the join token {id}"), "`swell cluster token` makes another"),
     };
     let renew = format!("ask an administrator to run `swell token renew {id}`");
     let join = "start the machine with --join and a token from `swell cluster token`";

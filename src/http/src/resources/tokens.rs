@@ -72,7 +72,7 @@ impl TokenView {
         let (kind, terms) = match &token.credential {
             Credential::Secret => ("secret", None),
             Credential::Key => ("certificate", None),
-            Credential::Join(terms) => ("join", Some(terms.to_string())),
+            Credential::Join { terms, .. } => ("join", Some(terms.to_string())),
         };
         Self {
             id: token.id().to_string(),

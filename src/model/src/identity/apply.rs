@@ -36,7 +36,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &IdentityAc
         IdentityAction::SetServerKey { server, key } => set_server_key(context, *server, *key),
         IdentityAction::CreateJoinToken { hash, role, terms, lifetime, why } => {
             check_terms(*role, terms)?;
-            create(context, *hash, &Grant::new(*role, JOIN_TOKEN_NAME), Credential::Join(terms.clone()), *lifetime, why.as_ref())
+            let credential = Credential::Join { terms: terms.clone(), authority: Authority::present_number(context.tables)? };
+            create(context, *hash, &Grant::new(*role, JOIN_TOKEN_NAME), credential, *lifetime, why.as_ref())
         }
         IdentityAction::Join { token, key, applicant, peer } => {
             let mut token = unrevoked(context, *token)?;
@@ -44,7 +45,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &IdentityAc
             let subject = match join.check(context.tables, context.wall, context.cluster.clock.uptime)? {
                 None => return Ok(Subject::Cluster),
                 Some(Joiner::Machine(grant)) => {
-                    if let (Role::Runner, Ok(name), Credential::Join(terms)) = (grant.role, grant.name.parse(), &token.credential)
+                    if let (Role::Runner, Ok(name), Credential::Join { terms, .. }) =
+                        (grant.role, grant.name.parse(), &token.credential)
                     {
                         runner_apply::join(context, name, terms)?;
                     }
@@ -55,7 +57,7 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &IdentityAc
                     set_server_key(context, server, *key)?
                 }
             };
-            if let Credential::Join(terms) = &mut token.credential {
+            if let Credential::Join { terms, .. } = &mut token.credential {
                 terms.uses_left = terms.uses_left.saturating_sub(1);
             }
             context.tables.put(&token)?;

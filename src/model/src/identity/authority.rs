@@ -39,8 +39,9 @@ impl Authority {
         tables.get(&key(0_u64))
     }
 
-    pub(crate) fn was_rotated_after<T: ReadTables>(tables: &T, uptime: Millis) -> Result<bool, TablesError> {
-        Ok(Self::read(tables)?.is_some_and(|authority| authority.replaced_at.first().is_some_and(|last| *last > uptime)))
+    /// The number of the CA that signs, or of the first until it is recorded.
+    pub(crate) fn present_number<T: ReadTables>(tables: &T) -> Result<u64, TablesError> {
+        Ok(Self::read(tables)?.map_or(1, |authority| authority.number))
     }
 }
 

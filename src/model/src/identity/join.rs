@@ -49,7 +49,9 @@ impl<'a> Join<'a> {
     /// The reason for which it is refused.
     pub fn check<T: ReadTables>(&self, tables: &T, now: Timestamp, uptime: Millis) -> Result<Option<Joiner<'a>>, RuleError> {
         let id = self.token.id();
-        let Credential::Join(terms) = &self.token.credential else { return Err(Rejection::NotFound(Subject::Token(id)).into()) };
+        let Credential::Join { terms, .. } = &self.token.credential else {
+            return Err(Rejection::NotFound(Subject::Token(id)).into());
+        };
         let joiner = self.joiner(terms)?;
         if self.has_joined(tables, &joiner)? {
             return Ok(None);

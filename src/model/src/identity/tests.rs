@@ -228,11 +228,9 @@ fn rotation_is_refused_while_it_would_strand_a_machine_that_may_renew() {
 #[test]
 fn rotation_ends_the_join_tokens_from_before() {
     let mut world = joined();
-    world.now.0 += 1;
     world.ok(set_authority(1));
     world.ok(join_token(2, Role::Agent, uses(2)));
     world.ok(join(1, 11, agent("before")));
-    world.now.0 += 1;
     world.ok(set_authority(2));
     assert_eq!(world.refused(join(2, 12, agent("after"))), "join_token_of_former_ca");
     assert_eq!(world.refused(TokenAction::Renew { token: id(2), lifetime: None, why: None }), "join_token_of_former_ca");
@@ -247,14 +245,16 @@ fn rotation_ends_the_join_tokens_from_before() {
 }
 
 #[test]
-fn join_token_made_right_after_a_rotation_is_valid() {
+fn order_of_a_rotation_and_a_join_token_counts_within_one_millisecond() {
     let mut world = World::new();
     world.ok(set_authority(1));
-    world.ok(set_authority(2));
-    // Each command comes a second after `world.now`, so the next one comes in the same millisecond.
-    world.now.0 -= 1000;
-    world.ok(join_token(1, Role::Agent, uses(1)));
-    world.ok(join(1, 10, agent("web")));
+    for action in [join_token(1, Role::Agent, uses(1)), set_authority(2), join_token(2, Role::Agent, uses(1))] {
+        world.ok(action);
+        // Each command comes a second after `world.now`, so the next one comes in the same millisecond.
+        world.now.0 -= 1000;
+    }
+    assert_eq!(world.refused(join(1, 10, agent("web"))), "join_token_of_former_ca");
+    world.ok(join(2, 10, agent("web")));
 }
 
 #[test]

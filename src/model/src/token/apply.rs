@@ -100,7 +100,7 @@ pub(crate) fn create<T: Tables>(
     context.tables.put(&token.by_name())?;
     put(context, &token)?;
     let event = event(context, &token, EventKind::TokenCreated).why_given(why);
-    if let Credential::Join(terms) = &token.credential {
+    if let Credential::Join { terms, .. } = &token.credential {
         event.data(DataKey::Terms, terms);
     }
     if let Some(TargetGrant { region, zone, labels, addresses }) = &grant.target {

@@ -19,7 +19,11 @@ pub enum Credential {
     /// The public key of a machine that joined, proved in each TLS handshake.
     Key,
     /// A secret with which machines of the token's role join, and do nothing else.
-    Join(Box<JoinTerms>),
+    Join {
+        terms: Box<JoinTerms>,
+        /// The number of the CA that signed when it was created.
+        authority: u64,
+    },
 }
 
 /// The claims that a join token allows. Among regions, zones and values of labels, `*` stands for any.

@@ -49,7 +49,7 @@ impl Proof {
         let is_remote = matches!(self, Self::Secret(_, address) if !address.is_loopback());
         let denial = match (&token.credential, usage) {
             _ if token.is_revoked && is_enforced(Check::Revocation) => Some(Denial::TokenRevoked),
-            (Credential::Join(_), Usage::Join) | (Credential::Key, Usage::Renewal) => None,
+            (Credential::Join { .. }, Usage::Join) | (Credential::Key, Usage::Renewal) => None,
             (Credential::Key, Usage::Other) if !is_enforced(Check::KeyUptime) => token.denial(now),
             (Credential::Key, Usage::Other) => {
                 token.is_outlived(Cluster::load(tables)?.clock.uptime).then_some(Denial::CertificateExpired)

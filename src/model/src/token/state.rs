@@ -105,8 +105,8 @@ impl Token {
     /// Whether it is a join token from before the last rotation. Its text names the former CA, whose thief could pass for a server and be
     /// given the secret.
     pub(crate) fn is_of_former_authority<T: ReadTables>(&self, tables: &T) -> Result<bool, TablesError> {
-        let issued_at_uptime = Millis(self.expires_at_uptime.0.saturating_sub(self.lifetime.0));
-        Ok(matches!(self.credential, Credential::Join(_)) && Authority::was_rotated_after(tables, issued_at_uptime)?)
+        let Credential::Join { authority, .. } = self.credential else { return Ok(false) };
+        Ok(authority != Authority::present_number(tables)?)
     }
 
     /// Whether only an administrator can renew this key.
@@ -123,7 +123,7 @@ impl Token {
         let (group, expires_at) = match self.credential {
             Credential::Secret if self.grant.role.is_person() => (ExpiryGroup::People, self.expires_at),
             Credential::Secret => (ExpiryGroup::Machines, self.expires_at),
-            Credential::Join(_) => (ExpiryGroup::JoinTokens, self.expires_at),
+            Credential::Join { .. } => (ExpiryGroup::JoinTokens, self.expires_at),
             Credential::Key => (ExpiryGroup::Keys, Timestamp(self.expires_at_uptime.0).plus(RENEWAL_GRACE)),
         };
         TokenByExpiry { group, expires_at, token: self.id() }
