@@ -26,11 +26,16 @@ pub fn json_schema() -> Value {
 
 /// Removes defaults that say nothing in TOML.
 fn tidy(value: &mut Value) {
-    let Value::Object(object) = value else { return };
-    if object.get("default").is_some_and(is_no_news) {
-        object.remove("default");
+    match value {
+        Value::Object(object) => {
+            if object.get("default").is_some_and(is_no_news) {
+                object.remove("default");
+            }
+            object.values_mut().for_each(tidy);
+        }
+        Value::Array(items) => items.iter_mut().for_each(tidy),
+        _ => {}
     }
-    object.values_mut().for_each(tidy);
 }
 
 /// Whether a default is null, which TOML does not have, or that of a section, which only repeats those of its keys.
@@ -113,4 +118,18 @@ written_as! {
             }
         ]
     };
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::tidy;
+
+    #[test]
+    fn defaults_that_say_nothing_are_removed_from_alternatives_too() {
+        let mut schema = json!({ "default": {}, "anyOf": [{ "default": null }, { "default": 0 }] });
+        tidy(&mut schema);
+        assert_eq!(schema, json!({ "anyOf": [{}, { "default": 0 }] }));
+    }
 }
