@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use crate::{
     digest::Digest,
@@ -125,7 +126,7 @@ pub type NotificationBatch = BTreeMap<Topic, Notification>;
 pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: &Event) {
     for &topic in Topic::of(event).iter().filter(|topic| topics.contains(topic)) {
         // Receivers drop an id that they have seen, and one event may be the last of two messages.
-        let (id, at) = (Digest::of(format!("{topic:?} {}", event.chain_hash()).as_bytes()), event.at);
+        let (id, at) = (Digest::of(format!("{} {}", json!(topic), event.chain_hash()).as_bytes()), event.at);
         let notification = batch.entry(topic).or_insert(Notification { topic, id, at, count: 0, events: Vec::new() });
         (notification.id, notification.at) = (id, at);
         notification.count += 1;
