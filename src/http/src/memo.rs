@@ -42,7 +42,7 @@ impl<K: Copy + Eq + Hash, V> Memo<K, V> {
     }
 
     /// The answer as of the log index `applied`, or an older one, where it is expensive or not older than `kept_for`. `is_enough`: whether an
-    /// older one will do.
+    /// older one will do, given with its log index.
     ///
     /// # Errors
     /// Those of `decide`, of which nothing is kept.
@@ -51,7 +51,7 @@ impl<K: Copy + Eq + Hash, V> Memo<K, V> {
         key: K,
         applied: u64,
         kept_for: Duration,
-        is_enough: impl Fn(&V) -> bool,
+        is_enough: impl Fn(&V, u64) -> bool,
         decide: impl FnOnce() -> Result<V, E>,
     ) -> Result<Arc<V>, E> {
         let mut answers = self.lock();
@@ -60,7 +60,7 @@ impl<K: Copy + Eq + Hash, V> Memo<K, V> {
             let is_deciding = slot.is_deciding;
             if let Some(latest) = &slot.latest {
                 let is_kept = is_deciding || latest.at.elapsed() < kept_for.max(latest.took * KEPT_FOR_TIMES);
-                if latest.applied >= applied || is_kept && is_enough(&latest.answer) {
+                if latest.applied >= applied || is_kept && is_enough(&latest.answer, latest.applied) {
                     return Ok(Arc::clone(&latest.answer));
                 }
             }
@@ -134,7 +134,7 @@ mod tests {
                         thread::yield_now();
                         Ok::<_, Infallible>("a wait")
                     };
-                    assert_eq!(*memo.get(7, 5, Duration::ZERO, |_| true, decide).unwrap(), "a wait");
+                    assert_eq!(*memo.get(7, 5, Duration::ZERO, |_, _| true, decide).unwrap(), "a wait");
                 });
             }
         });
@@ -159,7 +159,7 @@ mod tests {
                             }
                             Ok::<_, Infallible>(())
                         };
-                        memo.get((), index, Duration::ZERO, |()| true, decide).unwrap();
+                        memo.get((), index, Duration::ZERO, |(), _| true, decide).unwrap();
                     }
                 });
             }
@@ -180,9 +180,9 @@ mod tests {
                 Ok::<_, Infallible>(answer)
             }
         };
-        assert_eq!(*memo.get((), 1, Duration::ZERO, |_| true, slow(1)).unwrap(), 1);
-        assert_eq!(*memo.get((), 2, Duration::ZERO, |answer| *answer == 1, slow(2)).unwrap(), 1);
-        assert_eq!(*memo.get((), 2, Duration::ZERO, |answer| *answer == 2, slow(2)).unwrap(), 2);
+        assert_eq!(*memo.get((), 1, Duration::ZERO, |_, _| true, slow(1)).unwrap(), 1);
+        assert_eq!(*memo.get((), 2, Duration::ZERO, |answer, applied| (*answer, applied) == (1, 1), slow(2)).unwrap(), 1);
+        assert_eq!(*memo.get((), 2, Duration::ZERO, |answer, _| *answer == 2, slow(2)).unwrap(), 2);
     }
 
     #[test]
@@ -190,19 +190,19 @@ mod tests {
         let memo = Memo::new(1);
         let decide = |answer: u32| move || Ok::<_, Infallible>(answer);
         let (hour, now) = (Duration::from_secs(3600), Duration::ZERO);
-        assert_eq!(*memo.get((), 1, hour, |_| true, decide(1)).unwrap(), 1);
-        assert_eq!(*memo.get((), 2, hour, |_| true, decide(2)).unwrap(), 1);
-        assert_eq!(*memo.get((), 2, hour, |_| false, decide(3)).unwrap(), 3, "the rollout is at another stage");
+        assert_eq!(*memo.get((), 1, hour, |_, _| true, decide(1)).unwrap(), 1);
+        assert_eq!(*memo.get((), 2, hour, |_, _| true, decide(2)).unwrap(), 1);
+        assert_eq!(*memo.get((), 2, hour, |_, _| false, decide(3)).unwrap(), 3, "the rollout is at another stage");
         // Kept for as long as its cost says, which is next to nothing.
-        while *memo.get((), 3, now, |_| true, decide(4)).unwrap() != 4 {}
+        while *memo.get((), 3, now, |_, _| true, decide(4)).unwrap() != 4 {}
     }
 
     #[test]
     fn failed_decision_is_made_again_and_kept_answers_are_bounded() {
         let memo = Memo::new(3);
-        assert_eq!(memo.get(1, 1, Duration::ZERO, |_: &u32| true, || Err("broken")).unwrap_err(), "broken");
+        assert_eq!(memo.get(1, 1, Duration::ZERO, |_: &u32, _| true, || Err("broken")).unwrap_err(), "broken");
         for key in 0..10 {
-            assert_eq!(*memo.get(key, 1, Duration::ZERO, |_| true, || Ok::<_, Infallible>(key)).unwrap(), key);
+            assert_eq!(*memo.get(key, 1, Duration::ZERO, |_, _| true, || Ok::<_, Infallible>(key)).unwrap(), key);
         }
         assert_eq!(memo.lock().len(), 3);
     }

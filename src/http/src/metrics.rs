@@ -40,7 +40,7 @@ pub async fn text(app: &App) -> Result<String, Problem> {
                 out.line("swell_disk_bytes", Some(("what", what)), bytes as f64);
             }
             of_state(view, &mut out)?;
-            of_queue(&waits.queue(view, 0)?.status, &mut out);
+            of_queue(&*waits.queue(view, 0)?, &mut out);
             Ok(out)
         })
         .await?;

@@ -37,15 +37,8 @@ const ROLLOUTS_MAX: usize = 1024;
 pub struct Waits {
     sessions: Arc<dyn SessionSink>,
     /// By a hash of the connected runners, which come and go without a change of state.
-    queue: Memo<u64, QueueWaits>,
+    queue: Memo<u64, QueueStatus>,
     rollouts: Memo<RolloutId, StageWait>,
-}
-
-/// The status of the queue at one index of the log. It says nothing of a build that has changed since.
-#[derive(Debug)]
-pub struct QueueWaits {
-    pub status: QueueStatus,
-    applied: u64,
 }
 
 /// What a rollout waits for.
@@ -73,11 +66,10 @@ impl Waits {
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn queue(&self, view: &View, since: u64) -> Result<Arc<QueueWaits>, TablesError> {
+    pub fn queue(&self, view: &View, since: u64) -> Result<Arc<QueueStatus>, TablesError> {
         let connected = self.sessions.available_runners();
         let runners = BuildHasherDefault::<DefaultHasher>::new().hash_one(&connected);
-        let decide = || Ok(QueueWaits { status: queue_status(view, &connected)?, applied: view.applied() });
-        self.queue.get(runners, view.applied(), Duration::ZERO, |older| older.applied >= since, decide)
+        self.queue.get(runners, view.applied(), Duration::ZERO, |_, applied| applied >= since, || queue_status(view, &connected))
     }
 
     /// What the queued ones of `builds` wait for. Blocking.
@@ -88,7 +80,7 @@ impl Waits {
         let queued = builds.iter().filter(|build| build.state == BuildState::Queued);
         let Some(last_change) = queued.clone().map(|build| build.revision).max() else { return Ok(BTreeMap::new()) };
         let queue = self.queue(view, last_change)?;
-        Ok(queued.filter_map(|build| Some((build.id, queue.status.waits.get(&build.id)?.clone()))).collect())
+        Ok(queued.filter_map(|build| Some((build.id, queue.waits.get(&build.id)?.clone()))).collect())
     }
 
     /// What `rollout` waits for; nothing after its end. Blocking.
@@ -118,7 +110,7 @@ impl Waits {
             };
             Ok::<_, Problem>(StageWait { stage: Stage::of(&open), waits_for: waits_for(view, &open)? })
         };
-        let is_enough = |wait: &StageWait| wait.stage == Stage::of(rollout);
+        let is_enough = |wait: &StageWait, _| wait.stage == Stage::of(rollout);
         Ok(self.rollouts.get(rollout.id, view.applied(), kept_for, is_enough, decide)?.waits_for.clone())
     }
 }
