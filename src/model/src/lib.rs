@@ -63,3 +63,5 @@ pub mod wire;
 #[cfg(test)]
 #[cfg(feature = "simulation")]
 mod simulation;
+#[cfg(test)]
+mod tests;

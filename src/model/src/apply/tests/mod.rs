@@ -16,7 +16,6 @@ mod health;
 mod judging;
 mod lifecycle;
 mod lost;
-mod names;
 mod planning;
 mod progress;
 mod restarts;

@@ -1,4 +1,6 @@
-//! The stable names of states and kinds, on which scripts, URLs and stored data rely.
+//! Tests of the names of states and kinds, on which scripts, URLs and stored data rely.
+
+#![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
 
