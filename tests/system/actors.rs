@@ -101,7 +101,7 @@ fn a_server_whose_root_actor_fails_ends_and_is_started_again() {
     dev.wait_until("the server is started again", |dev| {
         dev.log().contains("process ended, restarting it") && dev.try_get("/v1/cluster").is_some()
     });
-    assert!(!armed.path().join("node").exists() && dev.log().contains("the root actor failed"), "{}", dev.log_tail());
+    assert!(!armed.path().join("node").exists() && dev.log().contains("the root actor failed"));
     hurry(&repo);
     repo.push(&dev, "hello");
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");

@@ -169,7 +169,7 @@ impl Client {
             if let Some(value) = self.try_get(path) {
                 return value;
             }
-            assert!(Instant::now() < deadline, "GET {path} does not succeed\n{}", self.log_tail());
+            assert!(Instant::now() < deadline, "GET {path} does not succeed");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -184,7 +184,7 @@ impl Client {
             if condition(self) {
                 return;
             }
-            assert!(Instant::now() < deadline, "waited {patience:?} until {what}\n{}", self.log_tail());
+            assert!(Instant::now() < deadline, "waited {patience:?} until {what}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -280,14 +280,14 @@ impl Client {
         self.logs().into_values().collect()
     }
 
-    pub fn log_tail(&self) -> String {
+    /// Prints the end of each log on standard output, which the test runner shows before the message of a panic.
+    pub fn print_log_tails(&self) {
         let logs = self.logs();
-        let tail = |(name, log): (&String, &String)| {
+        for (name, log) in &logs {
             let lines: Vec<&str> = log.lines().collect();
             let first = lines.len().saturating_sub((60 / logs.len()).max(15));
-            format!("--- the last of the log of {name} ---\n{}\n", lines[first..].join("\n"))
-        };
-        logs.iter().map(tail).collect()
+            println!("--- the last of the log of {name} ---\n{}", lines[first..].join("\n"));
+        }
     }
 }
 

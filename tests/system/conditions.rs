@@ -61,7 +61,7 @@ fn an_ordinary_user_can_try_everything_and_is_told_loudly_what_is_missing() {
     assert!(status.contains("NOT ISOLATED") && status.contains(&why), "every result says so: {status}");
     let log = dev.log();
     for loud in ["BUILDS ARE NOT ISOLATED", "INSTANCES ARE NOT ISOLATED"] {
-        assert!(log.lines().any(|line| line.contains(loud) && line.contains(&why)), "{loud}: {}", dev.log_tail());
+        assert!(log.lines().any(|line| line.contains(loud) && line.contains(&why)), "{loud}");
     }
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());

@@ -176,7 +176,7 @@ impl Dev {
             if Instant::now() > deadline {
                 child.kill().ok();
                 child.wait().ok();
-                panic!("swell dev does not stop\n{}", self.log_tail());
+                panic!("swell dev does not stop");
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -203,7 +203,7 @@ impl Dev {
 impl Drop for Dev {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("{}", self.log_tail());
+            self.print_log_tails();
         }
         if let Some(mut child) = self.child.take() {
             signal(&child, Signal::SIGTERM);

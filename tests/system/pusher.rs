@@ -96,9 +96,9 @@ impl Pusher {
             builds["items"].as_array().is_some_and(|builds| builds.len() > self.ended && builds[0]["ended"] == true)
         });
         let build = dev.ended_build(&dev.newest_build(name, self.ended));
-        assert_eq!(build["state"], "ready-to-deploy", "seed {seed}: {build:#}");
+        assert_eq!(build["state"], "ready-to-deploy", "seed {seed}: {build}");
         let rollout = dev.ended_rollout(name, self.ended);
-        assert_eq!(rollout["state"], version.ending(), "seed {seed}, {version:?}: {rollout:#}\n{}", dev.log_tail());
+        assert_eq!(rollout["state"], version.ending(), "seed {seed}, {version:?}: {rollout}");
         self.ended += 1;
         self.assert_nothing_repeated(dev);
         if version == Version::Good {

@@ -84,7 +84,7 @@ impl Artifact {
     fn deployed(&self, dev: &Dev, pipelines: &[String], before: usize) -> Vec<Value> {
         let deployed = pipelines.iter().map(|pipeline| {
             let rollout = dev.ended_rollout(pipeline, before);
-            assert_eq!(rollout["state"], "deployed", "{rollout:#}\n{}", dev.log_tail());
+            assert_eq!(rollout["state"], "deployed", "{rollout}");
             let rollouts = dev.get(&format!("/v1/rollouts?pipeline={pipeline}&limit=100"));
             assert_eq!(rollouts["items"].as_array().unwrap().len(), before + 1, "one rollout a push: {rollouts:#}");
             assert_serves(dev, &[dev.gateway], pipeline, &rollout["release"], self.version);

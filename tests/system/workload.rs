@@ -61,7 +61,7 @@ impl Workload {
         });
         let (met, mut ledger) = (users.stop(), work.ledger.lock().unwrap());
         ledger.users_met(&met);
-        assert!(met.failures.is_empty(), "users noticed, first: {:#?}", &met.failures[..met.failures.len().min(20)]);
+        assert!(met.failures.is_empty(), "users noticed, first: {:?}", &met.failures[..met.failures.len().min(20)]);
         for server in work.servers.numbers() {
             work.register.read_until_answered(&work.servers.at(server));
             work.register.write_until_acknowledged(&work.servers.at(server));
