@@ -1,4 +1,4 @@
-//! Tests of the names of states and kinds, on which scripts, URLs and stored data rely.
+//! Tests of the names and limits on which scripts, stored data and other versions of the program rely.
 
 #![allow(clippy::unwrap_used)]
 
@@ -10,18 +10,24 @@ use crate::{
     build::{
         cache::{CacheCall, CacheResult},
         egress::EgressOutcome,
-        report::UploadKind,
+        messages::LOG_BATCH_BYTES,
+        report::{REPORT_BYTES_MAX, UploadKind},
+        test_results::FAILED_TESTS_BYTES_MAX,
     },
+    cluster::IDEMPOTENCY_KEY_AGE_MAX,
     content::Level,
     fleet::{
         TargetState,
         observation::{InstanceState, Progress},
     },
     health::{HealthState, TargetHealth},
+    image::ENV_BYTES_MAX,
     rollout::{RestartState, WaveStatus},
+    secret::VALUE_BYTES_MAX,
     tables::Table,
-    token::Denial,
+    token::{Denial, EXPIRY_WARNING, RENEWAL_GRACE},
     trigger::Provider,
+    wire::{FRAME_BYTES_MAX, ROUTES_BYTES_MAX},
 };
 
 /// Asserts that each of the `names` is read as the value that is shown by it.
@@ -61,4 +67,20 @@ fn states_that_are_only_shown_keep_their_names() {
 #[test]
 fn no_two_tables_share_a_column_family() {
     assert_eq!(BTreeSet::from(Table::ALL.map(Table::name)).len(), Table::ALL.len());
+}
+
+/// During an upgrade a sender keeps to the limit of its own version, and a receiver enforces that of another.
+#[test]
+fn limits_of_messages_are_those_that_other_versions_expect() {
+    let bytes = [FRAME_BYTES_MAX, ROUTES_BYTES_MAX, LOG_BATCH_BYTES, REPORT_BYTES_MAX, ENV_BYTES_MAX, VALUE_BYTES_MAX];
+    assert_eq!(bytes, [4096, 65_536, 128, 1088, 16, 64].map(|kib| kib * 1024));
+    assert_eq!(FAILED_TESTS_BYTES_MAX, 1024 * 1024);
+}
+
+#[test]
+fn periods_are_those_that_users_are_promised() {
+    assert_eq!(
+        [IDEMPOTENCY_KEY_AGE_MAX, EXPIRY_WARNING, RENEWAL_GRACE].map(|time| time.0),
+        [1, 14, 90].map(|days| days * 86_400_000)
+    );
 }

@@ -120,7 +120,7 @@ mod tests {
         let (build, attempt) = (BuildId(1), 1);
         let lost = |count| AttemptEnd::Lost(LossReason::Reported("€".repeat(count)));
         let action = AttemptReport::Ended { end: lost(100_000), log: None }.into_action((build, attempt));
-        assert_eq!(action, Ok(BuildAction::EndAttempt { build, attempt, end: lost(TEXT_BYTES_MAX / 3), log: None }));
+        assert_eq!(action, Ok(BuildAction::EndAttempt { build, attempt, end: lost(8192 / 3), log: None }));
         let with = |file: &str| AttemptReport::Succeeded { artifact: artifact(1), file: file.into(), log: None };
         assert!(with(FILE).into_action((build, attempt)).is_ok());
         assert_eq!(with("[deploy.production]\nwaves = []").into_action((build, attempt)).unwrap_err().code(), "invalid");

@@ -291,6 +291,12 @@ mod tests {
     use super::*;
     use crate::{fleet::LostTargets, tables::MemoryTables};
 
+    #[test]
+    fn chunk_of_another_length_is_refused_with_the_right_one() {
+        let error = serde_json::from_str::<TargetChunk>("[1, 2]").unwrap_err().to_string();
+        assert!(error.starts_with("invalid length 2, expected 128 bytes"), "{error}");
+    }
+
     /// Numbers around the bounds of chunks and containers, and anywhere.
     fn targets() -> impl Strategy<Value = RoaringBitmap> {
         let near = (0..70_u32, 0..4_u32).prop_map(|(chunk, place)| chunk * CHUNK_TARGETS + [0, 1, 700, 1023][place as usize]);
