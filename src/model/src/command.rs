@@ -24,7 +24,7 @@ use crate::{
     principal::Principal,
     rejection::Rejection,
     repository::{BundleRange, CommitId, RefUpdate},
-    rollout::{Evidence, Gate, Purpose, Verdict, plan::Plan, plan_input::PlanBasis},
+    rollout::{Evidence, Gate, Purpose, Verdict, plan::Plan, planning::PlanBasis},
     secret::SecretAction,
     server::ServerAction,
     token::TokenAction,

@@ -72,9 +72,14 @@ fn no_two_tables_share_a_column_family() {
 /// During an upgrade a sender keeps to the limit of its own version, and a receiver enforces that of another.
 #[test]
 fn limits_of_messages_are_those_that_other_versions_expect() {
-    let bytes = [FRAME_BYTES_MAX, ROUTES_BYTES_MAX, LOG_BATCH_BYTES, REPORT_BYTES_MAX, ENV_BYTES_MAX, VALUE_BYTES_MAX];
-    assert_eq!(bytes, [4096, 65_536, 128, 1088, 16, 64].map(|kib| kib * 1024));
+    let bytes = [FRAME_BYTES_MAX, ROUTES_BYTES_MAX, LOG_BATCH_BYTES, REPORT_BYTES_MAX];
+    assert_eq!(bytes, [4096, 65_536, 128, 1088].map(|kib| kib * 1024));
     assert_eq!(FAILED_TESTS_BYTES_MAX, 1024 * 1024);
+}
+
+#[test]
+fn limits_of_images_and_secrets_are_those_that_users_rely_on() {
+    assert_eq!([ENV_BYTES_MAX, VALUE_BYTES_MAX], [16, 64].map(|kib| kib * 1024));
 }
 
 #[test]

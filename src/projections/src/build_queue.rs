@@ -23,15 +23,12 @@ struct Running {
     resources: Resources,
 }
 
-/// How much a runner has at work.
+/// What the attempts on one runner have asked for together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct RunnerLoad {
-    /// Attempts at work.
-    pub attempts: u32,
-    /// CPUs that they asked for, in thousandths.
-    pub cpu_millis: u64,
-    /// Memory that they asked for, in bytes.
-    pub memory: u64,
+struct Reserved {
+    attempts: u32,
+    cpu_millis: u64,
+    memory_bytes: u64,
 }
 
 /// Open builds, runners and pipelines.
@@ -41,7 +38,7 @@ pub struct BuildQueue {
     running: BTreeMap<BuildId, Running>,
     pipelines: BTreeMap<PipelineName, Arc<Pipeline>>,
     runners: BTreeMap<RunnerName, Arc<Runner>>,
-    load: BTreeMap<RunnerName, RunnerLoad>,
+    reserved: BTreeMap<RunnerName, Reserved>,
     running_by_pipeline: BTreeMap<PipelineName, u32>,
 }
 
@@ -105,7 +102,7 @@ impl BuildQueue {
         };
         let capacity = |runner: &Arc<Runner>| RunnerCapacity {
             runner: Arc::clone(runner),
-            left: self.load(&runner.name).left_of(runner.resources),
+            left: self.reserved.get(&runner.name).copied().unwrap_or_default().left_of(runner.resources),
         };
         SchedulerInput {
             queue: self.queue.values().cloned().collect(),
@@ -123,11 +120,6 @@ impl BuildQueue {
     /// The registered runners that belong to pools.
     pub fn pooled_runners(&self) -> impl Iterator<Item = &RunnerName> {
         self.runners.values().filter(|runner| runner.is_pooled).map(|runner| &runner.name)
-    }
-
-    /// What a runner has at work.
-    pub fn load(&self, runner: &RunnerName) -> RunnerLoad {
-        self.load.get(runner).copied().unwrap_or_default()
     }
 
     /// Takes in one build; says whether the queue or what is at work is another.
@@ -173,22 +165,22 @@ impl BuildQueue {
     }
 
     fn count(&mut self, running: &Running, is_more: bool) {
-        let load = self.load.entry(running.runner.clone()).or_default();
+        let reserved = self.reserved.entry(running.runner.clone()).or_default();
         let of_pipeline = self.running_by_pipeline.entry(running.pipeline.clone()).or_default();
         let Resources { cpu_millis, memory } = running.resources;
         if is_more {
             *of_pipeline += 1;
-            load.attempts += 1;
-            load.cpu_millis += u64::from(cpu_millis);
-            load.memory += memory.0;
+            reserved.attempts += 1;
+            reserved.cpu_millis += u64::from(cpu_millis);
+            reserved.memory_bytes += memory.0;
             return;
         }
         *of_pipeline -= 1;
-        load.attempts -= 1;
-        load.cpu_millis -= u64::from(cpu_millis);
-        load.memory -= memory.0;
-        if load.attempts == 0 {
-            self.load.remove(&running.runner);
+        reserved.attempts -= 1;
+        reserved.cpu_millis -= u64::from(cpu_millis);
+        reserved.memory_bytes -= memory.0;
+        if reserved.attempts == 0 {
+            self.reserved.remove(&running.runner);
         }
         if *of_pipeline == 0 {
             self.running_by_pipeline.remove(&running.pipeline);
@@ -196,9 +188,9 @@ impl BuildQueue {
     }
 }
 
-impl RunnerLoad {
+impl Reserved {
     fn left_of(self, total: Resources) -> Resources {
         let cpu_millis = u32::try_from(self.cpu_millis).unwrap_or(u32::MAX);
-        total.less(Resources { cpu_millis, memory: swell_model::units::ByteSize(self.memory) })
+        total.less(Resources { cpu_millis, memory: swell_model::units::ByteSize(self.memory_bytes) })
     }
 }

@@ -295,7 +295,7 @@ impl Cgroup {
         }
     }
 
-    /// One sweep. Frozen meanwhile on version 1, so that nothing forks away under the sweep.
+    /// Kills each process once. On version 1 they are frozen meanwhile, so that none escapes by a fork.
     fn kill_once(&self, pids: &BTreeSet<i32>) {
         let signal_all = |pids: &BTreeSet<i32>| {
             for pid in pids {

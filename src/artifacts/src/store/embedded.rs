@@ -57,13 +57,13 @@ impl Embedded {
 
     /// Removes idle uploads, and deleted objects that can no longer be restored. Call it periodically. Returns the number of files
     /// removed.
-    pub async fn sweep(&self) -> Result<usize> {
-        self.sweep_deleted(self.options.tombstone).await
+    pub async fn purge(&self) -> Result<usize> {
+        self.purge_older(self.options.tombstone).await
     }
 
-    /// Like [`Self::sweep`], keeping deleted objects only for `kept`.
-    pub(super) async fn sweep_deleted(&self, kept: Millis) -> Result<usize> {
-        self.on_disk(move |layout| layout.sweep(kept)).await
+    /// Like [`Self::purge`], keeping deleted objects only for `kept`.
+    pub(super) async fn purge_older(&self, kept: Millis) -> Result<usize> {
+        self.on_disk(move |layout| layout.purge(kept)).await
     }
 
     /// Answers as [`ContentStore::delete_unused`] would, and deletes nothing.

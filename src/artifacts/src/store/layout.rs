@@ -117,7 +117,7 @@ impl Layout {
         sync_folder(&dir.join("objects"))?;
         sync_folder(dir)?;
         layout.remove_where(&dir.join("partial"), |name, _| name.starts_with(PUT_PREFIX))?;
-        layout.sweep(options.tombstone)?;
+        layout.purge(options.tombstone)?;
         Ok(layout)
     }
 
@@ -346,7 +346,7 @@ impl Layout {
     }
 
     /// Removes idle uploads and tombstones older than `kept`. Returns the number of files.
-    pub(super) fn sweep(&self, kept: Millis) -> Result<usize> {
+    pub(super) fn purge(&self, kept: Millis) -> Result<usize> {
         let upload = self.options.upload.as_duration();
         let mut removed = self.remove_where(&self.dir.join("partial"), |_, age| age >= upload)?;
         let deleted = self.dir.join("deleted");

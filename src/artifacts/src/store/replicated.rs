@@ -45,7 +45,7 @@ impl Replicated {
         Self { repair: Arc::new(Repair::new(Arc::clone(&servers))), servers, trailing, remote_reads }
     }
 
-    /// Watches the other servers, repairs, sweeps and looks for damage, until it is dropped.
+    /// Watches the other servers, repairs, purges and looks for damage, until it is dropped.
     pub async fn maintain(self) -> Infallible {
         tokio::select! {
             never = self.servers.watch() => never,

@@ -1,7 +1,7 @@
 //! The content store in an S3 bucket. An object is received and checked on this server's disk, then moved to the bucket.
 //!
 //! S3 changes no two keys at once. So a user writes the lease and then looks for the object, and a deletion moves the object aside and then
-//! looks at the lease again: one of them sees the other and restores it. The sweep does so for a server that died in between.
+//! looks at the lease again: one of them sees the other and restores it. The purge does so for a server that died in between.
 //!
 //! A cluster knows only its own content, so it deletes nothing while another one uses the prefix, such as one that was restored for a trial.
 
@@ -17,7 +17,7 @@ use super::{
     check_range,
     resuming::read_resuming,
     s3_settings::{S3Settings, S3SettingsError},
-    scrubbing::{self, SWEEP_EVERY},
+    scrubbing::{self, PURGE_EVERY},
     servers::{Servers, TICK, Voters},
     turns::Turns,
 };
@@ -29,10 +29,10 @@ const OBJECTS: &str = "objects";
 const LEASES: &str = "leases";
 const DELETED: &str = "deleted";
 const CORRUPT: &str = "corrupt";
-/// An empty key for each cluster that uses the prefix, written with each sweep.
+/// An empty key for each cluster that uses the prefix, written with each purge.
 const CLUSTERS: &str = "clusters";
 
-/// Time after its last sweep for which another cluster counts as using the prefix.
+/// Time after its last purge for which another cluster counts as using the prefix.
 const SHARED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// Interval of moving what was left on the disk.
@@ -65,12 +65,12 @@ impl S3Store {
         Ok(Self { servers: Servers::new(disk, peers, voters, settings.location()), bucket, turns: Arc::default(), cluster })
     }
 
-    /// Watches the other servers, moves what is on the disk, and sweeps, until it is dropped.
+    /// Watches the other servers, moves what is on the disk, and purges, until it is dropped.
     pub async fn maintain(self) -> Infallible {
         tokio::select! {
             never = self.servers.watch() => never,
             never = self.keep_moving() => never,
-            never = self.keep_sweeping() => never,
+            never = self.keep_purging() => never,
             never = scrubbing::maintain(&self.servers.disk) => never,
         }
     }
@@ -137,18 +137,18 @@ impl S3Store {
         Ok(stored)
     }
 
-    async fn keep_sweeping(&self) -> Infallible {
+    async fn keep_purging(&self) -> Infallible {
         loop {
-            if let Err(error) = self.sweep().await {
-                tracing::error!(%error, "failed to sweep the bucket; check `[content.s3]`");
+            if let Err(error) = self.purge().await {
+                tracing::error!(%error, "failed to purge the bucket; check `[content.s3]`");
             }
-            sleep(SWEEP_EVERY).await;
+            sleep(PURGE_EVERY).await;
         }
     }
 
     /// Says that this cluster uses the prefix, removes deleted objects whose time is over, and restores those that were leased while they
     /// were deleted.
-    pub(super) async fn sweep(&self) -> Result<()> {
+    pub(super) async fn purge(&self) -> Result<()> {
         self.bucket.touch(CLUSTERS, self.cluster).await?;
         let (now, options, mut after) = (self.bucket.now().await?, self.servers.disk.options, None);
         loop {

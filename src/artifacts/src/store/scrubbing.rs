@@ -6,16 +6,16 @@ use std::{convert::Infallible, time::Duration};
 use super::{ContentStore, Embedded, Level, Result, Totals};
 use swell_model::{digest::Digest, units::Millis};
 
-/// Interval of sweeps of what deletions left, and of checks.
-pub(super) const SWEEP_EVERY: Duration = Duration::from_secs(600);
+/// Interval of purges of what deletions left, and of checks.
+pub(super) const PURGE_EVERY: Duration = Duration::from_secs(600);
 
-/// Interval of sweeps at a water mark. Space must show before the leader deletes more.
-const SWEEP_FULL_EVERY: Duration = Duration::from_secs(10);
+/// Interval of purges at a water mark. Space must show before the leader deletes more.
+const PURGE_FULL_EVERY: Duration = Duration::from_secs(10);
 
-/// Sweeps in which the whole store is checked, if the bounds below allow it: 30 days.
-const SWEEPS_PER_ROUND: u64 = 30 * 24 * 3600 / SWEEP_EVERY.as_secs();
+/// Purges in which the whole store is checked, if the bounds below allow it: 30 days.
+const PURGES_PER_ROUND: u64 = 30 * 24 * 3600 / PURGE_EVERY.as_secs();
 
-/// Bounds of the bytes that are checked with each sweep: 36 to 576 GiB a day.
+/// Bounds of the bytes that are checked with each purge: 36 to 576 GiB a day.
 const SCRUBBED_BYTES_MIN: u64 = 256 << 20;
 const SCRUBBED_BYTES_MAX: u64 = 4 << 30;
 
@@ -28,27 +28,27 @@ const PAGE: usize = 100;
 /// What checking an object costs at least, in bytes that could be read instead.
 const OBJECT_BYTES_MIN: u64 = 64 << 10;
 
-/// Sweeps what deletions left on this server's disk, and looks for damage.
+/// Purges what deletions left on this server's disk, and looks for damage.
 pub(super) async fn maintain(disk: &Embedded) -> Infallible {
     let mut cursor = load_cursor(disk).await;
     loop {
-        for _ in 0..SWEEP_EVERY.as_secs() / SWEEP_FULL_EVERY.as_secs() {
-            tokio::time::sleep(SWEEP_FULL_EVERY).await;
+        for _ in 0..PURGE_EVERY.as_secs() / PURGE_FULL_EVERY.as_secs() {
+            tokio::time::sleep(PURGE_FULL_EVERY).await;
             let is_full = disk.usage().await.is_ok_and(|usage| usage.level > Level::Normal);
-            if is_full && let Err(error) = disk.sweep_deleted(Millis(0)).await {
+            if is_full && let Err(error) = disk.purge_older(Millis(0)).await {
                 tracing::warn!(%error, "failed to free the space of deleted content");
             }
         }
-        if let Err(error) = disk.sweep().await {
-            tracing::warn!(%error, "failed to sweep the content store");
+        if let Err(error) = disk.purge().await {
+            tracing::warn!(%error, "failed to purge the content store");
         }
         let totals = disk.usage().await.ok().and_then(|usage| usage.totals).unwrap_or_default();
-        cursor = advance(disk, cursor, bytes_per_sweep(totals)).await;
+        cursor = advance(disk, cursor, bytes_per_purge(totals)).await;
     }
 }
 
-pub(super) fn bytes_per_sweep(Totals { bytes, objects }: Totals) -> u64 {
-    ((bytes + objects * OBJECT_BYTES_MIN) / SWEEPS_PER_ROUND).clamp(SCRUBBED_BYTES_MIN, SCRUBBED_BYTES_MAX)
+pub(super) fn bytes_per_purge(Totals { bytes, objects }: Totals) -> u64 {
+    ((bytes + objects * OBJECT_BYTES_MIN) / PURGES_PER_ROUND).clamp(SCRUBBED_BYTES_MIN, SCRUBBED_BYTES_MAX)
 }
 
 /// A file that is missing or damaged begins a new round.

@@ -227,7 +227,7 @@ async fn lease_wins_over_deletion() {
     assert_eq!(store.stat(digest).await.unwrap(), None);
     assert_eq!(totals(&store).await, (0, 0));
     assert!(!store.delete(digest).await.unwrap());
-    assert_eq!(store.sweep().await.unwrap(), 0);
+    assert_eq!(store.purge().await.unwrap(), 0);
     assert!(store.lease(digest).await.unwrap(), "within the hour it can be had back");
     assert_eq!(read(&store, digest, 0..8).await.unwrap(), b"artifact");
     assert_eq!(totals(&store).await, (8, 1));
@@ -235,7 +235,7 @@ async fn lease_wins_over_deletion() {
     age(&object, 2 * HOUR);
     assert!(store.delete(digest).await.unwrap());
     age(&dir.path().join("deleted").join(digest.hex()), 2 * HOUR);
-    assert_eq!(store.sweep().await.unwrap(), 1);
+    assert_eq!(store.purge().await.unwrap(), 1);
     assert!(!store.lease(digest).await.unwrap());
     store.put(stream_of("artifact"), Some(digest)).await.unwrap();
     assert_eq!(read(&store, digest, 0..8).await.unwrap(), b"artifact");
@@ -310,7 +310,7 @@ async fn scrubbing_goes_on_after_a_restart_and_begins_anew_at_the_end() {
 
 #[test]
 fn scrubbing_keeps_pace_with_the_store_within_bounds() {
-    let pace = |bytes: u64, objects: u64| scrubbing::bytes_per_sweep(Totals { bytes, objects });
+    let pace = |bytes: u64, objects: u64| scrubbing::bytes_per_purge(Totals { bytes, objects });
     assert_eq!([pace(0, 0), pace(4320 << 30, 0), pace(0, 4320 << 14), pace(1 << 50, 0)], [256 << 20, 1 << 30, 1 << 30, 4 << 30]);
 }
 

@@ -12,7 +12,7 @@ use swell_model::{
     ids::{EnvironmentName, PipelineName, ReleaseId},
     pipeline::{Pipeline, Source},
     repository::CommitId,
-    rollout::{Purpose, plan_input::planned},
+    rollout::{Purpose, planning::planned},
     tables::{ReadTables as _, key},
 };
 

@@ -29,7 +29,7 @@ use swell_model::{
     rejection::Rejection,
     rollout::{
         OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead, RolloutState,
-        plan_input::{check_plannable, planned},
+        planning::{check_plannable, planned},
     },
     tables::{ReadTables, Scan, TablesError, key},
 };

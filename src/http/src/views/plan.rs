@@ -10,7 +10,7 @@ use swell_model::{
     rollout::{
         Purpose,
         plan::{Timing, least_duration, least_rollback_duration, wave_deadline},
-        plan_input::PlannedRollout,
+        planning::PlannedRollout,
     },
     tables::{ReadTables, TablesError},
 };

@@ -33,7 +33,7 @@ use crate::{
         assignment::desired,
         decide::{Conditions, next, start_or_reject},
         deployment_key,
-        plan_input::check_plannable,
+        planning::check_plannable,
     },
     server::{FeatureLevels, ServerInfo},
     tables::{Key, MemoryTables, ReadTables, Record, Scan, Tables, TablesError, key},

@@ -12,7 +12,7 @@ use crate::{
     rollout::{
         Deployment,
         deployed::{deployed_targets, deployments_in},
-        plan_input::check_not_shared,
+        planning::check_not_shared,
     },
     secret::lifecycle::rename_environment,
     tables::{Record, Tables, key},

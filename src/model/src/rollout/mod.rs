@@ -8,7 +8,7 @@ pub mod decide;
 pub(crate) mod deployed;
 mod deployment;
 pub mod plan;
-pub mod plan_input;
+pub mod planning;
 mod reason;
 pub(crate) mod record;
 mod restart;

@@ -167,12 +167,12 @@ async fn lease_during_a_deletion_wins_also_when_the_deleter_is_cut_off() {
         store.delete(digest).await.unwrap_err();
         assert_eq!(world.file("objects", digest).exists(), !is_cut_off);
         world.inject(|_| None);
-        store.sweep().await.unwrap();
+        store.purge().await.unwrap();
         assert_eq!(read_small(&store, digest, 9).await.unwrap(), "artifact");
     }
     make_old();
     assert!(store.delete(digest).await.unwrap());
-    store.sweep().await.unwrap();
+    store.purge().await.unwrap();
     assert!(!store.lease(digest).await.unwrap());
     assert!(["objects", "leases", "deleted"].iter().all(|folder| !world.file(folder, digest).exists()));
 
@@ -186,8 +186,8 @@ async fn cluster_deletes_nothing_until_another_one_has_left_its_prefix_for_a_day
     let world = World::new(2).await;
     let (production, trial) = (world.start(1, options()).await, world.start_in(Digest::of(b"trial"), 2, options()).await);
     let digest = production.put(stream_of("artifact"), None).await.unwrap().digest;
-    production.sweep().await.unwrap();
-    trial.sweep().await.unwrap();
+    production.purge().await.unwrap();
+    trial.purge().await.unwrap();
     for store in [&production, &trial] {
         let refusal = store.delete(digest).await.unwrap_err().to_string();
         assert!(refusal.contains("another cluster") && world.file("objects", digest).exists(), "{refusal}");

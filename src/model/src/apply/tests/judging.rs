@@ -12,7 +12,7 @@ use crate::{
     fleet::observation::Progress,
     ids::{ReleaseId, RolloutId},
     pipeline_file::PipelineFile,
-    rollout::{Evidence, Gate, Purpose, RolloutState, Verdict, WaitReason, plan_input::planned},
+    rollout::{Evidence, Gate, Purpose, RolloutState, Verdict, WaitReason, planning::planned},
     units::Millis,
 };
 

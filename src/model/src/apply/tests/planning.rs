@@ -29,7 +29,7 @@ use crate::{
         assignment::desired,
         decide::{Conditions, awaits_members},
         plan::{Plan, Timing},
-        plan_input::{plan_digest, planned},
+        planning::{plan_digest, planned},
     },
     tables::key,
     units::{Amount, ByteSize, Millis},

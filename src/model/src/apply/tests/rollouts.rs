@@ -15,7 +15,7 @@ use crate::{
         observation::{AssignedBy, Progress, ReportOrigin, TargetReports},
     },
     pipeline_file::PipelineFile,
-    rollout::{BlockReason, Gate, Purpose, Rollout, RolloutState, RolloutTargets, Verdict, plan_input::planned},
+    rollout::{BlockReason, Gate, Purpose, Rollout, RolloutState, RolloutTargets, Verdict, planning::planned},
     tables::{ReadTables as _, Tables as _, key},
     units::{Amount, Millis},
     wire::AgentId,

@@ -14,7 +14,7 @@ use crate::{
         RolloutState, StartReason,
         apply::event_reason::EventReason,
         apply::steps::{end, save},
-        plan_input::{blocked, check_release, settings},
+        planning::{blocked, check_release, settings},
         rollback_under_way,
     },
     secret::pins,

@@ -20,7 +20,7 @@ use crate::{
         },
         availability,
         plan::{Plan, allowed::is_allowed},
-        plan_input::{PlanBasis, blocked, check_release, plan_digest, plan_shape, planned_settings},
+        planning::{PlanBasis, blocked, check_release, plan_digest, plan_shape, planned_settings},
         stragglers::Pace,
     },
     tables::Tables,

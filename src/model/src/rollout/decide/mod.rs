@@ -21,7 +21,7 @@ use crate::{
     rejection::RuleError,
     rollout::{
         BlockReason, Deployment, Purpose, Rollout, RolloutHead, RolloutState, WaitReason, deployment_key,
-        plan_input::{blocked, planned},
+        planning::{blocked, planned},
     },
     tables::{ReadTables, TablesError, key},
     units::Millis,
