@@ -222,13 +222,13 @@ pub async fn continued<R: Numbered>(
     // In one read: each costs a block for every pipeline among its records, however few those are.
     let count = if keep.is_some() { DECODED_MAX } else { limit };
     let read = read_or_fewer(count, limit, |count| page::<R>(app, R::KIND, order, count)).await?;
+    let read = until_former_pipeline(app, order, read, R::created_at)?;
     let more_below = read.more_after.map(|(_, number)| number);
-    let since = listed_since(app, order)?;
     let archived = app.read(move |view| {
         let mut items = Vec::new();
         for record in read.records {
             // One that state has is what state says.
-            if keep.as_ref().is_none_or(|keep| keep(&record)) && record.created_at() >= since && !record.is_live(view)? {
+            if keep.as_ref().is_none_or(|keep| keep(&record)) && !record.is_live(view)? {
                 items.push(record);
             }
         }
@@ -249,10 +249,20 @@ where
     read(fewer).await
 }
 
-/// The time before which archived records are not in a list: they are of a former pipeline of the name.
-pub fn listed_since(app: &App, order: &Order) -> Result<Timestamp, Problem> {
-    let Order::Number { pipeline: Some(name), .. } = order else { return Ok(Timestamp(0)) };
-    app.read_here(|view| Ok(view.get::<Pipeline>(&key(name.as_str()))?.map_or(Timestamp(0), |pipeline| pipeline.created_at)))
+/// Ends the list of a pipeline at the first record that is older than the pipeline: it and all below are of a former one of the name.
+pub fn until_former_pipeline<R>(
+    app: &App,
+    order: &Order,
+    mut read: RecordsRead<R>,
+    created_at: impl Fn(&R) -> Timestamp,
+) -> Result<RecordsRead<R>, Problem> {
+    let Order::Number { pipeline: Some(name), .. } = order else { return Ok(read) };
+    let Some(pipeline) = app.read_here(|view| Ok(view.get::<Pipeline>(&key(name.as_str()))?))? else { return Ok(read) };
+    if let Some(former) = read.records.iter().position(|record| created_at(record) < pipeline.created_at) {
+        read.records.truncate(former);
+        read.more_after = None;
+    }
+    Ok(read)
 }
 
 /// One list of both parts, with at most `limit` items. A record that both have is state's.

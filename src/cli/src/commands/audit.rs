@@ -71,8 +71,10 @@ pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
             }
             let entries: Vec<Event> = views::read_all(&found)?;
             let header = ["SEQ", "WHEN", "WHO", "TOKEN", "FROM", "WHAT", "SUBJECT", "DETAIL", "WHY"];
+            let none =
+                if unsearched.is_some() { "none among the entries that were searched" } else { "nobody has changed anything" };
             context.output.result(&json!({ "items": found, "truncated": unsearched.is_some() }), || {
-                table(header, entries.into_iter().map(|event| row(context, event)), "nobody has changed anything")
+                table(header, entries.into_iter().map(|event| row(context, event)), none)
             })?;
         }
     }

@@ -113,6 +113,17 @@ async fn search_for_rare_events_is_bounded_and_says_so() {
     assert!(said.err.contains("warning: events up to 8680.0 were not searched"), "{}", said.err);
 }
 
+#[tokio::test]
+async fn audit_that_was_cut_short_does_not_say_that_nothing_happened() {
+    let server = Fake::start(|seen| match seen.path.as_str() {
+        "/v1/cluster" => Reply::Json(200, json!({ "last_event": "9000.0" })),
+        _ => Reply::Json(200, json!({ "items": [], "next": "7.0" })),
+    })
+    .await;
+    let said = typed(&server.addr, &["audit", "--subject", "secret/"]).run().await;
+    assert_eq!(said.out.trim_end(), "none among the entries that were searched");
+}
+
 /// A server that makes changes, and is away for the second and third request for each thing that is then waited for.
 fn restarting(seen: &Seen) -> Reply {
     let is_over = seen.before > 2;

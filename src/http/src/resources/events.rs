@@ -109,7 +109,8 @@ pub async fn events(
     let after: Option<EventSeq> = page::cursor(&last_id.or(query.after).or(query.cursor))?;
     let streams = headers.get(ACCEPT).and_then(|kind| kind.to_str().ok()).is_some_and(|kind| kind.contains("text/event-stream"));
     if upgrade.is_err() && !streams {
-        return one_page(&app, after, filter, query.only, query.limit).await.map(IntoResponse::into_response);
+        let selection = Selection { filter, only: query.only };
+        return one_page(&app, after, selection, query.limit).await.map(IntoResponse::into_response);
     }
     if query.only.is_some() {
         return Err(Problem::invalid("`only` selects events of a page, not of a stream", "leave it out, or ask for pages"));
@@ -121,11 +122,30 @@ pub async fn events(
     }
 }
 
+/// The events that a page is asked for.
+struct Selection {
+    filter: SubjectFilter,
+    only: Option<Only>,
+}
+
+impl Selection {
+    /// The smallest index that has them all. One subject has fewer events than the audit, which has every join of a machine.
+    fn index(&self) -> Wanted<'_> {
+        match (self.filter.wanted(), self.only) {
+            (Wanted::All, Some(Only::Audit)) => Wanted::Audited,
+            (wanted, _) => wanted,
+        }
+    }
+
+    fn matches(&self, event: &Event) -> bool {
+        self.filter.matches(event) && self.only.is_none_or(|Only::Audit| event.is_audited())
+    }
+}
+
 async fn one_page(
     app: &App,
     after: Option<EventSeq>,
-    filter: SubjectFilter,
-    only: Option<Only>,
+    selection: Selection,
     limit: Option<usize>,
 ) -> Result<Json<Page<EventView>>, Problem> {
     let limit = page::limit(limit)?;
@@ -134,10 +154,10 @@ async fn one_page(
     // Without a position, a page begins with the oldest event of all.
     let mut cursor = after.unwrap_or_default();
     if cursor < sealed_up_to {
-        let indexed = if only.is_some() { Wanted::Audited } else { filter.wanted() };
+        let indexed = selection.index();
         let decoded_max = if matches!(indexed, Wanted::All) { DECODED_MAX } else { limit };
         let read = archive::events(app, cursor, indexed, decoded_max).await?;
-        let mut wanted = read.events.into_iter().filter(|event| filter.matches(event));
+        let mut wanted = read.events.into_iter().filter(|event| selection.matches(event));
         let found: Vec<Event> = wanted.by_ref().take(limit).collect();
         let is_cut = wanted.next().is_some();
         let next = found.last().filter(|_| is_cut).map_or(read.up_to, |last| last.seq);
@@ -145,14 +165,14 @@ async fn one_page(
         return Ok(Json(Page { items: found.into_iter().map(EventView::from).collect(), next: Some(next.to_string()), as_of }));
     }
     app.read(move |view| {
-        let indexed = match (only, filter.only()) {
-            (Some(Only::Audit), _) => Some(read_audited(&events, cursor, limit)?),
-            (None, Some(subject)) => Some(read_subject(&events, subject, cursor, limit)?),
-            (None, None) => None,
+        let indexed = match selection.index() {
+            Wanted::Audited => Some(read_audited(&events, cursor, limit)?),
+            Wanted::About(subject) => Some(read_subject(&events, subject, cursor, limit)?),
+            Wanted::All => None,
         };
         if let Some(found) = indexed {
             let next = found.last().filter(|_| found.len() >= limit).map(|event| event.seq.to_string());
-            let wanted = found.into_iter().filter(|event| filter.matches(event));
+            let wanted = found.into_iter().filter(|event| selection.matches(event));
             return Ok(Json(Page { items: wanted.map(EventView::from).collect(), next, as_of: view.applied() }));
         }
         let (mut items, mut decoded) = (Vec::new(), 0);
@@ -162,7 +182,7 @@ async fn one_page(
             for event in found {
                 cursor = event.seq;
                 decoded += 1;
-                if filter.matches(&event) {
+                if selection.matches(&event) {
                     items.push(EventView::from(event));
                 }
                 if items.len() >= limit || decoded >= DECODED_MAX {

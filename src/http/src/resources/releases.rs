@@ -66,9 +66,8 @@ pub async fn list(State(app): State<App>, Params(query): Params<ReleaseFilter>) 
     });
     let (live, has_archive) = live.await?;
     let part = if has_archive && !is_gapless(&live, &order) {
-        let mut read = archive::page::<Release>(&app, ArchiveKind::Releases, &order, limit).await?;
-        let since = archive::listed_since(&app, &order)?;
-        read.records.retain(|release| release.created_at >= since);
+        let read = archive::page::<Release>(&app, ArchiveKind::Releases, &order, limit).await?;
+        let read = archive::until_former_pipeline(&app, &order, read, |release| release.created_at)?;
         let more_below = read.more_after.map(|(pipeline, number)| ReleaseId { pipeline, number });
         archive::merge(live, Part { items: read.records, more_below }, limit, |release| release.id.clone())
     } else {

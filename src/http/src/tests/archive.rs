@@ -17,7 +17,7 @@ use swell_model::{
     archive::{Archivable, ArchiveEntry, ArchiveKind, SealedEntry},
     build::{Build, Cause, Resources},
     cluster::Cluster,
-    command::{ArchiveAction, ArtifactAction, BuildAction, ClusterAction, PipelineAction},
+    command::{ArchiveAction, ArtifactAction, BuildAction, ClusterAction, EnvironmentAction, PipelineAction},
     event::{EventSeq, Subject},
     pipeline::{Retention, Source},
     release::{Release, release_key},
@@ -192,8 +192,8 @@ async fn events_of(server: &Server, path: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn new_pipeline_does_not_list_the_archived_builds_of_a_former_one_of_its_name() {
     let server = Server::start().await;
-    let former = canceled(&server, "shop", 2).await;
-    archive(&server, &former[..1]).await;
+    let former = canceled(&server, "shop", 6).await;
+    archive(&server, &former[..5]).await;
     server.apply(PipelineAction::Remove { name: "shop".parse().unwrap() }).await;
     // One step deletes the other build, and the next frees the name.
     for _ in 0..2 {
@@ -202,6 +202,27 @@ async fn new_pipeline_does_not_list_the_archived_builds_of_a_former_one_of_its_n
     let own = canceled(&server, "shop", 2).await;
     archive(&server, &own[..1]).await;
     assert_eq!(listed(&server, "/v1/builds?pipeline=shop").await, [own[1], own[0]].map(|id| id.to_string()));
+    assert_eq!(server.get("/v1/builds?pipeline=shop&limit=3").await.1["next"], Value::Null, "the list ends with its own builds");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_page_of_the_audit_has_the_entries_of_its_subject_however_many_others_are_before_them() {
+    let server = Server::start().await;
+    for number in 0..5 {
+        server.done("/v1/environments", json!({ "name": format!("other-{number}") })).await;
+    }
+    server.done("/v1/environments", json!({ "name": "production" })).await;
+    // By no person, and so not audited.
+    server.apply(EnvironmentAction::Freeze { name: "production".parse().unwrap(), why: "a test".into() }).await;
+    let changed_at = *server.node.last_event().borrow();
+    server.pipeline("site").await;
+    let first_page = async || {
+        let (_, page) = server.get("/v1/events?only=audit&subject=environment/production&limit=3").await;
+        page["items"].as_array().unwrap().iter().map(|event| event["kind"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(first_page().await, ["environment.created"]);
+    while seal_events(&server).await < changed_at {}
+    assert_eq!(first_page().await, ["environment.created"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
