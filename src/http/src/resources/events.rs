@@ -129,10 +129,11 @@ struct Selection {
 }
 
 impl Selection {
-    /// The smallest index that has them all. One subject has fewer events than the audit, which has every join of a machine.
+    /// The index that has them all, and as a rule the fewest others. The audit has every join of a machine, and the subject `cluster` every
+    /// change of the fleet's presence.
     fn index(&self) -> Wanted<'_> {
         match (self.filter.wanted(), self.only) {
-            (Wanted::All, Some(Only::Audit)) => Wanted::Audited,
+            (Wanted::All | Wanted::About(Subject::Cluster), Some(Only::Audit)) => Wanted::Audited,
             (wanted, _) => wanted,
         }
     }
@@ -289,6 +290,15 @@ mod tests {
     use super::*;
     use crate::shared_event_tail::encode;
     use swell_model::apply::testing::{World, request};
+
+    #[test]
+    fn audit_of_the_cluster_or_of_many_subjects_is_read_from_its_own_index() {
+        let is_from_audit = |subject| {
+            let filter = SubjectFilter::parse(Some(subject)).ok()?;
+            Some(matches!(Selection { filter, only: Some(Only::Audit) }.index(), Wanted::Audited))
+        };
+        assert_eq!(["cluster", "token/", "build/b1"].map(is_from_audit), [true, true, false].map(Some));
+    }
 
     #[test]
     fn streams_share_the_frame_of_an_event() {
