@@ -1,4 +1,4 @@
-//! Threads of their own for consensus: openraft's tasks, the log and the proposer. Requests, sessions and reads of state, however many, do
+//! Threads of their own for consensus: openraft's tasks and the proposer. Requests, sessions and reads of state, however many, do
 //! not delay a heartbeat or a vote. Knows nothing of what runs on them.
 
 use std::io;
@@ -8,15 +8,6 @@ use tokio::runtime::{Builder, Runtime};
 /// Threads for tasks. An entry passes through several of openraft's tasks, and waking another thread for each takes longer than their work.
 /// What may take long while other servers wait (applying, reading the log, snapshots) has further threads of this runtime.
 const THREADS: usize = 1;
-
-/// The nice value of these threads. On a busy machine they would answer heartbeats too late, and one election would follow another.
-const NICENESS: i32 = -10;
-
-/// Has no effect without the right to it: `LimitNICE` in the unit, or root.
-fn raise_priority() {
-    // SAFETY: only numbers go in. On Linux it concerns the calling thread alone.
-    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
-}
 
 /// A runtime that may be dropped anywhere; what still runs on it then ends by itself.
 pub(super) struct ConsensusThreads(Option<Runtime>);
@@ -30,7 +21,7 @@ impl ConsensusThreads {
         let runtime = Builder::new_multi_thread()
             .worker_threads(THREADS)
             .thread_name("consensus")
-            .on_thread_start(raise_priority)
+            .on_thread_start(swell_system::priority::raise)
             .enable_all()
             .build()?;
         Ok(Self(Some(runtime)))

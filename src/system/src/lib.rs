@@ -9,6 +9,7 @@
 //! - `error_chain`: an error and its causes in one line
 //! - `files`: small files that are replaced atomically, and errors that name the file
 //! - `memory`: how much the machine has
+//! - `priority`: threads that run before others
 //! - `removal`: removing a tree, whatever its modes and depth
 //! - `sockets`: what becomes of an accepted connection before HTTP is spoken on it
 //! - `value_log`: files to which values are appended, and which survive power cuts
@@ -21,6 +22,7 @@ pub mod disk_space;
 pub mod error_chain;
 pub mod files;
 pub mod memory;
+pub mod priority;
 pub mod removal;
 pub mod sockets;
 pub mod value_log;

@@ -23,6 +23,27 @@ fn first_bytes(log: &RaftLog) -> Vec<u8> {
 }
 
 #[tokio::test]
+async fn writer_has_the_priority_of_consensus() {
+    fn niceness() -> String {
+        let stat = fs::read_to_string("/proc/thread-self/stat").unwrap();
+        // The 19th field; the second is a name in parentheses.
+        stat.rsplit_once(") ").unwrap().1.split(' ').nth(16).unwrap().to_owned()
+    }
+    let raised = thread::spawn(|| {
+        swell_system::priority::raise();
+        niceness()
+    });
+    if raised.join().unwrap() != "-10" {
+        assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: a priority cannot be raised");
+        return eprintln!("SKIPPED: this test needs the right to raise a priority");
+    }
+    let dir = TempDir::new().unwrap();
+    let (log, (done, of_writer)) = (RaftLog::open(dir.path()).unwrap(), oneshot::channel());
+    log.append(entries(0..1), Box::new(move |_| done.send(niceness()).unwrap())).await.unwrap();
+    assert_eq!(of_writer.await.unwrap(), "-10");
+}
+
+#[tokio::test]
 async fn reopened_log_keeps_what_was_appended_truncated_and_purged() {
     let dir = TempDir::new().unwrap();
     let log = RaftLog::open(dir.path()).unwrap();

@@ -21,6 +21,8 @@ pub(super) struct Request {
 
 /// Writes what is queued, a group at a time, until nobody can queue more.
 pub(super) fn run(shared: &Shared, mut requests: mpsc::Receiver<Request>) {
+    // Every vote and every answer to a heartbeat waits for it.
+    swell_system::priority::raise();
     while let Some(first) = requests.blocking_recv() {
         let mut bytes = first.size();
         let mut group = vec![first];
