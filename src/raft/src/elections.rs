@@ -88,11 +88,19 @@ impl Elections {
         *self.next_campaign.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + time;
     }
 
-    /// Whether no leader was heard of for an election time-out, or a heartbeat is late and nothing listens at the leader's address.
+    /// Whether no leader is known, or the one that is known is gone.
     async fn is_leader_gone(&self) -> bool {
-        let Consensus { options, peers, leadership, .. } = &*self.consensus;
-        let (silence, leader) = (self.consensus.silence(), leadership.borrow().leader);
-        let Some(leader) = leader.filter(|_| silence < options.election_timeout_min) else { return true };
+        let Some(leader) = self.consensus.leadership.borrow().leader else { return true };
+        self.is_gone(leader).await
+    }
+
+    /// Whether no leader was heard of for an election time-out, or a heartbeat is late and nothing listens at the address of `leader`.
+    async fn is_gone(&self, leader: u64) -> bool {
+        let Consensus { options, peers, .. } = &*self.consensus;
+        let silence = self.consensus.silence();
+        if silence >= options.election_timeout_min {
+            return true;
+        }
         if silence < options.heartbeat * 3 / 2 || leader == options.node_id {
             return false;
         }
@@ -103,14 +111,17 @@ impl Elections {
         matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
-    /// Ends the lease of the leader that this server follows. Returns false where it follows none: openraft repeats an election that failed.
+    /// Ends the lease of the leader that this server follows, if that one is gone. Returns false where it follows none: openraft repeats an
+    /// election that failed.
     async fn end_lease(&self) -> bool {
         let Consensus { raft, options, .. } = &*self.consensus;
+        // This waits while a vote is saved, so it may name a leader that the caller did not know yet.
         let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await else { return false };
         let leader = vote.leader_id.voted_for;
         // openraft ends a lease only when it hears of a transfer. One from the leader to itself has no other effect.
         vote.committed
             && leader != options.node_id
+            && self.is_gone(leader).await
             && raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.is_ok()
     }
 
