@@ -5,6 +5,7 @@ use std::{
     io,
     ops::{Bound, Range, RangeBounds},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 use futures::{Stream, TryStreamExt as _, stream};
@@ -18,24 +19,24 @@ use tokio::sync::watch;
 use super::{
     format::{decode_entry, decode_id, decode_vote, encode_entry, encode_id, encode_vote},
     log_size::LogParts,
+    machine::Machine,
+    options::Options,
     recent::RecentEntries,
-    stop_signal::StopSignal,
     types::{Entry, LogId, Types, Vote},
 };
-use swell_storage::{EventStore, StateStore, log::RaftLog};
+use swell_storage::log::RaftLog;
 
 /// Most bytes of entries that are read at once, to be sent or applied; a larger entry goes alone.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// The log, and the databases that must be on disk before entries are purged.
+/// The log, and the state machine, whose databases must be on disk before entries are purged.
 #[derive(Clone)]
 pub struct LogStore {
     log: RaftLog,
-    state: StateStore,
-    events: EventStore,
-    stop_signal: Arc<StopSignal>,
+    machine: Machine,
     recent: Arc<Mutex<RecentEntries>>,
-    parts: LogParts,
+    pub parts: LogParts,
+    election_timeout: Duration,
     /// The index after the last entry that was appended since the start.
     pub end: watch::Sender<u64>,
     /// Whether there is one voter, as the newest membership that was appended says. Then consensus has nothing to do while an entry is
@@ -46,21 +47,13 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    pub fn new(
-        log: RaftLog,
-        state: StateStore,
-        events: EventStore,
-        stop_signal: Arc<StopSignal>,
-        parts: LogParts,
-        is_sole_voter: bool,
-    ) -> Self {
+    pub fn new(log: RaftLog, machine: Machine, options: &Options, is_sole_voter: bool) -> Self {
         Self {
             log,
-            state,
-            events,
-            stop_signal,
+            machine,
             recent: Arc::default(),
-            parts,
+            parts: LogParts::new(options.snapshot_every_bytes),
+            election_timeout: options.election_timeout_min,
             end: watch::Sender::new(0),
             is_sole_voter,
             next_to_send: 0,
@@ -81,7 +74,7 @@ impl LogStore {
         let read =
             move || -> io::Result<Vec<Entry>> { log.read(range, bytes)?.iter().map(|entry| decode_entry(entry)).collect() };
         let entries = tokio::task::spawn_blocking(read).await.map_err(io::Error::other).flatten();
-        entries.inspect_err(|error| self.stop_signal.stop(error))
+        entries.inspect_err(|error| self.machine.stop_signal.stop(error))
     }
 }
 
@@ -138,8 +131,14 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let began = Instant::now();
         let saved = self.log.save_vote(encode_vote(vote)?).await;
-        saved.map_err(|error| self.stop_signal.stopped_by(error))
+        // A voter hears nothing from the winner for two such writes.
+        if !self.is_sole_voter && 2 * began.elapsed() > self.election_timeout {
+            let hint = "use a faster disk, or raise `election_timeout` on all servers";
+            tracing::warn!(sync_ms = began.elapsed().as_millis() as u64, hint, "disk is too slow for elections");
+        }
+        saved.map_err(|error| self.machine.stop_signal.stopped_by(error))
     }
 
     /// Returns once the entries are queued and readable; `flushed` is completed once they are on disk.
@@ -163,7 +162,7 @@ impl RaftLogStorage<Types> for LogStore {
             };
             entries.into_iter().map(note).collect()
         };
-        let stop_signal = Arc::clone(&self.stop_signal);
+        let stop_signal = Arc::clone(&self.machine.stop_signal);
         let done =
             Box::new(move |result: Result<(), _>| flushed.io_completed(result.map_err(|error| stop_signal.stopped_by(error))));
         let appended = match self.is_sole_voter {
@@ -173,25 +172,25 @@ impl RaftLogStorage<Types> for LogStore {
         if let Some(last) = last {
             self.end.send_replace(last + 1);
         }
-        appended.map_err(|error| self.stop_signal.stopped_by(error))
+        appended.map_err(|error| self.machine.stop_signal.stopped_by(error))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
         self.recent().truncate(from);
         let truncated = self.log.truncate(from).await;
-        truncated.map_err(|error| self.stop_signal.stopped_by(error))
+        truncated.map_err(|error| self.machine.stop_signal.stopped_by(error))
     }
 
-    /// What is purged can never be applied again, so events and state are synced first.
+    /// What is purged can never be applied again, so events and state are on disk first. A leader sends no heartbeat meanwhile, but as a rule
+    /// the snapshot before has synced them.
     async fn purge(&mut self, last: LogId) -> io::Result<()> {
-        let (state, events) = (self.state.current(), self.events.clone());
-        let sync = move || events.sync().and_then(|()| state.sync());
-        let synced = tokio::task::spawn_blocking(sync).await.map_err(io::Error::other)?;
-        synced.map_err(|error| self.stop_signal.stopped_by(error))?;
+        if !self.machine.is_synced(last.index) {
+            self.machine.sync().await?;
+        }
         self.recent().purge(last.index);
         let purged = self.log.purge(last.index, encode_id(last)?).await;
-        purged.map_err(|error| self.stop_signal.stopped_by(error))
+        purged.map_err(|error| self.machine.stop_signal.stopped_by(error))
     }
 }
 

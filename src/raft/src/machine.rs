@@ -5,7 +5,10 @@
 use std::{
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     thread::{self, JoinHandle},
 };
 
@@ -60,6 +63,8 @@ pub struct Machine {
     /// The snapshot that was described last. A newer one may have replaced it.
     described: Arc<Mutex<Option<Snapshot>>>,
     pub events: EventStore,
+    /// The index after the last entry whose state and events are known to be on disk.
+    synced_end: Arc<AtomicU64>,
     /// How far this server's own log is on disk.
     flushed: FlushedLog,
     pub last_event: watch::Sender<EventSeq>,
@@ -83,8 +88,9 @@ impl Machine {
     ) -> io::Result<Self> {
         let last_event = watch::Sender::new(EventSeq::default());
         let (feed, forgetter) = (Publisher::new(feed_bytes_max), Arc::default());
-        let (described, progress) = (Arc::default(), Arc::default());
-        let machine = Self { state, snapshots, described, events, flushed, last_event, feed, progress, forgetter, stop_signal };
+        let (described, synced_end, progress) = Default::default();
+        let machine =
+            Self { state, snapshots, described, events, synced_end, flushed, last_event, feed, progress, forgetter, stop_signal };
         machine.announce()?;
         Ok(machine)
     }
@@ -126,6 +132,25 @@ impl Machine {
     /// Whether `node` is the only voter, as far as state knows.
     pub fn is_sole_voter(&self, node: u64) -> io::Result<bool> {
         Ok(position(&self.state.current())?.membership.membership().voter_ids().eq([node]))
+    }
+
+    /// Whether the state and events of the entries up to `index` were synced since the start.
+    pub fn is_synced(&self, index: u64) -> bool {
+        index < self.synced_end.load(Ordering::Acquire)
+    }
+
+    /// Syncs state and events, which applying only writes.
+    pub async fn sync(&self) -> io::Result<()> {
+        self.blocking(|machine| {
+            let state = machine.state.current();
+            // First: applying goes on meanwhile, and writes the events of an entry before its state.
+            let end = state.applied().map_or(0, |applied| applied.index + 1);
+            machine.events.sync()?;
+            state.sync()?;
+            machine.synced_end.fetch_max(end, Ordering::Release);
+            Ok(())
+        })
+        .await
     }
 
     /// Runs on a thread that may block; whatever goes wrong there stops the node.
@@ -303,12 +328,9 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let begun = self.begun.take().unwrap_or_else(|| Err(io::Error::other("a snapshot is built once")))?;
-        let finish = move |machine: &Machine| {
-            // A server that lost events with its power goes back to this snapshot: what it covers must be there.
-            machine.events.sync()?;
-            describe(machine.snapshots.finish(&begun)?)
-        };
-        self.machine.blocking(finish).await
+        // A server that lost events with its power goes back to this snapshot: what it covers must be there.
+        self.machine.sync().await?;
+        self.machine.blocking(move |machine| describe(machine.snapshots.finish(&begun)?)).await
     }
 }
 

@@ -20,7 +20,6 @@ use super::{
     event_backfill,
     folder::{self, EVENTS, LOG, Opened, SNAPSHOTS, STATE, verify_in_background},
     history::History,
-    log_size::LogParts,
     log_store::LogStore,
     machine::{Machine, Raft},
     members::{self, Members, MembersChange, MembersError},
@@ -109,9 +108,8 @@ impl Node {
                 .map_err(stopped)?;
         let verifier = verify_in_background(state.current(), Arc::clone(&stop_signal))?;
         let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(stopped)?;
-        let parts = LogParts::new(options.snapshot_every_bytes);
-        let store =
-            LogStore::new(log.clone(), state.clone(), events.clone(), Arc::clone(&stop_signal), parts.clone(), is_sole_voter);
+        let store = LogStore::new(log.clone(), machine.clone(), &options, is_sole_voter);
+        let parts = store.parts.clone();
         let threads = ConsensusThreads::start().map_err(|error| Error::Stopped(format!("failed to start threads: {error}")))?;
         let (its_machine, flushed, its_history) = (machine.clone(), log.flushed(), Arc::new(History { events, state }));
         let history = Arc::downgrade(&its_history);

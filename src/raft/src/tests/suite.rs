@@ -4,12 +4,18 @@ use std::sync::Arc;
 
 use openraft::{
     StorageError,
-    storage::RaftStateMachine as _,
+    storage::{RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _},
     testing::log::{StoreBuilder, Suite},
 };
 use tempfile::TempDir;
 
-use super::super::{log_store::LogStore, machine::Machine, stop_signal::StopSignal, types::Types};
+use super::super::{
+    log_store::LogStore,
+    machine::Machine,
+    options::Options,
+    stop_signal::StopSignal,
+    types::{LogId, Types},
+};
 use swell_storage::{EventStore, StateStore, checkpoint::SnapshotStore, log::RaftLog, state::Applied};
 
 struct Builder;
@@ -22,9 +28,9 @@ impl StoreBuilder<Types, LogStore, Machine, TempDir> for Builder {
         let state = StateStore::open(&dir.path().join("state")).unwrap();
         let snapshots = Arc::new(SnapshotStore::open(&dir.path().join("snapshots")).unwrap());
         let events = EventStore::open(&dir.path().join("events")).unwrap();
-        let machine =
-            Machine::new(state.clone(), snapshots, events.clone(), log.flushed(), 1 << 20, Arc::clone(&stop_signal)).unwrap();
-        Ok((dir, LogStore::new(log, state, events, stop_signal, crate::log_size::LogParts::new(usize::MAX), false), machine))
+        let machine = Machine::new(state, snapshots, events, log.flushed(), 1 << 20, stop_signal).unwrap();
+        let store = LogStore::new(log, machine.clone(), &Options::new(dir.path(), 1), false);
+        Ok((dir, store, machine))
     }
 }
 
@@ -46,6 +52,21 @@ async fn newest_snapshot_is_opened_once_however_often_it_is_asked_for() {
         std::fs::remove_file(taken.file("CURRENT")).unwrap();
         assert_eq!(machine.get_current_snapshot().await.unwrap().unwrap().snapshot, taken);
     }
+}
+
+#[tokio::test]
+async fn state_is_synced_with_a_snapshot_or_else_before_its_entries_are_purged() {
+    let (_dir, mut log, mut machine) = Builder.build().await.unwrap();
+    let state = machine.state.current();
+    let apply = |index| state.transaction().commit(&Applied { index, ..Applied::default() }).unwrap();
+    apply(10);
+    assert!(!machine.is_synced(0));
+    machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    apply(20);
+    log.purge(LogId::new_term_index(1, 10)).await.unwrap();
+    assert!(machine.is_synced(10) && !machine.is_synced(11), "the purge synced once more");
+    log.purge(LogId::new_term_index(1, 11)).await.unwrap();
+    assert!(machine.is_synced(20));
 }
 
 trait Blocking {
