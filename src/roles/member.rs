@@ -84,7 +84,7 @@ pub struct Member {
 impl Member {
     /// Starts the server of the folder, whose API listens on `api`. An empty folder first joins with the token `join`. Waits for a leader
     /// only where that can be nobody else.
-    pub async fn start(options: &MemberOptions, join: Option<&str>, api: SocketAddr) -> Result<Self> {
+    pub async fn start(options: &MemberOptions, join: Option<&str>, api: SocketAddr, election_timeout: Duration) -> Result<Self> {
         let data = &options.data;
         private_folder(data)?;
         let lock = lock_folder(data, "server")?;
@@ -110,7 +110,8 @@ impl Member {
         }
         let authenticator = PeerAuthenticator::new(&identity);
         let peers = Peers::new(id, Arc::<PeerAuthenticator>::clone(&authenticator));
-        let node = Node::start_with_peers(swell_raft::Options::new(data, id), peers.clone()).await?;
+        let node_options = swell_raft::Options::new(data, id).with_election_timeout(election_timeout);
+        let node = Node::start_with_peers(node_options, peers.clone()).await?;
         if is_new {
             fs::remove_file(data.join(JOINING_FILE)).with_context(|| format!("failed to write in {}", data.display()))?;
         }

@@ -55,6 +55,7 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
     Ok(server::Options {
         member: member(args.member)?,
         join: args.join,
+        election_timeout: args.election_timeout.as_duration(),
         certificate,
         quota,
         cache_bytes_max: args.cache_size.0,

@@ -4,6 +4,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail};
@@ -48,6 +49,8 @@ pub struct Options {
     pub member: MemberOptions,
     /// Token with which an empty folder joins a cluster.
     pub join: Option<String>,
+    /// Silence of the leader after which another is elected.
+    pub election_timeout: Duration,
     /// The operator's own certificate for the API.
     pub certificate: Option<CertificateFiles>,
     /// The limits of each token.
@@ -100,7 +103,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     let local = loopback.as_ref().unwrap_or(&listener).local_addr()?;
     let given =
         options.certificate.clone().map(GivenCertificate::open).transpose().map_err(|error| misconfigured(error.into()))?;
-    let starting = Member::start(&options.member, options.join.as_deref(), listener.local_addr()?);
+    let starting = Member::start(&options.member, options.join.as_deref(), listener.local_addr()?, options.election_timeout);
     let member = match stop.run_until_cancelled(starting).await {
         None => return Ok(()),
         Some(Err(error)) if full_disk::is_nearly_full(&data) && !error.is::<Misconfigured>() => return Err(DiskFull.into()),
@@ -279,6 +282,7 @@ mod tests {
             registries: Default::default(),
             member,
             join: None,
+            election_timeout: Duration::from_millis(500),
             certificate: None,
             quota: Default::default(),
             cache_bytes_max: 0,

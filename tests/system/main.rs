@@ -49,6 +49,7 @@ mod scene;
 mod scheduling;
 mod servers;
 mod service_secrets;
+mod slow_disks;
 mod spare_gateway;
 mod switch_outage;
 mod tls;

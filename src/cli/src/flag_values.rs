@@ -1,6 +1,6 @@
 //! Parsers of flags' values that the model has no type for. Each error says what to write.
 
-use swell_model::fleet::PortRange;
+use swell_model::{fleet::PortRange, units::Millis};
 
 /// `NAME=VALUE`, with a name that is not empty.
 pub fn key_value(text: &str) -> Result<(String, String), String> {
@@ -21,6 +21,12 @@ pub fn host_port(text: &str) -> Result<String, String> {
     }
 }
 
+/// An election time-out. Beyond 2 s an election may outlast the 10 s for which requests and sessions wait for a leader.
+pub fn election_timeout(text: &str) -> Result<Millis, String> {
+    let timeout = text.parse().ok().filter(|timeout| (Millis(500)..=Millis::from_secs(2)).contains(timeout));
+    timeout.ok_or_else(|| "write a time from 500ms to 2s".to_owned())
+}
+
 /// A number of CPUs, from 0.1 to 4096.
 pub fn cpus(text: &str) -> Result<f64, String> {
     let number = text.parse().ok().filter(|number| (0.1..=4096.0).contains(number));
@@ -38,6 +44,14 @@ pub fn port_range(text: &str) -> Result<PortRange, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn election_timeout_is_within_its_bounds() {
+        assert_eq!(["500ms", "2s"].map(election_timeout), [Ok(Millis(500)), Ok(Millis(2000))]);
+        for wrong in ["499ms", "2001ms", "soon"] {
+            assert_eq!(election_timeout(wrong), Err("write a time from 500ms to 2s".to_owned()), "{wrong}");
+        }
+    }
 
     #[test]
     fn server_address_with_scheme_is_refused_with_what_to_write() {

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::{
     build_caps::BuildCapsArgs,
-    flag_values::{cpus, host_port, key_value, port_range},
+    flag_values::{cpus, election_timeout, host_port, key_value, port_range},
 };
 use swell_model::{
     fleet::PortRange,
@@ -111,6 +111,9 @@ pub struct ServerArgs {
     /// Most space of all caches of builds in the content store; 0 saves none
     #[arg(long, default_value = "20GiB", value_name = "SIZE")]
     pub cache_size: ByteSize,
+    /// Silence of the leader after which another is elected, 500ms to 2s; raise it on all servers for slow disks or links
+    #[arg(long, default_value = "500ms", value_name = "TIME", value_parser = election_timeout)]
+    pub election_timeout: Millis,
     /// Settings of the configuration file that have no flag.
     #[arg(skip)]
     pub tuning: Tuning,

@@ -17,6 +17,8 @@ use crate::{machine::Raft, options::Options, progress::Progress, status::Leaders
 
 /// Election time-outs without a leader after which a server is out of touch. An election, and a second one, end sooner.
 const IN_TOUCH_TIMEOUTS: u32 = 6;
+/// The same however long the time-out is: less than a proposal waits, so that its error says that there is no leader.
+const IN_TOUCH_SILENCE_MAX: Duration = Duration::from_secs(8);
 
 /// The longest pause before a leader is asked again.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -134,7 +136,7 @@ impl Consensus {
 
     /// The silence that puts this server out of touch.
     pub fn silence_max(&self) -> Duration {
-        self.options.election_timeout_min * IN_TOUCH_TIMEOUTS
+        (self.options.election_timeout_min * IN_TOUCH_TIMEOUTS).min(IN_TOUCH_SILENCE_MAX)
     }
 
     /// Brings `in_touch` up to date.

@@ -53,4 +53,9 @@ impl Options {
             feed_bytes_max: 128 << 20,
         }
     }
+
+    /// Sets the election time-out, with five heartbeats in it.
+    pub fn with_election_timeout(self, timeout: Duration) -> Self {
+        Self { election_timeout_min: timeout, heartbeat: timeout / 5, ..self }
+    }
 }
