@@ -149,7 +149,7 @@ async fn checkout_of_a_terabyte_ends_when_its_disk_or_its_time_is_used_up() {
         shell(&place, script);
         let failure = failure(&place.build().await);
         assert!(failure.reason.starts_with(&format!("the checkout {reason}")), "{failure:?}");
-        // An attempt does not wait for the git that it gave up, which has five seconds to remove its locks.
+        // An attempt kills the git that it gave up, but does not wait for its end.
         let git_has_ended = eventually("git has ended", || processes_of(place.root.to_str().unwrap()).is_empty());
         tokio::time::timeout(Duration::from_secs(5), git_has_ended).await.expect("git goes on");
         place.close().await;

@@ -24,7 +24,7 @@ use crate::{
     files,
     jail::{GIT_ID, Jail},
     key_file::{self, KeyFile},
-    process::{Child, Prepared},
+    process::{Child, GRACE, Prepared},
 };
 use swell_model::{pipeline::Transport, repository::CommitId};
 
@@ -61,6 +61,7 @@ pub struct Git {
     program: PathBuf,
     folder: PathBuf,
     confinement: Arc<Confinement>,
+    grace: Duration,
 }
 
 impl Git {
@@ -72,7 +73,7 @@ impl Git {
         let path = std::env::var_os("PATH").unwrap_or_else(|| PATH.into());
         let mut programs = std::env::split_paths(&path).filter_map(|folder| folder.join("git").canonicalize().ok());
         let program = programs.find(|program| program.is_file()).unwrap_or_else(|| "git".into());
-        let mut git = Self { confinement: Arc::new(Confinement::of(&program)), program, folder };
+        let mut git = Self { confinement: Arc::new(Confinement::of(&program)), program, folder, grace: GRACE };
         files::aside("write", &git.config(), |path| files::publish(path, CONFIG.as_bytes(), 0o644)).await?;
         key_file::remove_leftovers(&git.folder);
         if geteuid().is_root() {
@@ -87,6 +88,16 @@ impl Git {
             );
         }
         Ok(git)
+    }
+
+    /// Kills a command that is given up instead of asking it to end. For a caller who removes git's locks itself and may start the next
+    /// command at once: the former one would remove the locks of that.
+    pub(crate) fn without_grace(self) -> Self {
+        Self { grace: Duration::ZERO, ..self }
+    }
+
+    fn prepare(&self, command: Command, grants: Grants) -> Result<Prepared, GitError> {
+        Ok(Prepared { grace: self.grace, ..self.confinement.apply(command, grants).map_err(GitError::Start)? })
     }
 
     /// Uses a jail from now on, unless this root may make none, as in a container.
@@ -234,7 +245,7 @@ impl Invocation {
 
     /// The confined command, for a caller who streams and keeps the time itself.
     pub fn prepare(self) -> Result<Prepared, GitError> {
-        self.git.confinement.apply(self.command, self.grants).map_err(GitError::Start)
+        self.git.prepare(self.command, self.grants)
     }
 
     /// Appends arguments, without a shell.
@@ -307,7 +318,7 @@ impl Invocation {
             self.grants.read.push(file.0.clone());
             key_files.push(file);
         }
-        let mut prepared = self.git.confinement.apply(self.command, self.grants).map_err(GitError::Start)?;
+        let mut prepared = self.git.prepare(self.command, self.grants)?;
         prepared.files = [input.map(Into::into), output.map(Into::into), None, None];
         let Child { mut group, stdin, stdout, stderr } = prepared.spawn().await?;
         let feed = async {

@@ -8,13 +8,15 @@ use std::{
 
 use crate::error::GitError;
 
-/// Removes the lock files of refs and of the repository, on which every later change would fail.
+/// Removes the lock files of refs and of the repository, on which every later change would fail, and those of packs, which would never be
+/// merged.
 pub async fn remove_locks(git_dir: &Path) {
     let git_dir = git_dir.to_owned();
     aside(move || {
-        let is_lock = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "lock");
+        let ends_in = |ending: &'static str| move |path: &PathBuf| path.extension().is_some_and(|extension| extension == ending);
         let refs = walkdir::WalkDir::new(git_dir.join("refs")).into_iter().flatten().map(|entry| entry.into_path());
-        below(&git_dir).chain(refs).filter(is_lock).for_each(|lock| remove(&lock));
+        let of_packs = below(&git_dir.join("objects/pack")).filter(ends_in("keep"));
+        below(&git_dir).chain(refs).filter(ends_in("lock")).chain(of_packs).for_each(|lock| remove(&lock));
     })
     .await;
 }

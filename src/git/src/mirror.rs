@@ -96,7 +96,7 @@ pub struct Mirror {
 impl Mirrors {
     /// Keeps mirrors below `root`, which is created. Errors: the disk.
     pub async fn open(root: impl Into<PathBuf>) -> Result<Self, GitError> {
-        let git = Git::with_config_in(&root.into()).await?;
+        let git = Git::with_config_in(&root.into()).await?.without_grace();
         let size_max = GitSettings::default().mirror_size_max;
         Ok(Self { root: git.folder().to_owned(), git, sources: Arc::default(), secrets: None, size_max, turns: Arc::default() })
     }

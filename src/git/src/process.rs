@@ -40,6 +40,8 @@ pub struct Prepared {
     /// Its descriptors 0 to 3. A standard stream that is not given is a pipe.
     pub files: [Option<OwnedFd>; 4],
     pub(crate) confine: Option<BeforeExec>,
+    /// Time between asking it to end and killing it. With zero it is not asked.
+    pub(crate) grace: Duration,
 }
 
 /// A running command. The pipe of a stream that was given as a file is closed at its other end.
@@ -52,7 +54,7 @@ pub struct Child {
 
 impl From<Command> for Prepared {
     fn from(command: Command) -> Self {
-        Self { command, files: Default::default(), confine: None }
+        Self { command, files: Default::default(), confine: None, grace: GRACE }
     }
 }
 
@@ -73,7 +75,7 @@ impl Prepared {
         // SAFETY: it owns the descriptor, and nothing replaces that.
         let ended = unsafe { AsyncFd::register(ended) }?;
         Ok(Child {
-            group: ProcessGroup { ended, leader: Some(leader) },
+            group: ProcessGroup { ended, leader: Some(leader), grace: self.grace },
             stdin: Sender::from_owned_fd(stdin.into())?,
             stdout: Receiver::from_owned_fd(stdout.into())?,
             stderr: Receiver::from_owned_fd(stderr.into())?,
@@ -81,13 +83,14 @@ impl Prepared {
     }
 }
 
-/// A command and all its processes. When dropped before [`Self::wait`] has returned, they are asked to end, and killed five seconds
-/// later: a git that is killed at once leaves its locks.
+/// A command and all its processes. When dropped before [`Self::wait`] has returned, they are asked to end, and killed after the grace
+/// period: a git that is killed at once leaves its locks. One that is asked just as it installs its signal handler never ends by itself.
 pub struct ProcessGroup {
     /// Readable once the command has ended.
     ended: AsyncFd<OwnedFd>,
     /// Taken only when this is dropped.
     leader: Option<Leader>,
+    grace: Duration,
 }
 
 /// The first process. Until it is reaped its id, which is the group's, is not reused; dropped before that, it kills the group.
@@ -112,12 +115,13 @@ impl ProcessGroup {
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        let Some(leader) = self.leader.take().filter(|leader| leader.status.is_none()) else { return };
+        let grace = self.grace;
+        let Some(leader) = self.leader.take().filter(|leader| leader.status.is_none() && !grace.is_zero()) else { return };
         leader.signal_group(Signal::SIGTERM);
         // Without a runtime nothing can wait, so it is killed at once.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
-                tokio::time::sleep(GRACE).await;
+                tokio::time::sleep(grace).await;
                 drop(leader);
             });
         }

@@ -1,8 +1,8 @@
 //! Mirrors of sources that a hostile developer chose, with the real git.
 
-use std::{fs, os::unix::fs::symlink};
+use std::{fs, os::unix::fs::symlink, sync::mpsc};
 
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::*;
 use crate::sources::CredentialSettings;
@@ -180,4 +180,31 @@ async fn mirror_is_not_checked_because_its_remote_is_away_or_busy() {
         let fetched = tokio::time::timeout(Duration::from_secs(20), mirror.fetch()).await;
         assert!(matches!(fetched, Ok(Err(GitError::Unreachable { .. }))), "{root}: {fetched:?}");
     }
+}
+
+#[tokio::test]
+async fn command_that_is_given_up_is_killed_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mirrors = mirrors(dir.path(), GitSettings::default()).await;
+    let stubborn = mirrors.git.command("waiting").args(["-c", "alias.wait=!trap '' TERM; echo; sleep 1000", "wait"]);
+    let mut child = stubborn.prepare().unwrap().spawn().await.unwrap();
+    child.stdout.read_u8().await.unwrap();
+    drop(child.group);
+    // This blocks the only thread of the runtime, so nothing that was put off can kill it.
+    let (mut output, (closed, is_closed)) = (fs::File::from(child.stdout.into_blocking_fd().unwrap()), mpsc::channel());
+    std::thread::spawn(move || closed.send(std::io::copy(&mut output, &mut std::io::sink())));
+    is_closed.recv_timeout(Duration::from_secs(20)).expect("it goes on").unwrap();
+}
+
+#[tokio::test]
+async fn fetch_removes_the_locks_of_one_that_was_killed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mirrors = mirrors(dir.path(), GitSettings::default()).await;
+    let mirror = mirrors.of(&remote(&dir.path().join("root/shop"), b"first"), None).await.unwrap();
+    let locks = ["packed-refs.lock", "refs/heads/master.lock", "objects/pack/pack-1.keep"].map(|lock| mirror.git_dir.join(lock));
+    for lock in &locks {
+        fs::write(lock, "").unwrap();
+    }
+    mirror.fetch().await.unwrap();
+    assert_eq!(locks.map(|lock| lock.exists()), [false; 3]);
 }
