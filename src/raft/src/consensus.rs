@@ -15,11 +15,6 @@ use tokio::sync::watch;
 
 use crate::{machine::Raft, options::Options, progress::Progress, status::Leadership, stop_signal::StopSignal, types::Metrics};
 
-/// Election time-outs without a leader after which a server is out of touch. An election, and a second one, end sooner.
-const IN_TOUCH_TIMEOUTS: u32 = 6;
-/// The same however long the time-out is: less than a proposal waits, so that its error says that there is no leader.
-const IN_TOUCH_SILENCE_MAX: Duration = Duration::from_secs(8);
-
 /// The longest pause before a leader is asked again.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
@@ -124,7 +119,7 @@ impl Consensus {
     pub fn record_leader_contact(&self, ago: Duration) {
         let mut last_contact = self.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
         *last_contact = Instant::now().checked_sub(ago).map_or(*last_contact, |at| at.max(*last_contact));
-        if ago < self.silence_max() && self.stop_signal.stopped().is_none() {
+        if ago < self.options.silence_max() && self.stop_signal.stopped().is_none() {
             self.set_in_touch(true);
         }
     }
@@ -134,17 +129,12 @@ impl Consensus {
         self.last_contact.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 
-    /// The silence that puts this server out of touch.
-    pub fn silence_max(&self) -> Duration {
-        (self.options.election_timeout_min * IN_TOUCH_TIMEOUTS).min(IN_TOUCH_SILENCE_MAX)
-    }
-
     /// Brings `in_touch` up to date.
     pub fn check_contact(&self) {
         if let Some(ago) = self.metrics(since_majority) {
             self.record_leader_contact(ago);
         }
-        if self.silence() >= self.silence_max() && self.set_in_touch(false) {
+        if self.silence() >= self.options.silence_max() && self.set_in_touch(false) {
             tracing::warn!("lost touch with the majority of servers");
         }
     }

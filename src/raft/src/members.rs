@@ -151,7 +151,7 @@ pub fn serve(consensus: &Arc<Consensus>) {
 /// The members as the leader sees them. Waits no longer than elections take.
 pub async fn read(consensus: &Arc<Consensus>) -> Result<Members, MembersError> {
     let asked = consensus.bounded(ask_leader(consensus, &MEMBERS, (), read_here));
-    Ok(tokio::time::timeout(consensus.silence_max(), asked).await.unwrap_or(Err(ProposeError::NoLeader))?)
+    Ok(tokio::time::timeout(consensus.options.silence_max(), asked).await.unwrap_or(Err(ProposeError::NoLeader))?)
 }
 
 /// Has the leader make `change`, and waits until this server knows, unless it is the one that goes.

@@ -2,6 +2,11 @@
 
 use std::{path::PathBuf, time::Duration};
 
+/// Election time-outs without a leader after which a server is out of touch. An election, and a second one, end sooner.
+const IN_TOUCH_TIMEOUTS: u32 = 6;
+/// The same however long the time-out is: less than a proposal waits, so that its error says that there is no leader.
+const IN_TOUCH_SILENCE_MAX: Duration = Duration::from_secs(8);
+
 /// Options of a node. [`Options::new`] sets all but the folder and the id to their defaults.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -57,5 +62,23 @@ impl Options {
     /// Sets the election time-out, with five heartbeats in it.
     pub fn with_election_timeout(self, timeout: Duration) -> Self {
         Self { election_timeout_min: timeout, heartbeat: timeout / 5, ..self }
+    }
+
+    /// The time without a leader that puts a server out of touch.
+    pub(crate) fn silence_max(&self) -> Duration {
+        (self.election_timeout_min * IN_TOUCH_TIMEOUTS).min(IN_TOUCH_SILENCE_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_is_out_of_touch_after_two_elections_and_before_a_proposal_times_out() {
+        for timeout in [500, 1000, 2000].map(Duration::from_millis) {
+            let options = Options::new("", 1).with_election_timeout(timeout);
+            assert!((3 * timeout..options.propose_timeout).contains(&options.silence_max()), "{timeout:?}");
+        }
     }
 }
