@@ -21,6 +21,12 @@ pub async fn remove_locks(git_dir: &Path) {
     .await;
 }
 
+/// Removes an unfinished list of packed refs, with which no packed ref could ever be deleted.
+pub(crate) async fn remove_half_refs(git_dir: &Path) {
+    let half = git_dir.join("packed-refs.new");
+    aside(move || remove(&half)).await;
+}
+
 /// Removes the objects of pushes that were not accepted, which may be gigabytes: git leaves them when it is asked to end.
 pub async fn remove_pushes(git_dir: &Path) {
     let objects = git_dir.join("objects");
@@ -40,6 +46,7 @@ pub async fn remove_all(root: &Path) -> Result<(), GitError> {
         let git_dir = entry.path();
         if git_dir.extension().is_some_and(|extension| extension == "git") {
             remove_locks(&git_dir).await;
+            remove_half_refs(&git_dir).await;
             remove_pushes(&git_dir).await;
             remove_half_packs(&git_dir).await;
         }

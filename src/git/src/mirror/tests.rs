@@ -197,14 +197,18 @@ async fn command_that_is_given_up_is_killed_at_once() {
 }
 
 #[tokio::test]
-async fn fetch_removes_the_locks_of_one_that_was_killed() {
+async fn fetch_removes_what_a_killed_one_left() {
     let dir = tempfile::tempdir().unwrap();
-    let mirrors = mirrors(dir.path(), GitSettings::default()).await;
-    let mirror = mirrors.of(&remote(&dir.path().join("root/shop"), b"first"), None).await.unwrap();
-    let locks = ["packed-refs.lock", "refs/heads/master.lock", "objects/pack/pack-1.keep"].map(|lock| mirror.git_dir.join(lock));
-    for lock in &locks {
-        fs::write(lock, "").unwrap();
-    }
+    let (mirrors, url) = (mirrors(dir.path(), GitSettings::default()).await, remote(&dir.path().join("root/shop"), b"first"));
+    let branch = |how: &str| std::process::Command::new("git").args(["-C", &url, "branch", how, "brief"]).output().unwrap();
+    assert!(branch("--force").status.success());
+    let mirror = mirrors.of(&url, None).await.unwrap();
     mirror.fetch().await.unwrap();
-    assert_eq!(locks.map(|lock| lock.exists()), [false; 3]);
+    mirror.local("packing refs").args(["pack-refs", "--all"]).run_ok().await.unwrap();
+    let left = ["packed-refs.lock", "packed-refs.new", "refs/heads/brief.lock", "objects/pack/pack-1.keep"];
+    left.iter().for_each(|file| fs::write(mirror.git_dir.join(file), "").unwrap());
+    assert!(branch("--delete").status.success());
+    mirror.fetch().await.unwrap();
+    assert_eq!(left.map(|file| mirror.git_dir.join(file).exists()), [false; 4]);
+    assert_eq!(crate::command::local_refs(&mirror.git, &mirror.git_dir).await.unwrap().len(), 1);
 }

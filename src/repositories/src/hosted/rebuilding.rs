@@ -32,7 +32,7 @@ impl HostedRepositories {
         }
         let mut updated = self.update(name, git_dir, state).await;
         if let Err(GitError::Failed { .. }) = updated {
-            // Nobody else changes refs now, so a lock that stands in the way was left by a git that was killed.
+            // No push changes refs now, and git has waited a second for `gc`: a lock in the way was most likely left by a killed git.
             leftovers::remove_locks(git_dir).await;
             updated = self.update(name, git_dir, state).await;
         }
