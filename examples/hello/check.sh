@@ -55,8 +55,10 @@ fi
 
 # A second connection, opened before the server is told to stop, is still answered; then all is closed.
 exec 4<>"/dev/tcp/127.0.0.1/$port"
+kill -STOP $server # until the request is sent: on a busy machine that may take longer than the server waits
 kill -TERM $server
 printf 'GET / HTTP/1.1\r\nHost: x\r\n\r\n' >&4
+kill -CONT $server
 exec 3<&4
 read_answer
 expect 200 "$status" "a request while stopping"

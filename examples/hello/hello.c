@@ -261,7 +261,8 @@ int main(void) {
         }
         /* A descriptor of -1 is passed over: at the limit, and while stopping, nobody is let in. */
         polled[count] = (struct pollfd){.fd = count < CONNECTIONS_MAX ? door : -1, .events = POLLIN};
-        if (poll(polled, (nfds_t)count + 1, stopping ? 50 : 1000) < 0 && errno != EINTR) {
+        if (poll(polled, (nfds_t)count + 1, stopping ? 50 : 1000) < 0) {
+            if (errno == EINTR) continue; /* requests may have arrived: look again before a connection counts as idle */
             perror("error: poll");
             return 1;
         }
