@@ -84,22 +84,25 @@ fn a_push_reaches_the_fleet_and_a_bad_push_is_turned_back_without_a_failed_reque
 
     // Back to the first release by hand: nothing is fetched.
     let fetched_before = fetched_bytes(&dev);
+    assert!(fetched_before > 0);
     let rolled_back = dev.ok(&["rollback", "hello", "--why", "the second one is slow"]);
     assert!(rolled_back.contains("hello@1"), "it says which release it went back to: {rolled_back}");
     assert_eq!(fetched_bytes(&dev), fetched_before, "rolling back moves no bytes");
 
     let met = traffic.stop();
     assert!(met.failures.is_empty(), "of {} requests, {} failed: {:?}", met.requests(), met.failures.len(), met.failures.first());
-    assert!(met.pages.len() >= 2, "users met both versions: {:?}", met.pages);
+    for version in ["hello 1.0.0 ", "hello 2 "] {
+        assert!(met.pages.keys().any(|page| page.starts_with(version)), "users met `{version}`: {:?}", met.pages);
+    }
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());
 }
 
 /// How many bytes of artifacts the server has given out so far.
-fn fetched_bytes(dev: &Dev) -> String {
+fn fetched_bytes(dev: &Dev) -> u64 {
     let metrics = dev.get("/metrics");
-    let lines = metrics.as_str().unwrap().lines();
-    lines.filter(|line| line.starts_with("swell_artifact_bytes_served_total")).collect()
+    let mut lines = metrics.as_str().unwrap().lines();
+    lines.find_map(|line| line.strip_prefix("swell_artifact_bytes_served_total ")).unwrap().parse().unwrap()
 }
 
 #[test]

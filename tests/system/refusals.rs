@@ -3,6 +3,7 @@
 use crate::{
     harness::{Conditions, Dev, Repo, example, isolation_is_here, text},
     push::cluster,
+    runners::{gate, wait_for_gate},
 };
 
 #[test]
@@ -65,13 +66,15 @@ fn a_ref_that_is_deleted_while_it_builds_does_not_stop_the_build() {
     repo.push(&dev, "hello");
     dev.ended_rollout("hello", 0);
     repo.git(&["checkout", "--quiet", "-b", "short-lived"]);
-    repo.write("VERSION", "short\n").commit("on a branch");
+    let file = format!("[build]\nrun = '{} || make'\n[package]\nrun = 'make install prefix=$OUT'\n", gate(&dev));
+    repo.write("swell.toml", &file).commit("on a branch");
     let url = format!("http://ada:{}@{}/git/hello", dev.token("developer"), dev.api);
     repo.git(&["push", &url, "short-lived"]);
-    let build = dev.newest_build("hello", 1);
+    let (build, waiting) = (dev.newest_build("hello", 1), wait_for_gate(&dev));
     repo.git(&["push", &url, "--delete", "short-lived"]);
+    Dev::kill(waiting);
     let build = dev.ended_build(&build);
-    assert_eq!(build["state"], "ready-to-deploy", "the commit is kept: {build:#}");
+    assert_eq!(build["state"], "ready-to-deploy", "{build:#}");
 }
 
 #[test]

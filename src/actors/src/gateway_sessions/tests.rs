@@ -154,7 +154,7 @@ async fn gateway_that_cannot_save_the_newest_routes_delays_departures_for_its_gr
     let mut published = sessions.0.published.subscribe();
     let newest = *timeout(PATIENCE, published.wait_for(|published| published.index > 0)).await.unwrap().unwrap();
     let mut obeyed = sessions.obeyed();
-    obeyed.mark_unchanged();
+    timeout(PATIENCE, obeyed.wait_for(Option::is_none)).await.unwrap().unwrap();
     // Both tables are without a service, so that it is sent nothing.
     let saved = Some(StateVersion { index: 0, ..newest });
     let _gateway = Gateway::connect(&sessions, &node, GatewayHello { saved, ..hello(newest, RoutesHash::default()) });

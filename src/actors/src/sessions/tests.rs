@@ -434,7 +434,8 @@ async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_gr
         }
     };
     timeout(PATIENCE, until_released).await.unwrap();
-    assert!(last > 1, "reports were applied while the gateway held departures back");
+    // The release of the first is seen with the second at the earliest.
+    assert!(last > 2, "reports were applied while the gateway held departures back");
     while routed < Some(last) {
         match agent.receive().await {
             Some(ServerToAgent::Routed { sequence }) => routed = Some(sequence),
@@ -500,7 +501,8 @@ async fn lost_target_that_returns_to_a_used_address_is_refused() {
     server.recorded([0]).await;
     first.leave().await;
     server.recorded([]).await;
-    server.apply(FleetAction::DeclareLost { targets: [0].into() }).await.unwrap();
+    let lost = server.apply(FleetAction::DeclareLost { targets: [0].into() }).await.unwrap();
+    server.sessions.agents.view.shows(lost.last_event.index).await;
     let heir = || AgentHello { info: TargetInfo { name: info(2).name, ..hello("a", 1).info }, ..hello("b", 2) };
     let mut second = server.connect(heir());
     second.welcome().await;

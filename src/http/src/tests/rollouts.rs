@@ -1,9 +1,6 @@
 //! From a pushed artifact to a rollout and back, as a person does it.
 
-use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use reqwest::{Method, StatusCode};
 use serde_json::json;
@@ -347,7 +344,6 @@ async fn rollback_finds_environment_and_release_or_names_choices() {
     let (status, body) =
         server.post("/v1/rollbacks", json!({ "pipeline": "shop", "to": "blog@1", "environment": "production" })).await;
     assert_problem(status, &body, "invalid");
-    let _: BTreeMap<String, Value> = serde_json::from_value(server.get("/v1/targets/web-0").await.1).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
