@@ -590,10 +590,11 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
 async fn limits_end_a_phase_and_are_told_as_such() {
     needs_isolation!();
     let package = "[package]\nrun = \"true\"\n";
-    let slow = Place::new(&format!("[build]\nrun = \"echo begun; sleep 600 & sleep 600\"\ntimeout = \"2s\"\n{package}")).await;
+    // The checkout counts, too.
+    let slow = Place::new(&format!("[build]\nrun = \"echo begun; sleep 600 & sleep 600\"\ntimeout = \"8s\"\n{package}")).await;
     let build = slow.build().await;
     assert_eq!(build.state, BuildState::TimedOut);
-    assert!(failure(&build).reason.contains("not done after the 2s") && failure(&build).output.contains("begun"), "{build:?}");
+    assert!(failure(&build).reason.contains("not done after the 8s") && failure(&build).output.contains("begun"), "{build:?}");
     slow.close().await;
 
     let hungry = Place::new(&format!("[build]\nrun = \"tail /dev/zero\"\nmemory = \"32MiB\"\n{package}")).await;

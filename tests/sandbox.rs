@@ -346,9 +346,10 @@ async fn an_out_of_memory_kill_is_told_with_its_peak() {
 async fn a_fork_bomb_is_bounded_and_removed() {
     needs_isolation!();
     let place = Place::new();
-    let mut spec = place.container("bomb() { bomb | bomb & }; bomb; while :; do :; done");
+    // The first shell forks only once: it would end where a second fork meets the limit.
+    let mut spec = place.container("bomb() { bomb | bomb & }; bomb & while :; do :; done");
     spec.limits.pids = Some(40);
-    spec.time_limit = Some(Millis::from_secs(3));
+    spec.time_limit = Some(Millis::from_secs(5));
     let record = place.run(&spec).await;
     assert!(record.timed_out, "{record:?}");
     assert!(place.printed(Stream::Stderr).contains("ork"), "the limit on processes was never met");
@@ -361,18 +362,17 @@ async fn the_time_limit_kills_daemonised_children_too() {
         let place = Place::new();
         let mark = format!("31{}", 1_000_000 + place.root.path().as_os_str().len() as u32 * 7 + std::process::id());
         // Double fork and a session of its own, output closed: nothing holds it to its starter.
-        let script = format!("(setsid sh -c 'sleep {mark} >/dev/null 2>&1 &' &) ; echo up; sleep 600");
+        let script = format!("setsid sh -c 'sleep {mark} >/dev/null 2>&1 & echo daemon'; sleep 600");
         let mut spec = match kind {
             "container" => place.container(&script),
             "process" => place.process(None, &script),
             _ => place.spec(Isolation::Bare, &script),
         };
-        spec.time_limit = Some(Millis(1500));
-        let shim = place.start(&spec).await;
-        eventually("the daemon runs", || !processes_with(&mark).is_empty()).await;
-        let record = shim.wait().await.unwrap().unwrap();
+        spec.time_limit = Some(Millis(3500));
+        let record = place.start(&spec).await.wait().await.unwrap().unwrap();
+        assert_eq!(place.printed(Stream::Stdout), "daemon\n", "{kind}");
         assert!(record.timed_out && !record.stopped, "{kind}: {record:?}");
-        assert!(place.printed(Stream::Note).contains("time limit of 1s500ms"), "{kind}");
+        assert!(place.printed(Stream::Note).contains("time limit of 3s500ms"), "{kind}");
         assert_eq!(processes_with(&mark), [] as [i32; 0], "{kind}");
         place.assert_nothing_left();
     }

@@ -7,6 +7,7 @@ use swell_model::{
     digest::Digest,
     fleet::observation::{InstanceState, Progress},
     rollout::assignment::DesiredService,
+    units::Millis,
 };
 
 use super::support::*;
@@ -21,8 +22,12 @@ async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_by
     let ports = free_ports();
     let packs = [1, 2].map(|version: u64| packed(&[("bin/web", WEB), ("version", &version.to_string())]));
     packs.iter().for_each(|pack| server.keep(pack));
-    let releases =
-        [1, 2].map(|version| release("shop", version, &packs[version as usize - 1], &[("api", web(version, "", &ports))]));
+    let releases = [1, 2].map(|version| {
+        let mut api = web(version, "", &ports);
+        // Time for a request that is under way, also on a busy machine.
+        api.settings.stop.drain = Millis::from_secs(2);
+        release("shop", version, &packs[version as usize - 1], &[("api", api)])
+    });
 
     server.want(&target.name, &releases[..1]);
     target.start();
@@ -99,7 +104,8 @@ async fn a_release_that_fails_leaves_the_old_one_and_its_evidence() {
 
     server.want(&target.name, &[release("shop", 3, &pack, &[("api", web(3, "sick", &ports))])]);
     let mut sick = web(4, "sick", &ports);
-    sick.settings.health.start_timeout = swell_model::units::Millis(500);
+    // It includes the start of the process, which must listen by then.
+    sick.settings.health.start_timeout = Millis::from_secs(3);
     server.want(&target.name, &[release("shop", 4, &pack, &[("api", sick)])]);
     let report = server
         .until("shop", "failed with release 4", |report| {
@@ -139,7 +145,10 @@ async fn much_output_of_a_failure_is_kept_beside() {
     let failure = report.failure.unwrap();
     assert!(failure.output.contains("line 2999 of a long story\n") && failure.output.len() <= 4096);
     let kept = server.blob(failure.output_blob.as_ref().unwrap()).unwrap();
-    assert!(kept.len() <= 65_536 && kept.len() > 60_000 && kept.ends_with(failure.output.as_bytes()), "{}", kept.len());
+    assert!(kept.len() <= 65_536 && kept.len() > 60_000, "{}", kept.len());
+    // The failure may be that of a later run already, which ends with another process id.
+    let story = |output: &str| output.trim_end().rsplit_once('\n').unwrap().0.to_owned();
+    assert!(story(str::from_utf8(&kept).unwrap()).ends_with(&story(&failure.output)));
     // It fails on and on, in ever other words; what the store was given is enough for now, and still named.
     let runs = |server: &FakeServer| {
         let failures = server.history("shop").into_iter().filter_map(|report| report.failure);
@@ -276,7 +285,7 @@ async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
     let (ports, more) = (free_ports(), free_ports());
     let kept = target.data_of("shop").join("kept");
     let alive = "#!/bin/sh\ntest -e \"$KEPT/up\" || { echo not yet up; exit 1; }\n";
-    let work = "#!/bin/sh\nid -un > \"$KEPT/up\"; pwd >> \"$KEPT/up\"; exec sleep 1000\n";
+    let work = "#!/bin/sh\n{ id -un; pwd; } > \"$KEPT/new\"; mv \"$KEPT/new\" \"$KEPT/up\"; exec sleep 1000\n";
     let pack = packed(&[("bin/web", WEB), ("bin/alive", alive), ("bin/work", work)]);
     let other = packed(&[("bin/web", WEB), ("other", "")]);
     server.keep(&pack);

@@ -1,6 +1,6 @@
 //! What an agent says and obeys at the beginning of a session, and how it comes back after one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use swell_model::{
     fleet::observation::Progress,
@@ -81,10 +81,9 @@ async fn busy_server_is_left_alone_as_long_as_it_asks() {
     let mut target = Target::new(&[&server]);
     server.answer_once(ServerToAgent::Busy { retry_after: Millis(1_500) });
     target.start();
-    eventually("a first try", || server.hellos().len() == 1).await;
-    let refused_at = Instant::now();
     eventually("another try", || server.hellos().len() == 2).await;
     // Far above the agent's own longest wait, 200 ms.
-    assert!(refused_at.elapsed() >= Duration::from_millis(1_400), "{:?}", refused_at.elapsed());
+    let times = server.hello_times();
+    assert!(times[1] - times[0] >= Duration::from_millis(1_500), "{times:?}");
     target.stop();
 }

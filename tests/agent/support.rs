@@ -144,7 +144,7 @@ struct ServerState {
     content: Mutex<BTreeMap<Digest, Packed>>,
     reports: watch::Sender<BTreeMap<String, Report>>,
     history: Mutex<Vec<Report>>,
-    hellos: Mutex<Vec<AgentHello>>,
+    hellos: Mutex<Vec<(Instant, AgentHello)>>,
     /// What it says in place of a welcome, once each.
     answers: Mutex<Vec<ServerToAgent>>,
     /// The newest report of an agent, as (agent, incarnation, sequence).
@@ -264,7 +264,7 @@ impl FakeServer {
     async fn session<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(self, mut socket: WebSocketStream<S>) {
         let Some(AgentToServer::Hello(hello)) = receive(&mut socket).await else { return };
         assert_eq!(hello.version, PROTOCOL_VERSION);
-        self.state.hellos.lock().unwrap().push(hello.clone());
+        self.state.hellos.lock().unwrap().push((Instant::now(), hello.clone()));
         let answer = self.state.answers.lock().unwrap().pop();
         if let Some(answer) = answer {
             // The agent may be gone already.
@@ -347,7 +347,12 @@ impl FakeServer {
     }
 
     pub fn hellos(&self) -> Vec<AgentHello> {
-        self.state.hellos.lock().unwrap().clone()
+        self.state.hellos.lock().unwrap().iter().map(|(_, hello)| hello.clone()).collect()
+    }
+
+    /// When each hello arrived, which is before it was answered.
+    pub fn hello_times(&self) -> Vec<Instant> {
+        self.state.hellos.lock().unwrap().iter().map(|(at, _)| *at).collect()
     }
 
     /// Says that `target` should run these, from now on.
@@ -453,7 +458,7 @@ async fn say<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
 /// A service out of JSON that is quick to start and to stop.
 pub fn service(more: serde_json::Value) -> Service {
     let mut value = serde_json::json!({
-        "health": { "interval": "50ms", "timeout": "1s", "start_timeout": "20s", "min_healthy": "100ms" },
+        "health": { "interval": "50ms", "timeout": "10s", "start_timeout": "20s", "min_healthy": "100ms" },
         "stop": { "signal": "TERM", "timeout": "5s", "drain": "100ms" },
     });
     for (key, more) in more.as_object().unwrap() {

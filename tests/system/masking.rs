@@ -110,6 +110,9 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
         });
         said
     };
+    // Whoever reads while a line is being written may get it in pieces.
+    let early = once_printed(&["logs", &id]);
+    assert!(!needles.iter().any(|needle| early.replace('\n', "").contains(needle)), "{early}");
     assert_masked(&once_printed(&["logs", &id]), &needles);
     assert_eq!(once_printed(&["logs", &id, "--search", "STAYS"]).lines().count(), 1);
     assert_in_no_file(&dev, &needles);

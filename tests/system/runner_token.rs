@@ -65,6 +65,10 @@ impl Intruder {
                 while let Ok(frame) = timeout(RUNNER_HEARTBEAT_EVERY.as_duration(), session.receive()).await {
                     let Ok(frame) = frame else { return };
                     if let ServerToRunner::Assignments(mut all) = session.decode(&frame).unwrap() {
+                        // As a runner does: the server passed over the claim that came before the assignment.
+                        if session.send(&heartbeat).await.is_err() {
+                            return;
+                        }
                         assign.send_replace(all.pop());
                     }
                 }

@@ -123,7 +123,7 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
     // How long a switch takes on this machine: the moments are spread over it.
     let mut lengths: Vec<u64> = rollouts.iter().map(|rollout| time(rollout, "ended_at") - time(rollout, "created_at")).collect();
     lengths.sort_unstable();
-    let length = Duration::from_millis(lengths[lengths.len() / 2]);
+    let mut length = Duration::from_millis(lengths[lengths.len() / 2]);
     let hosts: Vec<String> = pipelines.iter().map(|pipeline| host(pipeline)).collect();
     let users = Traffic::start_on_all(dev.gateway, &hosts, 2);
 
@@ -146,6 +146,10 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
                 let passed = rollout["verdicts"].as_array().unwrap().iter().filter(|verdict| time(verdict, "at") <= killed_at);
                 ledger.injected(PLACES[passed.count()], 1);
             }
+        }
+        // The machine may have become slower since it was measured.
+        if PLACES.last().is_some_and(|last| ledger.times(last) == 0) {
+            length += length / 4;
         }
         let met = users.so_far();
         ledger.users_met(&met);

@@ -56,7 +56,7 @@ fn sources(folder: &Path) -> std::path::PathBuf {
 set -e
 mkdir -p lists/partial archives
 echo 'deb-src http://deb.debian.org/debian bookworm main' > src.list
-apt="apt-get -qq -o Dir::Etc::sourcelist=$PWD/src.list -o Dir::Etc::sourceparts=- -o Dir::State::lists=$PWD/lists"
+apt="apt-get -qq -o Acquire::Retries=5 -o Dir::Etc::sourcelist=$PWD/src.list -o Dir::Etc::sourceparts=- -o Dir::State::lists=$PWD/lists"
 $apt update
 $apt source --download-only lighttpd
 mkdir lighttpd

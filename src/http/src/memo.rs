@@ -170,19 +170,10 @@ mod tests {
 
     #[test]
     fn older_answer_that_lacks_what_is_asked_for_is_decided_again() {
-        let memo = Memo::new(1);
-        let slow = |answer: u32| {
-            move || {
-                let began = Instant::now();
-                while began.elapsed() < Duration::from_millis(20) {
-                    thread::yield_now();
-                }
-                Ok::<_, Infallible>(answer)
-            }
-        };
-        assert_eq!(*memo.get((), 1, Duration::ZERO, |_, _| true, slow(1)).unwrap(), 1);
-        assert_eq!(*memo.get((), 2, Duration::ZERO, |answer, applied| (*answer, applied) == (1, 1), slow(2)).unwrap(), 1);
-        assert_eq!(*memo.get((), 2, Duration::ZERO, |answer, _| *answer == 2, slow(2)).unwrap(), 2);
+        let (memo, decided) = (Memo::new(1), Ok::<u32, Infallible>);
+        assert_eq!(*memo.get((), 1, Duration::MAX, |_, _| true, || decided(1)).unwrap(), 1);
+        assert_eq!(*memo.get((), 2, Duration::MAX, |answer, applied| (*answer, applied) == (1, 1), || decided(2)).unwrap(), 1);
+        assert_eq!(*memo.get((), 2, Duration::MAX, |answer, _| *answer == 2, || decided(2)).unwrap(), 2);
     }
 
     #[test]

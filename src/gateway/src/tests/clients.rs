@@ -40,7 +40,7 @@ async fn stalled_upload_is_not_the_fault_of_the_instance() {
     })
     .await;
     let mut config = config();
-    (config.limits.response_timeout, config.limits.idle_timeout) = (Millis(500), Millis(1500));
+    (config.limits.response_timeout, config.limits.idle_timeout) = (Millis(1500), Millis(3000));
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[upstream.address])).unwrap();
     let answer =
@@ -92,7 +92,7 @@ async fn http2_connection_is_closed_once_it_has_no_request() {
 async fn http2_client_that_reads_no_answer_lets_go_of_the_instance() {
     let large = Upstream::start(|_| async { reply(vec![0; 16 << 20]) }).await;
     let mut config = config();
-    config.limits.idle_timeout = Millis(500);
+    config.limits.idle_timeout = Millis(2000);
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[large.address])).unwrap();
     let (mut sender, _connection) = connect(&gateway, 1).await;

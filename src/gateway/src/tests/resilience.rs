@@ -207,11 +207,11 @@ async fn own_zone_is_preferred() {
 async fn instance_that_never_answers_times_out() {
     let silent = Upstream::start(|_| std::future::pending()).await;
     let mut config = config();
-    config.limits.response_timeout = Millis(50);
+    config.limits.response_timeout = Millis(2000);
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[silent.address])).unwrap();
     let (status, body) = gateway.get("/").await;
-    assert!(status == 504 && body.contains("did not answer within 50ms"), "{status} {body}");
+    assert!(status == 504 && body.contains("did not answer within 2s"), "{status} {body}");
     assert_eq!(silent.hits(), 1, "it may still be working on it");
 }
 

@@ -40,7 +40,7 @@ async fn wrong_request_is_refused_with_hint() {
     let text = server.request(Method::POST, "/v1/builds", Role::Admin).body("{}");
     let (status, body) = answer(text).await;
     assert_eq!(status, StatusCode::UNSUPPORTED_MEDIA_TYPE, "{body}");
-    let (status, body) = server.post("/v1/repositories", json!({ "name": "x".repeat(2 << 20) })).await;
+    let (status, body) = server.post("/v1/repositories", json!({ "name": "x".repeat(crate::input::JSON_BYTES_MAX) })).await;
     assert_problem(status, &body, "too_large");
     assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
 }

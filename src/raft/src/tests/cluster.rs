@@ -302,6 +302,7 @@ async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() 
     }
     cluster.network.heal();
     cluster.all_have("r99").await;
+    eventually("it misses events", || !cluster.nodes[&away].events().missing().is_empty()).await;
     let is_waited_for = |cluster: &Cluster| cluster.nodes[&away].events().is_fetching_after(EventSeq::default());
     eventually("readers go on without them", || !is_waited_for(&cluster)).await;
     cluster.kill(silent).await;

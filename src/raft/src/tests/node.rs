@@ -197,9 +197,10 @@ async fn events_lost_with_the_power_are_written_again() {
         leads(&node).await;
         for number in 0..names {
             node.propose(create(&format!("r{number}"))).await.unwrap();
-        }
-        if snapshot_every_entries < names {
-            eventually("a purge", || node.purged().is_some()).await;
+            // After a slow first snapshot the second would have the last events, which no power loss could take then.
+            if number == snapshot_every_entries + 1 {
+                eventually("a purge", || node.purged().is_some()).await;
+            }
         }
         let (events, cluster) = events_of(&node);
         assert_eq!(cluster.event_head, events.last().unwrap().chain_hash());
