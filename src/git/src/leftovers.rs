@@ -8,8 +8,8 @@ use std::{
 
 use crate::error::GitError;
 
-/// Removes the lock files of refs and of the repository, on which every later change would fail, and those of packs, which would never be
-/// merged.
+/// Removes the lock files of refs and of the repository, on which every later change would fail; those of packs, which would never be
+/// merged; and an unfinished list of packed refs, with which no packed ref could ever be deleted.
 pub async fn remove_locks(git_dir: &Path) {
     let git_dir = git_dir.to_owned();
     aside(move || {
@@ -17,14 +17,9 @@ pub async fn remove_locks(git_dir: &Path) {
         let refs = walkdir::WalkDir::new(git_dir.join("refs")).into_iter().flatten().map(|entry| entry.into_path());
         let of_packs = below(&git_dir.join("objects/pack")).filter(ends_in("keep"));
         below(&git_dir).chain(refs).filter(ends_in("lock")).chain(of_packs).for_each(|lock| remove(&lock));
+        below(&git_dir).filter(|path| path.ends_with("packed-refs.new")).for_each(|half| remove(&half));
     })
     .await;
-}
-
-/// Removes an unfinished list of packed refs, with which no packed ref could ever be deleted.
-pub(crate) async fn remove_half_refs(git_dir: &Path) {
-    let half = git_dir.join("packed-refs.new");
-    aside(move || remove(&half)).await;
 }
 
 /// Removes the objects of pushes that were not accepted, which may be gigabytes: git leaves them when it is asked to end.
@@ -46,7 +41,6 @@ pub async fn remove_all(root: &Path) -> Result<(), GitError> {
         let git_dir = entry.path();
         if git_dir.extension().is_some_and(|extension| extension == "git") {
             remove_locks(&git_dir).await;
-            remove_half_refs(&git_dir).await;
             remove_pushes(&git_dir).await;
             remove_half_packs(&git_dir).await;
         }

@@ -268,7 +268,6 @@ impl Mirror {
         let _one_at_a_time = self.turns.fetching.acquire().await.ok();
         // What is unfinished now was left by a killed git. Check-outs only read.
         leftovers::remove_locks(&self.git_dir).await;
-        leftovers::remove_half_refs(&self.git_dir).await;
         if let Ok(_no_merge) = self.turns.merging.try_acquire() {
             leftovers::remove_half_packs(&self.git_dir).await;
         }

@@ -14,6 +14,8 @@ pub(super) struct Cache {
     pub changing: Arc<Semaphore>,
     /// Held by each push that git receives; whoever has it alone may remove what was not accepted.
     pub receiving: Arc<RwLock<()>>,
+    /// Held by each `git gc`, which locks refs without the right to change them; whoever has both alone may remove locks.
+    pub tidying: Arc<RwLock<()>>,
     /// Set when git missed objects in it: it is checked before it is used again.
     pub suspect: Arc<AtomicBool>,
     /// The right to check it, and to rebuild it for what the check found.
@@ -41,6 +43,7 @@ impl Cache {
         Self {
             changing: one(),
             receiving: Arc::default(),
+            tidying: Arc::default(),
             suspect: Arc::default(),
             checking: one(),
             pushed_here: Arc::default(),

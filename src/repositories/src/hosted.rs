@@ -312,8 +312,8 @@ impl HostedRepositories {
         cache.compared(state.revision);
         // Only now do refs lead to the new objects. Nobody waits for it.
         if has_new_packs {
-            let (git, git_dir, name) = (self.git.clone(), git_dir.clone(), name.clone());
-            tokio::spawn(async move { tidy(&git, &git_dir, &name).await });
+            let (git, cache, git_dir, name) = (self.git.clone(), cache.clone(), git_dir.clone(), name.clone());
+            tokio::spawn(async move { tidy(&git, &cache, &git_dir, &name).await });
         }
         Ok(git_dir)
     }

@@ -2,11 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::cache::Cache;
 use swell_git::command::{Git, NETWORK_TIMEOUT};
 use swell_model::ids::RepositoryName;
 
 /// Packs what many small pushes left in a cache. Git decides whether there is enough, and lets one do it at a time.
-pub(super) async fn tidy(git: &Git, git_dir: &Path, repository: &RepositoryName) {
+pub(super) async fn tidy(git: &Git, cache: &Cache, git_dir: &Path, repository: &RepositoryName) {
+    let _tidying = cache.tidying.read().await;
     let tidy = git.command("tidying up").in_repository(git_dir).args(["gc", "--auto", "--quiet"]);
     if let Err(error) = tidy.timeout(NETWORK_TIMEOUT).run_ok().await {
         tracing::warn!(%error, %repository, "failed to tidy the cache of a repository");

@@ -124,7 +124,7 @@ impl PushSession {
                 leftovers::remove_pushes(&self.git_dir).await;
             }
             if end != PushEnd::NotAsked {
-                tidy(&self.git, &self.git_dir, &self.repository).await;
+                tidy(&self.git, &self.cache, &self.git_dir, &self.repository).await;
             }
         });
         Ok(())
