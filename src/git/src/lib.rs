@@ -22,6 +22,7 @@ pub mod files;
 mod jail;
 mod key_file;
 pub mod leftovers;
+pub mod loose_refs;
 mod mirror;
 pub mod names;
 mod packs;

@@ -23,7 +23,7 @@ use crate::{
     damage::is_damaged,
     error::{GitError, misses_objects},
     files::{self, remove},
-    leftovers, packs,
+    leftovers, loose_refs, packs,
     sources::{GitSettings, Remote, Sources},
 };
 use swell_model::{digest::Digest, interfaces::SecretSource, repository::CommitId, units::ByteSize};
@@ -287,7 +287,7 @@ impl Mirror {
     /// are packed first.
     async fn merge_packs(&self) {
         let Ok(turn) = Arc::clone(&self.turns.merging).try_acquire_owned() else { return };
-        if let Err(error) = self.local("packing refs").args(["pack-refs", "--all"]).run_ok().await {
+        if let Err(error) = loose_refs::pack(&self.git, &self.git_dir).await {
             tracing::warn!(%error, url = %self.url(), "failed to pack the refs of a mirror");
         }
         let (git, git_dir, url) = (self.git.clone(), self.git_dir.clone(), self.url());

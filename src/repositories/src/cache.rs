@@ -1,11 +1,17 @@
 //! What this server knows of a repository's cache on its disk, and who may change it. Knows nothing of git.
 
-use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicBool, AtomicU64},
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64},
+    },
+    time::Duration,
 };
 
-use tokio::sync::{RwLock, Semaphore};
+use tokio::sync::{RwLock, Semaphore, SemaphorePermit};
+
+/// How long a request waits for its turn before it is refused as busy.
+pub(super) const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Locks and marks of a repository's cache on disk. Cheap to clone.
 #[derive(Clone)]
@@ -14,8 +20,6 @@ pub(super) struct Cache {
     pub changing: Arc<Semaphore>,
     /// Held by each push that git receives; whoever has it alone may remove what was not accepted.
     pub receiving: Arc<RwLock<()>>,
-    /// Held by each `git gc`, which locks refs without the right to change them; whoever has both alone may remove locks.
-    pub tidying: Arc<RwLock<()>>,
     /// Set when git missed objects in it: it is checked before it is used again.
     pub suspect: Arc<AtomicBool>,
     /// The right to check it, and to rebuild it for what the check found.
@@ -43,12 +47,16 @@ impl Cache {
         Self {
             changing: one(),
             receiving: Arc::default(),
-            tidying: Arc::default(),
             suspect: Arc::default(),
             checking: one(),
             pushed_here: Arc::default(),
             refs: Arc::default(),
         }
+    }
+
+    /// Waits for the right to change its refs, for at most [`TURN_TIMEOUT`].
+    pub async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        tokio::time::timeout(TURN_TIMEOUT, self.changing.acquire()).await.ok()?.ok()
     }
 
     /// Whether its refs are those that state had at `revision` of the repository, or newer.

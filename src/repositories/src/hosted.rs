@@ -1,7 +1,7 @@
 //! Repositories that Groundswell hosts: the refs are state and the objects are bundles, both kept elsewhere; what lies on disk here
 //! is a cache that can be thrown away. Knows neither Raft nor the content store: it asks a [`PushSink`].
 //!
-//! Refs in a cache change in two ways, never at once (`changing`): a push that was accepted, and catching up with state.
+//! Refs in a cache change in three ways, never at once (`changing`): a push that was accepted, catching up with state, and packing.
 
 mod following;
 mod merging;
@@ -15,7 +15,6 @@ use std::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -23,7 +22,7 @@ use hyper::{Method, Request, Response, StatusCode, body::Body, header::CONTENT_L
 
 use crate::{
     GitBody, PushSink, RepositoryState, SinkError,
-    cache::Cache,
+    cache::{Cache, TURN_TIMEOUT},
     cgi,
     housekeeping::{RemoveFile, tidy},
     places::Places,
@@ -41,8 +40,6 @@ use swell_model::{
 };
 use swell_system::disk_space::{self, DiskSpace, NoSpace};
 
-/// How long a request waits for its turn before it is refused as busy.
-const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The largest pack that one push may send, in bytes.
 const PUSH_BYTES_MAX: u64 = 4 << 30;
 /// The least that a push may need, in bytes.
@@ -287,8 +284,7 @@ impl HostedRepositories {
         {
             check = Some((self.missing_objects(&git_dir).await, right));
         }
-        let turn = tokio::time::timeout(TURN_TIMEOUT, cache.changing.acquire()).await;
-        let Ok(Ok(_changing)) = turn else {
+        let Some(_turn) = cache.turn().await else {
             return Err(GitError::TimedOut { what: format!("waiting for a push to `{name}`"), after: TURN_TIMEOUT });
         };
         if check.is_none() && is_current(&cache, &git_dir, revision).await {

@@ -3,15 +3,26 @@
 use std::path::{Path, PathBuf};
 
 use crate::cache::Cache;
-use swell_git::command::{Git, NETWORK_TIMEOUT};
+use swell_git::{
+    command::{Git, NETWORK_TIMEOUT},
+    loose_refs,
+};
 use swell_model::ids::RepositoryName;
 
-/// Packs what many small pushes left in a cache. Git decides whether there is enough, and lets one do it at a time.
+/// Packs what many small pushes left in a cache. Git decides whether there are enough objects, and lets one pack them at a time.
 pub(super) async fn tidy(git: &Git, cache: &Cache, git_dir: &Path, repository: &RepositoryName) {
-    let _tidying = cache.tidying.read().await;
-    let tidy = git.command("tidying up").in_repository(git_dir).args(["gc", "--auto", "--quiet"]);
-    if let Err(error) = tidy.timeout(NETWORK_TIMEOUT).run_ok().await {
+    // It runs beside pushes, so it may lock no ref.
+    let gc = git.command("tidying up").in_repository(git_dir).args(["-c", "gc.packRefs=false", "gc", "--auto", "--quiet"]);
+    if let Err(error) = gc.timeout(NETWORK_TIMEOUT).run_ok().await {
         tracing::warn!(%error, %repository, "failed to tidy the cache of a repository");
+    }
+    // Counted again in the turn: the task of another push may have packed them.
+    if loose_refs::are_many(git_dir).await
+        && let Some(_turn) = cache.turn().await
+        && loose_refs::are_many(git_dir).await
+        && let Err(error) = loose_refs::pack(git, git_dir).await
+    {
+        tracing::warn!(%error, %repository, "failed to pack the refs of a repository");
     }
 }
 

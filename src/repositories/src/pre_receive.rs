@@ -174,7 +174,7 @@ impl PushSession {
     }
 
     /// Whether git has written the new refs, which it does after it has moved their objects in. It has not where the pusher left. Reads the
-    /// refs' files, to start no process during the turn: one that was packed meanwhile only costs fetching the bundle.
+    /// refs' files, to start no process during the turn.
     async fn has_moved_refs(&self, updates: &[RefUpdate]) -> bool {
         for update in updates {
             let Some(new) = &update.new else { continue };

@@ -32,6 +32,7 @@ use swell_model::{
 
 mod aborted;
 mod costs;
+mod housekeeping;
 mod leftovers;
 mod merging;
 mod rebuilding;

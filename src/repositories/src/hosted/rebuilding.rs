@@ -8,7 +8,7 @@ use std::{
     sync::atomic::Ordering,
 };
 
-use super::{HostedRepositories, MISSING_BYTES_MAX, TURN_TIMEOUT, following::save_position};
+use super::{HostedRepositories, MISSING_BYTES_MAX, following::save_position};
 use crate::RepositoryState;
 use swell_git::{GitError, damage::unfinished_objects, files, leftovers};
 use swell_model::{ids::RepositoryName, repository::CommitId};
@@ -32,11 +32,7 @@ impl HostedRepositories {
         }
         let mut updated = self.update(name, git_dir, state).await;
         if let Err(GitError::Failed { .. }) = updated {
-            let tidying = self.cache(name).tidying;
-            let Ok(_alone) = tokio::time::timeout(TURN_TIMEOUT, tidying.write()).await else {
-                return Err(GitError::TimedOut { what: format!("waiting for `git gc` in `{name}`"), after: TURN_TIMEOUT });
-            };
-            // Neither a push nor `gc` runs now: a lock in the way was left by a killed git.
+            // Nobody else may change refs now: a lock in the way was left by a killed git, or by a push that did not end in time.
             leftovers::remove_locks(git_dir).await;
             updated = self.update(name, git_dir, state).await;
         }

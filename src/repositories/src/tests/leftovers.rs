@@ -110,28 +110,6 @@ async fn lock_left_by_a_killed_git_is_removed_without_a_rebuild() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lock_stays_while_gc_runs() {
-    let world = World::new().await;
-    let work = world.work_tree("work").await;
-    ok(&work, &["push", "-q", "swell", "main"]).await;
-    let name: RepositoryName = "shop".parse().unwrap();
-    let cache = world.hosted.cache(&name);
-    let gc = cache.tidying.read().await;
-    let lock = world.path("hosted/shop.git/refs/heads/main.lock");
-    std::fs::write(&lock, "").unwrap();
-    let tip = commit(&work, "second", "x").await;
-    git(&work, &["push", "-q", "swell", "main"]).await;
-
-    let hosted = world.hosted.clone();
-    let refresh = tokio::spawn(async move { hosted.refresh(&name).await });
-    until("the update should wait for gc", || cache.tidying.try_read().is_err()).await;
-    assert!(lock.exists(), "the lock may be that of gc");
-    drop(gc);
-    let git_dir = refresh.await.unwrap().unwrap();
-    assert_eq!(ok(&git_dir, &["rev-parse", "main"]).await, tip.as_str());
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mirror_removes_what_a_killed_fetch_left() {
     let world = World::new().await;
     let work = world.work_tree("work").await;
