@@ -81,18 +81,27 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
     ("unfreeze", Growth::None, |_| ok(EnvironmentAction::Unfreeze { name: ENVIRONMENT.parse()? })),
     ("create a rollout", Growth::None, |_| ok(World::deploy(2)?)),
     ("start a rollout", Growth::Environment, |world| ok(world.start()?)),
-    ("change one target", Growth::Environment, |world| ok(world.change(0..1))),
-    ("change all targets", Growth::Environment, |world| ok(world.change(1..world.members))),
+    ("change the first target", Growth::None, |world| ok(world.change(0..1))),
+    ("change all targets", Growth::Environment, |world| ok(world.change(2..world.members - 1))),
+    ("change one target while all are starting", Growth::Environment, |world| ok(world.change(1..2))),
     ("record 100 reports", Growth::None, |world| ok(world.healthy(0..100, AssignedBy::Change)?)),
     ("record elapsed time", Growth::None, |world| {
-        let (rollout, targets_assigned) = (world.rollout, world.members.into());
+        let (rollout, targets_assigned) = (world.rollout, world.head()?.targets_assigned());
         ok(RolloutAction::RecordElapsed { rollout, wave: 0, gate: Gate::Convergence, targets_assigned, elapsed: Millis(5000) })
     }),
     ("pause", Growth::None, |world| ok(RolloutAction::Pause { rollout: world.rollout, why: None })),
     ("resume", Growth::None, |world| ok(RolloutAction::Resume { rollout: world.rollout })),
+    ("change the last target", Growth::None, |world| {
+        world.converge(AssignedBy::Change)?;
+        ok(world.change(world.members - 1..world.members))
+    }),
     ("abort", Growth::None, |world| ok(RolloutAction::Abort { rollout: world.rollout, why: None })),
+    ("revert one target", Growth::None, |world| {
+        world.converge(AssignedBy::Change)?;
+        ok(RolloutAction::RevertTargets { rollout: world.rollout, targets: [0].into() })
+    }),
     ("revert all targets", Growth::Environment, |world| {
-        ok(RolloutAction::RevertTargets { rollout: world.rollout, targets: (0..world.members).collect() })
+        ok(RolloutAction::RevertTargets { rollout: world.rollout, targets: (1..world.members).collect() })
     }),
     ("finish a rollback", Growth::Environment, |world| {
         world.converge(AssignedBy::Revert)?;

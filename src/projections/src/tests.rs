@@ -66,7 +66,7 @@ struct History {
 
 impl History {
     fn new(seed: u64) -> Self {
-        let (mut world, file) = World::with_fleet(6, FILE);
+        let (mut world, file) = World::with_sparse_fleet(6, [6, 2, 1][seed as usize % 3], FILE);
         world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
         Self { world, random: Random(seed), file, releases: Vec::new(), commits: 0 }
     }
@@ -90,7 +90,7 @@ impl History {
         match self.random.below(15) {
             0 => self.attempt(FleetAction::Join { info: info(target) }),
             1 => {
-                let connected = self.random.some_of(&(0..6).collect());
+                let connected = self.random.some_of(&self.world.members().iter().take(6).collect());
                 let server = 1 + self.random.below(2);
                 let action = self.world.presence(server, &connected);
                 self.attempt(action);
@@ -120,7 +120,7 @@ impl History {
                     self.attempt(RolloutAction::AssignTargets { rollout: rollout.id, targets, left_out });
                 }
             }
-            9 | 10 => self.report(target, rollout.as_ref()),
+            9 | 10 => self.report(self.world.members().select(target).unwrap_or(target), rollout.as_ref()),
             11 => {
                 if let Some(rollout) = rollout {
                     let verdict = if self.random.below(4) == 0 { Verdict::Fail } else { Verdict::Pass };
@@ -342,7 +342,7 @@ fn projections_start_over_with_more_open_builds_and_rollouts_than_a_scan_returns
 
 #[test]
 fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
-    let mut before = Vec::new();
+    let mut before = BTreeMap::new();
     // What an agent was sent since its session began, and what it makes of that.
     let mut followed = BTreeMap::<u32, (Vec<u64>, Option<DesiredTarget>)>::new();
     let state = |held: &Assignments, target| {
@@ -352,18 +352,18 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
     for_each_batch(|seed, projections, batch, world, is_last| {
         let Some(held) = projections else {
             let fresh = Projections::from(world);
-            before = (0..10).map(|target| state(&fresh.assignments, target)).collect();
+            before = world.members().iter().map(|target| (target, state(&fresh.assignments, target))).collect();
             followed.clear();
             *projections = is_last.then_some(fresh);
             return;
         };
         let changed = held.assignments.update(batch, &world.tables).unwrap();
-        for target in 0..10 {
+        for target in world.members() {
             let (hash, steps) = state(&held.assignments, target);
-            let (hash_before, steps_before) = &before[target as usize];
+            let (hash_before, steps_before) = before.entry(target).or_default();
             let is_same = hash == *hash_before && steps.iter().all(|(pipeline, step)| steps_before.get(pipeline) == Some(step));
             assert!(is_same || changed.contains(target), "seed {seed}: {target} changed in {batch:?}");
-            before[target as usize] = (hash, steps);
+            before.insert(target, (hash, steps));
             let (sent, last) = followed.entry(target).or_default();
             if let Some(assigned) = held.assignments.of(target) {
                 let identity = assigned.identity();

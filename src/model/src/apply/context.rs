@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
 };
 
@@ -225,9 +225,17 @@ impl<'a, T: Tables> Context<'a, T> {
 
     /// Reads a whole rollout, and keeps a copy for [`Context::store_rollout`] to compare with.
     pub fn rollout(&self, id: RolloutId) -> Result<Rollout, RuleError> {
-        let rollout = Rollout::with_head(self.tables, self.rollout_head(id)?)?;
-        self.loaded.borrow_mut().insert(id, rollout.clone());
-        Ok(rollout)
+        Ok(self.keep_copy(Rollout::with_head(self.tables, self.rollout_head(id)?)?))
+    }
+
+    /// The same with only the targets of `chunks`.
+    pub fn rollout_chunks(&self, head: RolloutHead, chunks: &BTreeSet<u32>) -> Result<Rollout, RuleError> {
+        Ok(self.keep_copy(Rollout::with_chunks(self.tables, head, chunks)?))
+    }
+
+    fn keep_copy(&self, rollout: Rollout) -> Rollout {
+        self.loaded.borrow_mut().insert(rollout.id, rollout.clone());
+        rollout
     }
 
     /// Writes the records of `rollout` that changed since it was read.

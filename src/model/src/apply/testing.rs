@@ -11,12 +11,13 @@ use crate::{
     build::{AttemptEnd, Cause, LossReason, Phase, PhaseRecord, Resources},
     change::RecordingTables,
     clock::MonotonicTime,
+    cluster::Cluster,
     command::*,
     digest::Digest,
     event::{EventSeq, Subject},
     fleet::{
         EnvironmentMembers, PolicyLimits, PortRange, Presence, TargetInfo,
-        chunk::change_set,
+        chunk::{CHUNK_TARGETS, change_set},
         members,
         observation::{AssignedBy, Progress, ReadReports, Report, ReportOrigin, TargetReports},
     },
@@ -86,6 +87,11 @@ impl World {
 
     /// A pipeline `shop`, an environment `production`, a runner, and `count` targets in two zones that are connected.
     pub fn with_fleet(count: u32, file: &str) -> (Self, PipelineFile) {
+        Self::with_sparse_fleet(count, CHUNK_TARGETS, file)
+    }
+
+    /// The same with only `chunk_targets` in each chunk.
+    pub fn with_sparse_fleet(count: u32, chunk_targets: u32, file: &str) -> (Self, PipelineFile) {
         let mut world = Self::new();
         world.ok(PipelineAction::Create {
             name: name("shop"),
@@ -103,9 +109,12 @@ impl World {
         let resources = Resources { cpu_millis: 4000, memory: ByteSize(8 << 30) };
         world.ok(FleetAction::RegisterRunner { name: name("r1"), info: resources.into() });
         for number in 0..count {
+            if number.is_multiple_of(chunk_targets) {
+                world.skip_to_next_chunk();
+            }
             world.ok(FleetAction::Join { info: info(number) });
         }
-        world.connect(1, &(0..count).collect());
+        world.connect(1, &world.members());
         (world, PipelineFile::parse(file).unwrap())
     }
 
@@ -272,6 +281,12 @@ impl World {
     pub fn connect(&mut self, server: u64, connected: &RoaringBitmap) -> Applied {
         let action = self.presence(server, connected);
         self.ok(action)
+    }
+
+    /// Lets the next target that joins be the first of a chunk, as if those between had come and gone.
+    pub(crate) fn skip_to_next_chunk(&mut self) {
+        let cluster: Cluster = self.get(Key::all());
+        self.put(&Cluster { next_target: cluster.next_target.next_multiple_of(CHUNK_TARGETS), ..cluster });
     }
 
     /// Takes a target out of the environment `production`, whatever its labels.

@@ -1,11 +1,13 @@
 //! Reads which targets belong to an environment, are connected, or are lost. Knows nothing of how that changes.
 
+use std::collections::BTreeSet;
+
 use roaring::RoaringBitmap;
 
 use crate::{
     fleet::{
         EnvironmentMembers, LostTargets, Presence,
-        chunk::{chunk_numbers, chunk_of, read_set, set_contains},
+        chunk::{ChunkRecord as _, chunk_numbers, chunk_of, read_set, set_contains},
     },
     ids::EnvironmentName,
     tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
@@ -58,6 +60,21 @@ pub fn target_state<T: ReadTables>(tables: &T, target: u32) -> Result<TargetStat
 /// When state cannot be read.
 pub fn members<T: ReadTables>(tables: &T, environment: &EnvironmentName) -> Result<RoaringBitmap, TablesError> {
     read_set::<EnvironmentMembers, T>(tables, key(environment.as_str()))
+}
+
+/// The targets of `environment` that `chunks` cover.
+pub(crate) fn members_in_chunks<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+    chunks: &BTreeSet<u32>,
+) -> Result<RoaringBitmap, TablesError> {
+    let mut members = RoaringBitmap::new();
+    for chunk in chunks {
+        if let Some(record) = tables.get::<EnvironmentMembers>(&EnvironmentMembers::chunk_key(environment, *chunk))? {
+            members |= record.targets.bitmap(*chunk);
+        }
+    }
+    Ok(members)
 }
 
 /// Whether `target` belongs to `environment`.

@@ -21,6 +21,7 @@ mod target_steps;
 pub(crate) use self::attributes::by_zone;
 pub use self::attributes::{TargetAttributes, Zone, cordoned_of, existing_of};
 pub use self::label_index::TargetsByLabel;
+pub(crate) use self::membership::members_in_chunks;
 pub use self::membership::{
     TargetState, connected, connected_of, connected_to, is_member, lost, lost_of, members, servers_of, target_state,
 };

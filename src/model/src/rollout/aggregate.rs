@@ -1,7 +1,7 @@
-//! A whole rollout, assembled from its records. Storing it writes only the records that changed.
+//! A rollout, assembled from its records. Storing it writes its head and the records that changed.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::{Deref, DerefMut},
 };
 
@@ -12,11 +12,11 @@ use crate::{
     fleet::chunk::{TargetChunk, chunk_numbers, chunks_of},
     ids::RolloutId,
     rollout::{
-        EndReason, FailedTarget, PreviousAssignments, RollbackReason, RolloutByPipeline, RolloutCounts, RolloutEvidence,
-        RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutPlanWave, RolloutState, RolloutTargets, TargetSets, Verdict,
-        VerdictRecord, WaveStatus,
+        EndReason, FailedTarget, PreviousAssignments, RollbackReason, RolloutByPipeline, RolloutEvidence, RolloutHead,
+        RolloutPlan, RolloutPlanTargets, RolloutPlanWave, RolloutState, RolloutTargets, TargetSets, Verdict, VerdictRecord,
+        WaveStatus,
         plan::{Plan, PlannedWave},
-        record::{PlacedChunks, put_targets},
+        record::{PlacedChunks, put_head_and_chunks, targets_key},
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
@@ -154,25 +154,40 @@ impl Rollout {
     /// # Errors
     /// When state cannot be read.
     pub fn with_head<T: ReadTables>(tables: &T, head: RolloutHead) -> Result<Self, TablesError> {
-        let mut rollout = Self::without_targets(tables, head)?;
+        let rollout = Self::without_targets(tables, head)?;
         if !rollout.has_plan() {
             return Ok(rollout);
         }
-        let id = key(rollout.id.0);
-        rollout.before = rollout.before_releases.iter().map(|release| (release.clone(), RoaringBitmap::new())).collect();
-        for record in tables.scan::<RolloutPlanTargets>(&Scan::prefix(id.clone()), SCAN_RECORDS_MAX)? {
+        let scan = Scan::prefix(key(rollout.id.0));
+        Ok(rollout.with_targets(&tables.scan(&scan, SCAN_RECORDS_MAX)?, &tables.scan(&scan, SCAN_RECORDS_MAX)?))
+    }
+
+    /// The same with only the targets of `chunks` in its plan and sets. It may be stored once the sets of these chunks have changed.
+    pub(crate) fn with_chunks<T: ReadTables>(tables: &T, head: RolloutHead, chunks: &BTreeSet<u32>) -> Result<Self, TablesError> {
+        let (mut plans, mut sets) = (Vec::new(), Vec::new());
+        for chunk in chunks {
+            let key = targets_key(head.id, *chunk);
+            plans.extend(tables.get::<RolloutPlanTargets>(&key)?);
+            sets.extend(tables.get::<RolloutTargets>(&key)?);
+        }
+        Ok(Self::without_targets(tables, head)?.with_targets(&plans, &sets))
+    }
+
+    fn with_targets(mut self, plans: &[RolloutPlanTargets], sets: &[RolloutTargets]) -> Self {
+        self.before = self.before_releases.iter().map(|release| (release.clone(), RoaringBitmap::new())).collect();
+        for record in plans {
             let place = |chunks: &PlacedChunks, targets: &mut dyn FnMut(usize, RoaringBitmap)| {
                 chunks.iter().for_each(|(at, chunk)| targets(*at as usize, chunk.bitmap(record.chunk)));
             };
-            let Self { plan, before, .. } = &mut rollout;
+            let Self { plan, before, .. } = &mut self;
             place(&record.waves, &mut |at, targets| plan.waves.get_mut(at).into_iter().for_each(|wave| wave.targets |= &targets));
             place(&record.zones, &mut |at, targets| plan.zones.get_mut(at).into_iter().for_each(|zone| *zone |= &targets));
             place(&record.before, &mut |at, targets| before.get_mut(at).into_iter().for_each(|(_, all)| *all |= &targets));
         }
-        for record in tables.scan::<RolloutTargets>(&Scan::prefix(id.clone()), SCAN_RECORDS_MAX)? {
-            record.sets.add_to(record.chunk, &mut rollout.sets);
+        for record in sets {
+            record.sets.add_to(record.chunk, &mut self.sets);
         }
-        Ok(rollout)
+        self
     }
 
     /// The same with waves and sets that are empty, for lists: three records, however many targets it has.
@@ -194,36 +209,32 @@ impl Rollout {
         Ok(rollout)
     }
 
-    /// Writes the records that differ from `stored`, the rollout as state has it. None for a new one.
+    /// Writes the head, and the records that differ from `stored`, the rollout as it was read. None for a new one.
     ///
     /// # Errors
     /// When state cannot be written.
     pub fn store<T: Tables>(mut self, tables: &mut T, stored: Option<&Self>) -> Result<(), TablesError> {
         let id = self.id;
-        self.head.counts = RolloutCounts::of(&self.sets);
-        self.head.failures_kept = self.failures.len() as u32;
-        self.head.before_releases = self.before.iter().map(|(release, _)| release.clone()).collect();
-        if stored.is_none_or(|stored| stored.head != self.head) {
-            tables.put(&self.head)?;
-        }
         if stored.is_none() {
             let RolloutHead { pipeline, environment, .. } = self.head.clone();
             tables.put(&RolloutByPipeline { pipeline, environment, rollout: id })?;
         }
         let nothing = Self::new(self.head.clone());
         let stored = stored.unwrap_or(&nothing);
+        self.head.counts = stored.counts.updated(&stored.sets, &self.sets);
+        self.head.failures_kept = self.failures.len() as u32;
+        self.head.before_releases = self.before.iter().map(|(release, _)| release.clone()).collect();
+        let (before, stored_before) = (united(&self.before), united(&stored.before));
+        let mut moved = self.sets.moved(&stored.sets);
+        moved.extend(chunk_numbers(&(&before ^ &stored_before)));
+        let record =
+            |chunk| RolloutTargets { rollout: id, chunk, sets: self.sets.chunk(chunk), before: TargetChunk::of(&before, chunk) };
+        put_head_and_chunks(tables, self.head, &Vec::from_iter(moved.into_iter().map(record)))?;
         if stored.plan != self.plan || stored.before != self.before {
             tables.put(&outline(id, &self.plan))?;
             for record in plan_targets(id, &self.plan, &self.before).into_values() {
                 tables.put(&record)?;
             }
-        }
-        let (before, stored_before) = (united(&self.before), united(&stored.before));
-        let mut moved = self.sets.moved(&stored.sets);
-        moved.extend(chunk_numbers(&(&before ^ &stored_before)));
-        for chunk in moved {
-            let (sets, before) = (self.sets.chunk(chunk), TargetChunk::of(&before, chunk));
-            put_targets(tables, &RolloutTargets { rollout: id, chunk, sets, before })?;
         }
         if stored.verdicts != self.verdicts || stored.failures != self.failures {
             tables.put(&RolloutEvidence { rollout: id, verdicts: self.verdicts, failures: self.failures })?;

@@ -45,7 +45,7 @@ pub struct RolloutCounts {
 }
 
 impl RolloutCounts {
-    pub(super) fn of(sets: &TargetSets) -> Self {
+    pub(crate) fn of(sets: &TargetSets) -> Self {
         Self {
             changed: sets.changed.len(),
             healthy: sets.healthy.len(),
@@ -58,9 +58,26 @@ impl RolloutCounts {
             left_out: sets.left_out.difference_len(&sets.changed),
         }
     }
+
+    /// The counts once the sets of some chunks have changed from `before` to `after`.
+    pub(super) fn updated(self, before: &TargetSets, after: &TargetSets) -> Self {
+        let (before, after) = (Self::of(before), Self::of(after));
+        let count = |of: fn(&Self) -> u64| of(&self).saturating_sub(of(&before)) + of(&after);
+        Self {
+            changed: count(|counts| counts.changed),
+            healthy: count(|counts| counts.healthy),
+            failed: count(|counts| counts.failed),
+            reverted: count(|counts| counts.reverted),
+            restored: count(|counts| counts.restored),
+            changed_reverted: count(|counts| counts.changed_reverted),
+            healthy_reverted: count(|counts| counts.healthy_reverted),
+            failed_reverted: count(|counts| counts.failed_reverted),
+            left_out: count(|counts| counts.left_out),
+        }
+    }
 }
 
-/// Everything of a rollout whose size does not depend on its targets.
+/// A rollout without its plan, targets and evidence.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RolloutHead {
     pub id: RolloutId,
@@ -108,6 +125,10 @@ pub struct RolloutHead {
     /// The releases that its targets were assigned before, in the order of [`RolloutPlanTargets::before`].
     #[serde(default)]
     pub before_releases: Vec<Option<ReleaseId>>,
+    /// The chunks with a target that may be unavailable: see `ChunkSets::pending`. About a byte for each. None where an earlier version
+    /// wrote the head: any chunk may have one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_chunks: Option<BTreeSet<u32>>,
 }
 
 impl RolloutHead {
@@ -320,13 +341,31 @@ impl Record for RolloutEvidence {
     }
 }
 
-/// Writes the sets of one chunk, or deletes the record where all are empty.
-pub(crate) fn put_targets<T: Tables>(tables: &mut T, record: &RolloutTargets) -> Result<(), TablesError> {
-    if record.sets == ChunkSets::default() && record.before.is_empty() {
-        tables.delete::<RolloutTargets>(&record.key())
-    } else {
-        tables.put(record)
+/// Writes a head with the chunks whose sets changed, and deletes those in which all are empty. No other function writes a chunk, so
+/// [`RolloutHead::pending_chunks`] always agrees with them.
+pub(super) fn put_head_and_chunks<T: Tables>(
+    tables: &mut T,
+    mut head: RolloutHead,
+    chunks: &[RolloutTargets],
+) -> Result<(), TablesError> {
+    if let Some(pending) = &mut head.pending_chunks {
+        for record in chunks {
+            if record.sets.pending().is_empty() {
+                pending.remove(&record.chunk);
+            } else {
+                pending.insert(record.chunk);
+            }
+        }
     }
+    tables.put(&head)?;
+    for record in chunks {
+        if record.sets == ChunkSets::default() && record.before.is_empty() {
+            tables.delete::<RolloutTargets>(&record.key())?;
+        } else {
+            tables.put(record)?;
+        }
+    }
+    Ok(())
 }
 
 /// Removes all records of a rollout.
@@ -396,3 +435,32 @@ chunk_sets!(
     late,
     left_out
 );
+
+impl ChunkSets {
+    /// The targets that were changed, reverted or disturbed or that do not serve, and are not healthy on what the rollout assigned them.
+    /// Only these can count against `max_unavailable`, or miss the deadline of a rollback.
+    fn pending(&self) -> TargetChunk {
+        let healthy = (self.healthy - self.reverted) | self.restored;
+        (self.changed | self.reverted | self.disturbed | self.not_serving) - healthy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn target_is_pending_until_it_is_healthy_on_what_it_was_assigned_last() {
+        let sets = TargetSets {
+            changed: [0, 1, 2, 3, 4, 5].into(),
+            healthy: [1, 2, 3].into(),
+            reverted: [2, 3, 6].into(),
+            restored: [3].into(),
+            disturbed: [1, 4, 7].into(),
+            not_serving: [5, 8].into(),
+            left_out: [9].into(),
+            ..TargetSets::default()
+        };
+        assert_eq!(Vec::from_iter(sets.chunk(0).pending().bitmap(0)), [0, 2, 4, 5, 6, 7, 8]);
+    }
+}

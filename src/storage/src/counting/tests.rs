@@ -459,9 +459,11 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
     }
 }
 
-/// The commands that check a whole rollout (docs/adr/0010-steps-read-the-whole-rollout.md).
-const STEPS: [&str; 6] =
-    ["wave start", "verdict", "return of one target", "change of every target", "end of a rollout", "return of every target"];
+/// The commands that change or judge all targets of a rollout (docs/adr/0010-steps-read-the-whole-rollout.md).
+const STEPS: [&str; 4] = ["verdict", "change of every target", "end of a rollout", "return of every target"];
+
+/// The batches of one target.
+const BATCHES: [&str; 2] = ["wave start", "return of one target"];
 
 #[test]
 fn lost_targets_of_other_chunks_cost_a_rollout_nothing() {
@@ -471,7 +473,7 @@ fn lost_targets_of_other_chunks_cost_a_rollout_nothing() {
     let since = lost.iter().map(|target| (target, Timestamp(1))).collect();
     beside.0.put(&LostTargets { chunk: 1, targets: TargetChunk::of(&lost, 1), since });
 
-    for (command, prepare) in COMMANDS.iter().filter(|(command, _)| STEPS.contains(command)) {
+    for (command, prepare) in COMMANDS.iter().filter(|(command, _)| STEPS.contains(command) || BATCHES.contains(command)) {
         assert_eq!(counts_of(*prepare, &beside), counts_of(*prepare, &alone), "{command}");
     }
     let [alone, beside] = [alone, beside].map(|(mut world, file)| {

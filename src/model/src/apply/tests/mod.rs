@@ -5,6 +5,7 @@
 mod archive;
 mod attempts;
 mod backward;
+mod batches;
 mod bounds;
 mod branches;
 mod builds;

@@ -7,10 +7,9 @@ use crate::{
         testing::*,
         tests::waits::{begun, miss_deadline},
     },
-    cluster::Cluster,
     command::*,
     event::DataKey,
-    fleet::{Environment, chunk::CHUNK_TARGETS, observation::Progress},
+    fleet::{Environment, observation::Progress},
     ids::RolloutId,
     principal::Principal,
     release::{Artifact, Release, release_key},
@@ -18,7 +17,7 @@ use crate::{
         EndReason, PastRollout, PauseReason, Purpose, Quarantined, RollbackReason, RolloutPlanTargets, RolloutState, Verdict,
         assignment::assigned_sets, default_goal,
     },
-    tables::{Key, Tables, key},
+    tables::{Tables, key},
     units::Timestamp,
 };
 
@@ -393,12 +392,7 @@ fn rollback_passes_without_lost_targets_and_a_deploy_does_not() {
 #[test]
 fn abort_reads_the_same_number_of_records_however_many_targets_were_changed() {
     let reads = |chunks: u32| {
-        let (mut world, file) = World::with_fleet(1, &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"));
-        for number in 1..chunks {
-            let cluster: Cluster = world.get(Key::all());
-            world.put(&Cluster { next_target: number * CHUNK_TARGETS, ..cluster });
-            world.ok(FleetAction::Join { info: info(number) });
-        }
+        let (mut world, file) = World::with_sparse_fleet(chunks, 1, &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"));
         let release = world.release(1, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();
         world.change_wave(id);

@@ -13,7 +13,7 @@ use crate::{
         EndReason, Gate, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState,
         apply::{
             create::quarantine,
-            steps::{end, illegal, move_to, open, open_head, save, save_head},
+            steps::{end, illegal, move_to, open, open_batch, open_head, save, save_head},
         },
         availability,
     },
@@ -84,7 +84,7 @@ pub(crate) fn revert_targets<T: Tables>(
     id: RolloutId,
     targets: &RoaringBitmap,
 ) -> Result<Subject, RuleError> {
-    let mut rollout = open(context, id, RefusedStep::Revert)?;
+    let (mut rollout, members) = open_batch(context, id, targets, RefusedStep::Revert)?;
     if rollout.state != RolloutState::RollingBack || !targets.is_subset(&rollout.touched()) {
         return Err(illegal(&rollout, RefusedStep::RevertOthers));
     }
@@ -96,7 +96,6 @@ pub(crate) fn revert_targets<T: Tables>(
         let stable = context.release(stable)?;
         port_leases::lease(context.tables, targets, &stable)?;
     }
-    let members = members(context.tables, &rollout.environment)?;
     let lost = lost_of(context.tables, &members)?;
     let newly = targets - &rollout.sets.reverted;
     let serving = ObservedSets::of(context.tables, &rollout.pipeline, &newly)?.serving;

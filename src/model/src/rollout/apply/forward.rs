@@ -15,7 +15,7 @@ use crate::{
         apply::event_reason::EventReason,
         apply::{
             backward,
-            steps::{end, illegal, move_to, open, open_head, pause, save, save_head},
+            steps::{end, illegal, move_to, open, open_batch, open_head, pause, save, save_head},
         },
         availability,
     },
@@ -30,14 +30,14 @@ pub(crate) fn assign_targets<T: Tables>(
     targets: &RoaringBitmap,
     left_out: &RoaringBitmap,
 ) -> Result<Subject, RuleError> {
-    let mut rollout = open(context, id, RefusedStep::AssignTargets)?;
+    let batch = targets | left_out;
+    let (mut rollout, members) = open_batch(context, id, &batch, RefusedStep::AssignTargets)?;
     let is_forward = rollout.state.is_forward() || !is_enforced(Check::Forward);
     if !is_forward || rollout.gate != Gate::Convergence || rollout.paused.is_some() {
         return Err(illegal(&rollout, RefusedStep::AssignTargets));
     }
-    let members = members(context.tables, &rollout.environment)?;
     let wave = rollout.wave_targets(&members);
-    let is_of_wave = (targets | left_out).is_subset(&wave) || !is_enforced(Check::Membership);
+    let is_of_wave = batch.is_subset(&wave) || !is_enforced(Check::Membership);
     if !is_of_wave || !targets.is_disjoint(&rollout.sets.changed) {
         return Err(illegal(&rollout, RefusedStep::ChangeOtherTargets));
     }
@@ -58,7 +58,7 @@ pub(crate) fn assign_targets<T: Tables>(
     // Targets that the preempted rollout had touched do not serve because of that one.
     rollout.sets.down_before |= &(targets - &serving) - &rollout.touched();
     rollout.sets.down_before -= &serving;
-    let first_batch = rollout.sets.changed.is_empty();
+    let first_batch = !rollout.has_tried_release();
     let planned = rollout.plan.waves.get(rollout.wave as usize);
     rollout.sets.late |= planned.map_or_else(|| targets.clone(), |wave| targets - &wave.targets);
     rollout.sets.changed |= targets;

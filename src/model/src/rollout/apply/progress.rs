@@ -14,7 +14,7 @@ use crate::{
     rejection::RuleError,
     rollout::{
         FAILURES_KEPT_MAX, FailedTarget, OpenRollout, Purpose, RolloutEvidence, RolloutHead, RolloutState, RolloutTargets,
-        record::{put_targets, targets_key},
+        record::{put_head_and_chunks, targets_key},
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
     units::Timestamp,
@@ -84,10 +84,8 @@ impl Progress {
                 event.data(DataKey::Restored, head.counts.restored);
             }
             head.revision = context.index;
-            context.tables.put(&head)?;
-            for chunk in chunks.into_values().flatten().filter(|chunk| chunk.is_changed) {
-                put_targets(context.tables, &chunk.targets)?;
-            }
+            let changed = chunks.into_values().flatten().filter(|chunk| chunk.is_changed).map(|chunk| chunk.targets);
+            put_head_and_chunks(context.tables, head, &Vec::from_iter(changed))?;
             if let Some(evidence) = evidence.filter(|_| has_new_failure) {
                 context.tables.put(&evidence)?;
             }

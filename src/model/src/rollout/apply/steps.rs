@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use roaring::RoaringBitmap;
+
 use crate::{
     apply::context::Context,
     event::{DataKey, EventKind, Subject},
-    fleet::{ObservedSets, cordoned_of, members, port_leases},
+    fleet::{ObservedSets, chunk::chunk_numbers, cordoned_of, members, members_in_chunks, port_leases},
     ids::RolloutId,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
@@ -34,6 +36,23 @@ pub(super) fn open_head<T: Tables>(context: &Context<'_, T>, id: RolloutId, step
 pub(super) fn open<T: Tables>(context: &Context<'_, T>, id: RolloutId, step: RefusedStep) -> Result<Rollout, RuleError> {
     open_head(context, id, step)?;
     context.rollout(id)
+}
+
+/// Reads as much of a rollout, and of its environment's members, as a batch of `targets` concerns: their chunks, and those in which targets
+/// may be unavailable. The conditions are those of [`open_head`].
+pub(super) fn open_batch<T: Tables>(
+    context: &Context<'_, T>,
+    id: RolloutId,
+    targets: &RoaringBitmap,
+    step: RefusedStep,
+) -> Result<(Rollout, RoaringBitmap), RuleError> {
+    let head = open_head(context, id, step)?;
+    let Some(mut chunks) = head.pending_chunks.clone() else {
+        return Ok((context.rollout(id)?, members(context.tables, &head.environment)?));
+    };
+    chunks.extend(chunk_numbers(targets));
+    let members = members_in_chunks(context.tables, &head.environment, &chunks)?;
+    Ok((context.rollout_chunks(head, &chunks)?, members))
 }
 
 pub(super) fn illegal(rollout: &RolloutHead, step: RefusedStep) -> RuleError {

@@ -42,7 +42,8 @@ impl Cooldown {
 fn is_urgent(before: &RolloutHead, now: &RolloutHead) -> bool {
     let RolloutCounts { healthy, failed, restored, .. } = now.counts;
     let counts = RolloutCounts { healthy, restored, failed: failed.min(before.counts.failed), ..before.counts };
-    let with_progress = RolloutHead { counts, revision: now.revision, ..before.clone() };
+    let with_progress =
+        RolloutHead { counts, pending_chunks: now.pending_chunks.clone(), revision: now.revision, ..before.clone() };
     with_progress != *now || have_answered(&now.counts) && !have_answered(&before.counts)
 }
 
@@ -66,7 +67,11 @@ mod tests {
 
     /// A rollout that waits for the four targets of its only wave, with its cooldown from 100 ms on.
     fn waiting() -> (World, crate::ids::RolloutId, Cooldown) {
-        let (mut world, file) = World::with_fleet(4, &FILE.replace(r#"[1, "50%", "100%"]"#, r#"["100%"]"#));
+        waiting_in_chunks_of(4)
+    }
+
+    fn waiting_in_chunks_of(chunk_targets: u32) -> (World, crate::ids::RolloutId, Cooldown) {
+        let (mut world, file) = World::with_sparse_fleet(4, chunk_targets, &FILE.replace(r#"[1, "50%", "100%"]"#, r#"["100%"]"#));
         world.deployed(1, &file);
         let release = world.release(2, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();
@@ -86,6 +91,14 @@ mod tests {
         }
         world.report(3, Some(&release), Progress::Healthy, true);
         assert_eq!(cooldown.left(&world.rollout(id), Millis(101)), None);
+    }
+
+    #[test]
+    fn last_answer_of_a_chunk_waits_for_the_next_decision() {
+        let (mut world, id, cooldown) = waiting_in_chunks_of(1);
+        let release = world.rollout(id).head.release;
+        world.report(0, Some(&release), Progress::Healthy, true);
+        assert_eq!(cooldown.left(&world.rollout(id), Millis(100)), Some(Millis(80)));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::{
     apply::testing::{World, info, name},
     build::Resources,
     command::{EnvironmentAction, FleetAction, PipelineAction},
-    fleet::{PolicyLimits, TargetInfo},
+    fleet::{PolicyLimits, TargetInfo, chunk::CHUNK_TARGETS},
     ids::PipelineName,
     pipeline::{Retention, Source},
     pipeline_file::PipelineFile,
@@ -36,6 +36,10 @@ pub const LOSSES_OFTEN: u64 = 80;
 
 /// The most agents of a history.
 pub const AGENTS_MAX: usize = 12;
+
+/// How many of a history's first targets share a chunk, by its seed. Most commands read only some chunks, which shows only where there are
+/// several.
+const CHUNK_SIZES: [u32; 7] = [1, 2, 4, CHUNK_TARGETS, CHUNK_TARGETS, CHUNK_TARGETS, CHUNK_TARGETS];
 
 /// The roles of targets, by which environments select them. The last belongs to no environment.
 pub const ROLES: [&str; 3] = ["web", "staging", "none"];
@@ -127,7 +131,11 @@ impl History {
         }
         let are_apart = seed % 5 < 2 && !is_in_place;
         let mut agents: Vec<Agent> = (0..count).map(|number| Agent::new(number, first_role(number, are_apart))).collect();
+        let chunk_targets = CHUNK_SIZES[seed as usize % CHUNK_SIZES.len()];
         for agent in &mut agents {
+            if agent.number.is_multiple_of(chunk_targets) {
+                world.skip_to_next_chunk();
+            }
             world.ok(FleetAction::Join { info: described(agent.number, agent.role) });
             agent.target = state::target_number(&world.tables, &Self::target_name(agent.number));
             let server = agent.number as usize % SERVERS as usize;

@@ -8,10 +8,13 @@ use crate::{
     apply::Applied,
     command::{Action, Command, EnvironmentAction, FleetAction, RolloutAction},
     event::Subject,
-    fleet::observation::{AssignedBy, Progress},
+    fleet::{
+        chunk::chunk_numbers,
+        observation::{AssignedBy, Progress},
+    },
     ids::{ReleaseId, RolloutId},
     principal::Role,
-    rollout::{Gate, Purpose, Rollout, RolloutState, Verdict, assignment::assigned_release},
+    rollout::{Gate, Purpose, Rollout, RolloutCounts, RolloutState, Verdict, assignment::assigned_release, availability},
 };
 
 impl Checks {
@@ -77,6 +80,7 @@ impl Checks {
         if rollout.state == RolloutState::Blocked {
             return Ok(());
         }
+        head_agrees_with_sets(history, rollout)?;
         // 5
         let judged = if rollout.state == RolloutState::Deployed { rollout.wave + 1 } else { rollout.wave };
         for wave in 0..judged {
@@ -251,6 +255,22 @@ fn assigned_by_waves(history: &History) -> Check {
                 return Err(format!("6: target {index} is in no wave and was assigned {assigned:?}"));
             }
         }
+    }
+    Ok(())
+}
+
+/// Batches and reports read only some chunks, and rely on the head for the others.
+fn head_agrees_with_sets(history: &History, rollout: &Rollout) -> Check {
+    let (id, counts) = (rollout.id, RolloutCounts::of(&rollout.sets));
+    if rollout.counts != counts {
+        return Err(format!("head: {id} counts {:?}, and its sets have {counts:?}", rollout.counts));
+    }
+    let mut awaited = &rollout.sets.reverted - &rollout.sets.restored;
+    if availability::is_stepwise(rollout) {
+        awaited |= availability::at_risk(rollout, &history.members(&rollout.environment), &RoaringBitmap::new());
+    }
+    if !rollout.pending_chunks.as_ref().is_some_and(|pending| chunk_numbers(&awaited).all(|chunk| pending.contains(&chunk))) {
+        return Err(format!("head: {id} waits for {awaited:?}, and its pending chunks are {:?}", rollout.pending_chunks));
     }
     Ok(())
 }

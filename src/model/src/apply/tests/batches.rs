@@ -1,0 +1,146 @@
+//! A batch reads only some chunks of its rollout, and is judged as if it had read all.
+
+use proptest::{collection::vec, prelude::*};
+use roaring::RoaringBitmap;
+
+use crate::{
+    apply::{
+        testing::*,
+        tests::{
+            backward::{in_place, revert},
+            waits::set,
+        },
+    },
+    command::*,
+    fleet::{chunk::CHUNK_TARGETS, observation::Progress},
+    ids::{ReleaseId, RolloutId},
+    rollout::{Purpose, RolloutCounts, RolloutHead, RolloutState},
+    units::Millis,
+};
+
+/// A rollout that changes two of `count` targets at a time, in place. Each is alone in its chunk. Also returns the stable release.
+fn rolling(count: u32) -> (World, RolloutId, ReleaseId) {
+    let file = in_place("strategy = \"rolling\"\nmax_unavailable = 2\nrollback = { max_unavailable = 2 }\n");
+    let (mut world, _) = World::with_sparse_fleet(count, 1, FILE);
+    let stable = world.deployed(1, &file);
+    let release = world.release(2, &file);
+    let id = world.start(&release, Purpose::Deploy).unwrap();
+    (world, id, stable)
+}
+
+fn target(chunk: u32) -> u32 {
+    chunk * CHUNK_TARGETS
+}
+
+fn assign(id: RolloutId, chunk: u32) -> RolloutAction {
+    RolloutAction::AssignTargets { rollout: id, targets: set([target(chunk)]), left_out: set([]) }
+}
+
+/// Lets the target of `chunk` report on what it is assigned.
+fn report(world: &mut World, chunk: u32, progress: Progress, serving: bool) {
+    let release = world.assigned(target(chunk));
+    world.report(target(chunk), release.as_ref(), progress, serving);
+}
+
+#[test]
+fn batch_reads_the_same_number_of_records_however_many_chunks_are_done_or_to_come() {
+    let most_reads = |count: u32| {
+        let (mut world, id, _) = rolling(count);
+        let pass = |world: &mut World, step: &dyn Fn(u32) -> RolloutAction| {
+            let reads = |chunk| {
+                world.ok(step(chunk));
+                let reads = world.reads;
+                report(world, chunk, Progress::Healthy, true);
+                reads
+            };
+            (0..count).map(reads).max()
+        };
+        let forward = pass(&mut world, &|chunk| assign(id, chunk));
+        world.ok(RolloutAction::Abort { rollout: id, why: None });
+        (forward, pass(&mut world, &|chunk| revert(id, [target(chunk)])))
+    };
+    assert_eq!(most_reads(50), most_reads(3));
+}
+
+#[test]
+fn batch_is_refused_while_targets_of_other_chunks_are_unavailable() {
+    let (mut world, id, _) = rolling(4);
+    world.ok(assign(id, 0));
+    world.ok(assign(id, 1));
+    assert_eq!(world.refused(assign(id, 2)), "too_many_unavailable");
+
+    report(&mut world, 0, Progress::Healthy, true);
+    world.ok(assign(id, 2));
+    report(&mut world, 1, Progress::Healthy, true);
+    report(&mut world, 0, Progress::Failed, false);
+    assert_eq!(world.refused(assign(id, 3)), "too_many_unavailable", "a chunk that was done counts again");
+}
+
+const TARGETS: u32 = 6;
+
+#[derive(Debug, Clone)]
+enum Step {
+    /// Changes or reverts the first, and leaves out the second.
+    Batch(RoaringBitmap, RoaringBitmap),
+    Report(u32, Progress, bool),
+    Leave(u32),
+    Abort,
+    MissDeadline,
+    Preempt,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let targets = |max| vec((0..TARGETS).prop_map(target), 0..=max).prop_map(RoaringBitmap::from_iter);
+    let progress = prop_oneof![Just(Progress::Starting), Just(Progress::Failed)];
+    prop_oneof![
+        16 => (targets(2), targets(1)).prop_map(|(targets, left_out)| Step::Batch(targets, left_out)),
+        16 => (0..TARGETS).prop_map(|chunk| Step::Report(chunk, Progress::Healthy, true)),
+        6 => (0..TARGETS, progress, any::<bool>()).prop_map(|(chunk, progress, serving)| Step::Report(chunk, progress, serving)),
+        1 => (0..TARGETS).prop_map(Step::Leave),
+        1 => Just(Step::Abort),
+        2 => Just(Step::MissDeadline),
+        1 => Just(Step::Preempt),
+    ]
+}
+
+/// Applies `batch`, and the same to a copy whose head does not know its pending chunks, so that all are read.
+fn assert_same_as_with_all_chunks(world: &mut World, id: RolloutId, batch: RolloutAction) {
+    let mut whole = world.clone();
+    whole.put(&RolloutHead { pending_chunks: None, ..world.rollout(id).head });
+    let events = |world: &mut World| world.try_apply(batch.clone()).map(|applied| applied.events);
+    assert_eq!(events(world), events(&mut whole));
+    let mut rollout = world.rollout(id);
+    assert_eq!(rollout.counts, RolloutCounts::of(&rollout.sets));
+    rollout.pending_chunks = None;
+    assert_eq!(rollout, whole.rollout(id));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn batch_has_the_same_outcome_as_with_all_chunks(steps in vec(step(), 40..80)) {
+        let (mut world, mut id, stable) = rolling(TARGETS);
+        for step in steps {
+            let head = world.rollout(id).head;
+            match step {
+                Step::Batch(targets, _) if head.state == RolloutState::RollingBack => {
+                    assert_same_as_with_all_chunks(&mut world, id, revert(id, targets));
+                }
+                Step::Batch(targets, left_out) => {
+                    let batch = RolloutAction::AssignTargets { rollout: id, targets, left_out };
+                    assert_same_as_with_all_chunks(&mut world, id, batch);
+                }
+                Step::Report(chunk, progress, serving) => report(&mut world, chunk, progress, serving),
+                Step::Leave(chunk) => world.leave(target(chunk)),
+                Step::Abort => drop(world.try_apply(RolloutAction::Abort { rollout: id, why: None })),
+                Step::MissDeadline => {
+                    let (wave, gate, targets_assigned) = (head.wave, head.gate, head.targets_assigned());
+                    let elapsed = Millis(head.settings.rollback_deadline.0 + 1);
+                    world.try_apply(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned, elapsed }).ok();
+                }
+                Step::Preempt => id = world.start(&stable, Purpose::Rollback).unwrap_or(id),
+            }
+        }
+    }
+}
