@@ -9,8 +9,9 @@ use serde_json::Value;
 use crate::{
     Usage,
     product::SELECTION,
-    steps,
+    setup, steps,
     table::{Align, Table},
+    tools,
 };
 
 /// What the command line asked for.
@@ -76,6 +77,8 @@ pub fn run(options: &Options) -> Result<()> {
 
 /// Runs `tests` with `values` as variables, and shows what they injected whether they pass or not.
 pub fn run_counted(tests: &[&str], values: &[(&str, u64)]) -> Result<()> {
+    setup::run(setup::Purpose::Test)?;
+    tools::install(tools::OF_TESTS)?;
     let ledger = steps::target_dir()?.join("faults.jsonl");
     if let Err(error) = fs::remove_file(&ledger) {
         ensure!(error.kind() == std::io::ErrorKind::NotFound, "cannot remove {}: {error}", ledger.display());

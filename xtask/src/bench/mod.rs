@@ -21,7 +21,7 @@ use self::{
     report::Report,
     section::{Place, replace},
 };
-use crate::steps;
+use crate::{setup, steps};
 
 /// Not [`crate::product::SELECTION`]: what is measured has no test support in it.
 const BUILD: &str = "build --locked --profile release --package groundswell --package swell-bench --bins";
@@ -73,6 +73,7 @@ pub fn make_history(arguments: &[&str]) -> Result<()> {
 }
 
 fn build() -> Result<std::path::PathBuf> {
+    setup::run(setup::Purpose::Build)?;
     steps::run(&mut steps::cargo(BUILD)?)?;
     Ok(steps::target_dir()?.join("release/swell-bench"))
 }
