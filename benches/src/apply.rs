@@ -2,7 +2,7 @@
 //!
 //! State is in RocksDB. The time is that of the rules with their reads; writing the batch follows from the bytes. First the fleet grows around
 //! an environment that stays as it is, and nothing may cost more. Then the environment grows with the fleet, and the steps that check a whole
-//! rollout may cost no more for each target (docs/adr/0010-steps-read-the-whole-rollout.md).
+//! rollout may cost no more for each target (docs/adr/0010-what-the-steps-of-a-rollout-read.md).
 
 mod commands;
 pub mod world;

@@ -459,7 +459,7 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
     }
 }
 
-/// The commands that change or judge all targets of a rollout (docs/adr/0010-steps-read-the-whole-rollout.md).
+/// The commands that change or judge all targets of a rollout (docs/adr/0010-what-the-steps-of-a-rollout-read.md).
 const STEPS: [&str; 4] = ["verdict", "change of every target", "end of a rollout", "return of every target"];
 
 /// The batches of one target.
