@@ -24,11 +24,33 @@ use crate::{
 pub(crate) fn lease<T: Tables>(tables: &mut T, targets: &RoaringBitmap, release: &Release) -> Result<RoaringBitmap, TablesError> {
     let mut without = RoaringBitmap::new();
     for (chunk, wanted) in chunks_of(targets) {
-        let leased = ChunkLeases::of(tables, &mut Places::new(chunk, wanted), release)?;
-        without |= leased.without.bitmap(chunk);
-        leased.changed.iter().try_for_each(|leases| tables.put(leases))?;
+        without |= Places::new(chunk, wanted).lease(tables, release)?;
     }
     Ok(without)
+}
+
+/// The targets that [`lease_uncordoned`] leased nothing. None is in both sets.
+#[derive(Default)]
+pub(crate) struct Unleased {
+    pub cordoned: RoaringBitmap,
+    pub without_ports: RoaringBitmap,
+}
+
+/// Like [`lease`], for those of `targets` that are not cordoned. Cordons and port ranges are in one record, which it reads once.
+pub(crate) fn lease_uncordoned<T: Tables>(
+    tables: &mut T,
+    targets: &RoaringBitmap,
+    release: &Release,
+) -> Result<Unleased, TablesError> {
+    let mut unleased = Unleased::default();
+    for (chunk, wanted) in chunks_of(targets) {
+        let attributes: Option<TargetAttributes> = tables.get(&key(chunk))?;
+        let (cordoned, ranges) = attributes.map(|attributes| (attributes.cordoned, attributes.port_ranges)).unwrap_or_default();
+        unleased.cordoned |= (wanted & cordoned).bitmap(chunk);
+        let mut places = Places { ranges: Some(ranges), ..Places::new(chunk, wanted - cordoned) };
+        unleased.without_ports |= places.lease(tables, release)?;
+    }
+    Ok(unleased)
 }
 
 /// Leases `targets` the ports of all `releases`. Rejects the first that one of them cannot run. Reads the leases of each chunk once.
@@ -36,9 +58,8 @@ pub(crate) fn lease_all<T: Tables>(tables: &mut T, targets: &RoaringBitmap, rele
     for (chunk, wanted) in chunks_of(targets) {
         let mut places = Places::new(chunk, wanted);
         for release in releases {
-            let leased = ChunkLeases::of(tables, &mut places, release)?;
-            refuse(tables, &leased.without.bitmap(chunk), release)?;
-            leased.changed.iter().try_for_each(|leases| tables.put(leases))?;
+            let without = places.lease(tables, release)?;
+            refuse(tables, &without, release)?;
         }
     }
     Ok(())
@@ -181,6 +202,13 @@ struct Places {
 impl Places {
     fn new(chunk: u32, wanted: TargetChunk) -> Self {
         Self { chunk, wanted, ranges: None, taken: None }
+    }
+
+    /// Leases the wanted targets the ports of `release`, and returns those that cannot run it.
+    fn lease<T: Tables>(&mut self, tables: &mut T, release: &Release) -> Result<RoaringBitmap, TablesError> {
+        let leased = ChunkLeases::of(tables, self, release)?;
+        leased.changed.iter().try_for_each(|leases| tables.put(leases))?;
+        Ok(leased.without.bitmap(self.chunk))
     }
 
     /// The port range of each target.

@@ -6,7 +6,7 @@ use crate::{
     apply::context::Context,
     check::{Check, is_enforced},
     event::{DataKey, EventKind, Subject},
-    fleet::{ObservedSets, cordoned_of, lost_of, members, port_leases},
+    fleet::{ObservedSets, lost_of, members, port_leases},
     ids::RolloutId,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
@@ -46,11 +46,11 @@ pub(crate) fn assign_targets<T: Tables>(
         return Err(illegal(&rollout, RefusedStep::ChangeBeforeRollback));
     }
     let release = context.release(&rollout.release)?;
-    if !cordoned_of(context.tables, targets)?.is_empty() {
+    let unleased = port_leases::lease_uncordoned(context.tables, targets, &release)?;
+    if !unleased.cordoned.is_empty() {
         return Err(illegal(&rollout, RefusedStep::ChangeCordoned));
     }
-    let without = port_leases::lease(context.tables, targets, &release)?;
-    port_leases::refuse(context.tables, &without, &release)?;
+    port_leases::refuse(context.tables, &unleased.without_ports, &release)?;
     let none_lost = RoaringBitmap::new();
     let returned = availability::returned(context.tables, &rollout, &members)?;
     let stopping = targets - &(availability::at_risk(&rollout, &members, &none_lost) | &returned);

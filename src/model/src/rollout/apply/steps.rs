@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use crate::{
     apply::context::Context,
     event::{DataKey, EventKind, Subject},
-    fleet::{ObservedSets, chunk::chunk_numbers, cordoned_of, members, members_in_chunks, port_leases},
+    fleet::{ObservedSets, chunk::chunk_numbers, members, members_in_chunks, port_leases},
     ids::RolloutId,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
@@ -213,9 +213,8 @@ fn settle_left_out<T: Tables>(
     }
     let release = context.release(&rollout.release)?;
     let left_out = members(context.tables, &rollout.environment)? - &rollout.sets.changed;
-    let cordoned = cordoned_of(context.tables, &left_out)?;
-    let without_ports = port_leases::lease(context.tables, &(&left_out - &cordoned), &release)?;
-    let stays = cordoned | without_ports;
+    let unleased = port_leases::lease_uncordoned(context.tables, &left_out, &release)?;
+    let stays = unleased.cordoned | unleased.without_ports;
     let observed = ObservedSets::of(context.tables, &rollout.pipeline, &left_out)?;
     for index in left_out {
         if !stays.contains(index) {
