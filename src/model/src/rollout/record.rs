@@ -1,5 +1,5 @@
-//! The records that state keeps a rollout in: a head of bounded size, its plan and its sets in chunks of targets, and the evidence of its
-//! gates. A command reads and writes only those that it is about. Knows nothing of the rules.
+//! The records that state keeps a rollout in: a small head, its plan and its sets in chunks of targets, and the evidence of its gates.
+//! A command reads and writes only those that it is about. Knows nothing of the rules.
 
 use std::{collections::BTreeSet, sync::Arc};
 

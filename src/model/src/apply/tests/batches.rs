@@ -1,6 +1,6 @@
 //! A batch reads only some chunks of its rollout, and is judged as if it had read all.
 
-use proptest::{collection::vec, prelude::*};
+use proptest::{collection::vec, prelude::*, sample::select};
 use roaring::RoaringBitmap;
 
 use crate::{
@@ -18,9 +18,12 @@ use crate::{
     units::Millis,
 };
 
+const ANY_ZONES: &str = "";
+const ONE_ZONE: &str = "spread = \"zone\"\n";
+
 /// A rollout that changes two of `count` targets at a time, in place. Each is alone in its chunk. Also returns the stable release.
-fn rolling(count: u32) -> (World, RolloutId, ReleaseId) {
-    let file = in_place("strategy = \"rolling\"\nmax_unavailable = 2\nrollback = { max_unavailable = 2 }\n");
+fn rolling(count: u32, spread: &str) -> (World, RolloutId, ReleaseId) {
+    let file = in_place(&format!("strategy = \"rolling\"\nmax_unavailable = 2\nrollback = {{ max_unavailable = 2 }}\n{spread}"));
     let (mut world, _) = World::with_sparse_fleet(count, 1, FILE);
     let stable = world.deployed(1, &file);
     let release = world.release(2, &file);
@@ -45,7 +48,7 @@ fn report(world: &mut World, chunk: u32, progress: Progress, serving: bool) {
 #[test]
 fn batch_reads_the_same_number_of_records_however_many_chunks_are_done_or_to_come() {
     let most_reads = |count: u32| {
-        let (mut world, id, _) = rolling(count);
+        let (mut world, id, _) = rolling(count, ANY_ZONES);
         let pass = |world: &mut World, step: &dyn Fn(u32) -> RolloutAction| {
             let reads = |chunk| {
                 world.ok(step(chunk));
@@ -64,7 +67,7 @@ fn batch_reads_the_same_number_of_records_however_many_chunks_are_done_or_to_com
 
 #[test]
 fn batch_is_refused_while_targets_of_other_chunks_are_unavailable() {
-    let (mut world, id, _) = rolling(4);
+    let (mut world, id, _) = rolling(4, ANY_ZONES);
     world.ok(assign(id, 0));
     world.ok(assign(id, 1));
     assert_eq!(world.refused(assign(id, 2)), "too_many_unavailable");
@@ -74,6 +77,14 @@ fn batch_is_refused_while_targets_of_other_chunks_are_unavailable() {
     report(&mut world, 1, Progress::Healthy, true);
     report(&mut world, 0, Progress::Failed, false);
     assert_eq!(world.refused(assign(id, 3)), "too_many_unavailable", "a chunk that was done counts again");
+}
+
+#[test]
+fn batch_is_refused_while_a_target_of_another_chunk_and_zone_is_unavailable() {
+    let (mut world, id, _) = rolling(4, ONE_ZONE);
+    world.ok(assign(id, 0));
+    assert_eq!(world.refused(assign(id, 1)), "too_many_unavailable");
+    world.ok(assign(id, 2));
 }
 
 const TARGETS: u32 = 6;
@@ -119,8 +130,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn batch_has_the_same_outcome_as_with_all_chunks(steps in vec(step(), 40..80)) {
-        let (mut world, mut id, stable) = rolling(TARGETS);
+    fn batch_has_the_same_outcome_as_with_all_chunks(steps in vec(step(), 40..80), spread in select(&[ANY_ZONES, ONE_ZONE])) {
+        let (mut world, mut id, stable) = rolling(TARGETS, spread);
         for step in steps {
             let head = world.rollout(id).head;
             match step {
