@@ -16,8 +16,8 @@ pub async fn remove_locks(git_dir: &Path) {
         let ends_in = |ending: &'static str| move |path: &PathBuf| path.extension().is_some_and(|extension| extension == ending);
         let refs = walkdir::WalkDir::new(git_dir.join("refs")).into_iter().flatten().map(|entry| entry.into_path());
         let of_packs = below(&git_dir.join("objects/pack")).filter(ends_in("keep"));
-        below(&git_dir).chain(refs).filter(ends_in("lock")).chain(of_packs).for_each(|lock| remove(&lock));
-        below(&git_dir).filter(|path| path.ends_with("packed-refs.new")).for_each(|half| remove(&half));
+        let on_top = below(&git_dir).filter(|path| ends_in("lock")(path) || path.ends_with("packed-refs.new"));
+        on_top.chain(refs.filter(ends_in("lock"))).chain(of_packs).for_each(|leftover| remove(&leftover));
     })
     .await;
 }

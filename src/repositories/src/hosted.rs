@@ -285,7 +285,7 @@ impl HostedRepositories {
             check = Some((self.missing_objects(&git_dir).await, right));
         }
         let Some(_turn) = cache.turn().await else {
-            return Err(GitError::TimedOut { what: format!("waiting for a push to `{name}`"), after: TURN_TIMEOUT });
+            return Err(GitError::TimedOut { what: format!("waiting for other changes to `{name}`"), after: TURN_TIMEOUT });
         };
         if check.is_none() && is_current(&cache, &git_dir, revision).await {
             return Ok(git_dir);

@@ -78,3 +78,21 @@ async fn cache_with_a_file_that_a_power_cut_emptied_is_rebuilt() {
     ok(world.folder.path(), &["clone", "-q", &world.url("shop"), "copy"]).await;
     assert_eq!(std::fs::read(world.path("copy/readme")).unwrap(), b"of work");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn packed_refs_that_a_power_cut_shortened_are_restored() {
+    let world = World::new().await;
+    let work = world.work_tree("work").await;
+    ok(&work, &["push", "-q", "swell", "main", "main:topic"]).await;
+    let (git_dir, listed) = (world.path("hosted/shop.git"), ok(&work, &["ls-remote", "swell"]).await);
+    // Within the last line, and to nothing.
+    for lost_bytes in [10, usize::MAX] {
+        ok(&git_dir, &["pack-refs", "--all"]).await;
+        let whole = std::fs::read(git_dir.join("packed-refs")).unwrap();
+        std::fs::write(git_dir.join("packed-refs"), &whole[..whole.len().saturating_sub(lost_bytes)]).unwrap();
+
+        // As after a start.
+        world.hosted.cache(&"shop".parse().unwrap()).forget_refs();
+        assert_eq!(ok(&work, &["ls-remote", "swell"]).await, listed);
+    }
+}
