@@ -78,7 +78,7 @@ pub fn run(options: &Options) -> Result<()> {
 /// Runs `tests` with `values` as variables, and shows what they injected whether they pass or not.
 pub fn run_counted(tests: &[&str], values: &[(&str, u64)]) -> Result<()> {
     setup::run(setup::Purpose::Test)?;
-    tools::install(tools::OF_TESTS)?;
+    tools::install(&[&tools::NEXTEST])?;
     let ledger = steps::target_dir()?.join("faults.jsonl");
     if let Err(error) = fs::remove_file(&ledger) {
         ensure!(error.kind() == std::io::ErrorKind::NotFound, "cannot remove {}: {error}", ledger.display());

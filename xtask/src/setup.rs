@@ -183,8 +183,11 @@ pub fn run(purpose: Purpose) -> Result<()> {
     }
     if is_root() && Sign::Program("apt-get").is_there() {
         let packages = lacking.iter().chain(&helps).map(|need| need.package);
-        steps::run(&mut apt("update"))?;
-        steps::run(apt("install").args(["-y", "--no-install-recommends"]).args(packages))?;
+        let install = |()| steps::run(apt("install").args(["-y", "--no-install-recommends"]).args(packages));
+        match steps::run(&mut apt("update")).and_then(install) {
+            Err(error) if lacking.is_empty() => println!("   {error:#}"),
+            installed => installed?,
+        }
     }
     for help in missing_helps(purpose) {
         println!("   slower without {}: {}", help.package, help.why);
