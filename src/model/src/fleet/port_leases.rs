@@ -19,14 +19,13 @@ use crate::{
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
 
-/// Leases each of `targets` a pair for each `auto` port of `release` that has none yet: the lowest free one of its range. Returns the
-/// targets that cannot run the release, which are leased nothing: see [`without_ports`].
-pub(crate) fn lease<T: Tables>(tables: &mut T, targets: &RoaringBitmap, release: &Release) -> Result<RoaringBitmap, TablesError> {
-    let mut without = RoaringBitmap::new();
+/// Leases each of `targets` a pair for each `auto` port of `release` that has none yet: the lowest free one of its range. Targets that
+/// cannot run the release are leased nothing: see [`without_ports`].
+pub(crate) fn lease<T: Tables>(tables: &mut T, targets: &RoaringBitmap, release: &Release) -> Result<(), TablesError> {
     for (chunk, wanted) in chunks_of(targets) {
-        without |= Places::new(chunk, wanted).lease(tables, release)?;
+        Places::new(chunk, wanted).lease(tables, release)?;
     }
-    Ok(without)
+    Ok(())
 }
 
 /// The targets that [`lease_uncordoned`] leased nothing. None is in both sets.

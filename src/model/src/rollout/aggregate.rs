@@ -162,7 +162,8 @@ impl Rollout {
         Ok(rollout.with_targets(&tables.scan(&scan, SCAN_RECORDS_MAX)?, &tables.scan(&scan, SCAN_RECORDS_MAX)?))
     }
 
-    /// The same with only the targets of `chunks` in its plan and sets. It may be stored once the sets of these chunks have changed.
+    /// The same with only the targets of `chunks` in its plan and sets. Until it is stored, only the sets of these chunks may
+    /// change: not its plan, nor `before`.
     pub(crate) fn with_chunks<T: ReadTables>(tables: &T, head: RolloutHead, chunks: &BTreeSet<u32>) -> Result<Self, TablesError> {
         let (mut plans, mut sets) = (Vec::new(), Vec::new());
         for chunk in chunks {
@@ -190,7 +191,7 @@ impl Rollout {
         self
     }
 
-    /// The same with waves and sets that are empty, for lists: three records, however many targets it has.
+    /// Like [`Self::with_head`], with empty waves and sets, for lists: three records, however many targets it has.
     ///
     /// # Errors
     /// When state cannot be read.

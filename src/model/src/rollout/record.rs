@@ -125,10 +125,10 @@ pub struct RolloutHead {
     /// The releases that its targets were assigned before, in the order of [`RolloutPlanTargets::before`].
     #[serde(default)]
     pub before_releases: Vec<Option<ReleaseId>>,
-    /// The chunks with a target that may be unavailable: see `ChunkSets::pending`. About a byte for each. None where an earlier version
+    /// The chunks with a target that may be unavailable: see `ChunkSets::unsettled`. About a byte for each. None where an earlier version
     /// wrote the head: any chunk may have one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pending_chunks: Option<BTreeSet<u32>>,
+    pub unsettled_chunks: Option<BTreeSet<u32>>,
 }
 
 impl RolloutHead {
@@ -342,18 +342,18 @@ impl Record for RolloutEvidence {
 }
 
 /// Writes a head with the chunks whose sets changed, and deletes those in which all are empty. No other function writes a chunk, so
-/// [`RolloutHead::pending_chunks`] always agrees with them.
+/// [`RolloutHead::unsettled_chunks`] always agrees with them.
 pub(super) fn put_head_and_chunks<T: Tables>(
     tables: &mut T,
     mut head: RolloutHead,
     chunks: &[RolloutTargets],
 ) -> Result<(), TablesError> {
-    if let Some(pending) = &mut head.pending_chunks {
+    if let Some(unsettled) = &mut head.unsettled_chunks {
         for record in chunks {
-            if record.sets.pending().is_empty() {
-                pending.remove(&record.chunk);
+            if record.sets.unsettled().is_empty() {
+                unsettled.remove(&record.chunk);
             } else {
-                pending.insert(record.chunk);
+                unsettled.insert(record.chunk);
             }
         }
     }
@@ -439,7 +439,7 @@ chunk_sets!(
 impl ChunkSets {
     /// The targets that were changed, reverted or disturbed or that do not serve, and are not healthy on what the rollout assigned them.
     /// Only these can count against `max_unavailable`, or miss the deadline of a rollback.
-    fn pending(&self) -> TargetChunk {
+    fn unsettled(&self) -> TargetChunk {
         let healthy = (self.healthy - self.reverted) | self.restored;
         (self.changed | self.reverted | self.disturbed | self.not_serving) - healthy
     }
@@ -450,7 +450,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn target_is_pending_until_it_is_healthy_on_what_it_was_assigned_last() {
+    fn target_is_unsettled_until_it_is_healthy_on_what_it_was_assigned_last() {
         let sets = TargetSets {
             changed: [0, 1, 2, 3, 4, 5].into(),
             healthy: [1, 2, 3].into(),
@@ -461,6 +461,6 @@ mod tests {
             left_out: [9].into(),
             ..TargetSets::default()
         };
-        assert_eq!(Vec::from_iter(sets.chunk(0).pending().bitmap(0)), [0, 2, 4, 5, 6, 7, 8]);
+        assert_eq!(Vec::from_iter(sets.chunk(0).unsettled().bitmap(0)), [0, 2, 4, 5, 6, 7, 8]);
     }
 }

@@ -114,15 +114,15 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Applies `batch`, and the same to a copy whose head does not know its pending chunks, so that all are read.
+/// Applies `batch`, and the same to a copy whose head does not know its unsettled chunks, so that all are read.
 fn assert_same_as_with_all_chunks(world: &mut World, id: RolloutId, batch: RolloutAction) {
     let mut whole = world.clone();
-    whole.put(&RolloutHead { pending_chunks: None, ..world.rollout(id).head });
+    whole.put(&RolloutHead { unsettled_chunks: None, ..world.rollout(id).head });
     let events = |world: &mut World| world.try_apply(batch.clone()).map(|applied| applied.events);
     assert_eq!(events(world), events(&mut whole));
     let mut rollout = world.rollout(id);
     assert_eq!(rollout.counts, RolloutCounts::of(&rollout.sets));
-    rollout.pending_chunks = None;
+    rollout.unsettled_chunks = None;
     assert_eq!(rollout, whole.rollout(id));
 }
 

@@ -83,7 +83,7 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
         revision: context.index,
         counts: Default::default(),
         failures_kept: 0,
-        pending_chunks: Some(Default::default()),
+        unsettled_chunks: Some(Default::default()),
         before_releases: Vec::new(),
     });
     context.tables.put(&OpenRollout::of(&rollout))?;

@@ -47,7 +47,7 @@ pub(super) fn open_batch<T: Tables>(
     step: RefusedStep,
 ) -> Result<(Rollout, RoaringBitmap), RuleError> {
     let head = open_head(context, id, step)?;
-    let Some(mut chunks) = head.pending_chunks.clone() else {
+    let Some(mut chunks) = head.unsettled_chunks.clone() else {
         return Ok((context.rollout(id)?, members(context.tables, &head.environment)?));
     };
     chunks.extend(chunk_numbers(targets));

@@ -43,7 +43,7 @@ fn is_urgent(before: &RolloutHead, now: &RolloutHead) -> bool {
     let RolloutCounts { healthy, failed, restored, .. } = now.counts;
     let counts = RolloutCounts { healthy, restored, failed: failed.min(before.counts.failed), ..before.counts };
     let with_progress =
-        RolloutHead { counts, pending_chunks: now.pending_chunks.clone(), revision: now.revision, ..before.clone() };
+        RolloutHead { counts, unsettled_chunks: now.unsettled_chunks.clone(), revision: now.revision, ..before.clone() };
     with_progress != *now || have_answered(&now.counts) && !have_answered(&before.counts)
 }
 

@@ -269,8 +269,9 @@ fn head_agrees_with_sets(history: &History, rollout: &Rollout) -> Check {
     if availability::is_stepwise(rollout) {
         awaited |= availability::at_risk(rollout, &history.members(&rollout.environment), &RoaringBitmap::new());
     }
-    if !rollout.pending_chunks.as_ref().is_some_and(|pending| chunk_numbers(&awaited).all(|chunk| pending.contains(&chunk))) {
-        return Err(format!("head: {id} waits for {awaited:?}, and its pending chunks are {:?}", rollout.pending_chunks));
+    if !rollout.unsettled_chunks.as_ref().is_some_and(|unsettled| chunk_numbers(&awaited).all(|chunk| unsettled.contains(&chunk)))
+    {
+        return Err(format!("head: {id} waits for {awaited:?}, and its unsettled chunks are {:?}", rollout.unsettled_chunks));
     }
     Ok(())
 }
