@@ -6,7 +6,11 @@ use crate::{
         tests::waits::{LATE, begun, decide, decide_at, miss_deadline, set, verdict, waits},
     },
     command::*,
-    fleet::observation::{AssignedBy, Progress, Report},
+    fleet::{
+        PortLeases,
+        observation::{AssignedBy, Progress, Report},
+        port_leases,
+    },
     ids::{ReleaseId, RolloutId},
     pipeline_file::PipelineFile,
     rollout::{Gate, Purpose, RolloutState, Verdict, WaitReason},
@@ -42,6 +46,15 @@ fn change(world: &World, id: RolloutId, elapsed_secs: u64) -> Option<RolloutActi
 
 pub(super) fn revert(id: RolloutId, targets: impl IntoIterator<Item = u32>) -> RolloutAction {
     RolloutAction::RevertTargets { rollout: id, targets: set(targets) }
+}
+
+#[test]
+fn reverted_target_is_leased_the_ports_of_the_stable_release_that_it_lacks() {
+    let (mut world, id, _) = rolling_back();
+    port_leases::free_all(&mut world.tables, &set([0, 2]), &name("shop")).unwrap();
+    world.ok(revert(id, [0]));
+    let leases = world.tables.records::<PortLeases>().next().unwrap();
+    assert_eq!([0, 2].map(|target| leases.pair(target)), [Some([20_000, 20_001]), None]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::{
         },
     },
     command::*,
-    fleet::{chunk::CHUNK_TARGETS, observation::Progress},
+    fleet::{chunk::CHUNK_TARGETS, observation::Progress, port_leases},
     ids::{ReleaseId, RolloutId},
     rollout::{Purpose, RolloutCounts, RolloutHead, RolloutState},
     units::Millis,
@@ -63,6 +63,19 @@ fn batch_reads_the_same_number_of_records_however_many_chunks_are_done_or_to_com
         (forward, pass(&mut world, &|chunk| revert(id, [target(chunk)])))
     };
     assert_eq!(most_reads(50), most_reads(3));
+}
+
+#[test]
+fn batch_takes_port_ranges_from_the_record_that_it_reads_for_cordons() {
+    let reads = |has_ports: bool| {
+        let (mut world, id, _) = rolling(1, ANY_ZONES);
+        if !has_ports {
+            port_leases::free_all(&mut world.tables, &set([target(0)]), &name("shop")).unwrap();
+        }
+        world.ok(assign(id, 0));
+        world.reads
+    };
+    assert_eq!(reads(false), reads(true));
 }
 
 #[test]
