@@ -195,8 +195,13 @@ fn free_ports<T: Tables>(context: &mut Context<'_, T>, deployment: &Deployment, 
             gone.remove(&port);
         }
     }
+    if gone.is_empty() {
+        return Ok(());
+    }
+    // One that has moved to another environment may need them there.
+    let healthy = members(context.tables, &rollout.environment)? & &rollout.sets.healthy;
     for port in &gone {
-        port_leases::free(context.tables, &rollout.sets.healthy, &rollout.pipeline, port)?;
+        port_leases::free(context.tables, &healthy, &rollout.pipeline, port)?;
     }
     Ok(())
 }
