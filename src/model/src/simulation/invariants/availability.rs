@@ -180,9 +180,11 @@ impl Checks {
         let serves = |target: &u32| self.said(pipeline, *target).is_some_and(|said| said.serving);
         let stopping: RoaringBitmap = targets.iter().filter(serves).collect();
         late |= &stopping;
-        self.caught_up.insert(place.clone(), late.clone());
+        // A step forgets those that have left. Should one return, it follows the stable release as any that joins.
         let members = history.members(environment);
-        let unavailable = (late - &self.lost) & &members;
+        late &= &members;
+        self.caught_up.insert(place.clone(), late.clone());
+        let unavailable = late - &self.lost;
         let release: Release = history.world.get(release_key(&stable));
         let most = release.file.deploy_to(environment).max_unavailable.rounded_down(members.len() as u32).max(1);
         if !stopping.is_empty() && unavailable.len() > u64::from(most) {
