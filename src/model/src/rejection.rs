@@ -383,7 +383,7 @@ impl Rejection {
                 "give this agent another address or port range, or remove the other target with `swell fleet rm {}`",
                 id_of(holder)
             ),
-            Rejection::NoFreePorts { .. } => "give its agent a wider range with --ports".into(),
+            Rejection::NoFreePorts { .. } => "give its agent a wider range with --ports; a rollout can also go without it once it is cordoned".into(),
             Rejection::FixedPortInRange { .. } => "choose a port outside the range, or `auto`".into(),
             Rejection::SharedTarget { .. } => {
                 "change the labels of the target or the selector of an environment, so that it belongs to one of them".into()

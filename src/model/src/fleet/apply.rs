@@ -11,9 +11,9 @@ use crate::{
     command::FleetAction,
     event::{DataKey, EventKind, Subject, TEXT_BYTES_MAX, cut},
     fleet::{
-        Environment, PortLeases, Presence, RegisteredGateway, Target, TargetByAddress, TargetByName, TargetState,
+        Environment, Presence, RegisteredGateway, Target, TargetByAddress, TargetByName, TargetState,
         attributes::{delete_target, put_target},
-        chunk::{TargetChunk, change_set, chunk_of},
+        chunk::{change_set, chunk_of},
         connected_of, existing_of,
         instance_events::InstanceEvents,
         is_member,
@@ -113,13 +113,8 @@ fn remove<T: Tables>(context: &mut Context<'_, T>, name: &TargetName) -> Result<
     leave_environments(context, &target)?;
     forget_reports(context, target.index)?;
     let (none, only) = (RoaringBitmap::new(), RoaringBitmap::from([target.index]));
-    let (chunk, in_chunk) = (chunk_of(target.index), Scan::prefix(key(chunk_of(target.index))));
-    for leases in context.tables.scan::<PortLeases>(&in_chunk, SCAN_RECORDS_MAX)? {
-        if leases.pair(target.index).is_some() {
-            port_leases::take_from(context.tables, leases, TargetChunk::of(&only, chunk))?;
-        }
-    }
-    for presence in context.tables.scan::<Presence>(&in_chunk, SCAN_RECORDS_MAX)? {
+    port_leases::free_except(context.tables, target.index, &BTreeSet::new())?;
+    for presence in context.tables.scan::<Presence>(&Scan::prefix(key(chunk_of(target.index))), SCAN_RECORDS_MAX)? {
         change_set::<Presence, _>(context.tables, &presence.server, &none, &only)?;
     }
     change_lost(context, &none, &only)?;
@@ -189,7 +184,7 @@ fn cordon<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, why: Optio
     target.revision = context.index;
     put_target(context.tables, &target)?;
     if returns {
-        enter_environments(context, &target, false)?;
+        enter_environments(context, &target, Some(&target.info))?;
     }
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         if is_member(context.tables, &environment.name, target.index)? {

@@ -40,6 +40,10 @@ pub(super) fn set_members<T: Tables>(
             retained.iter().for_each(|target| _ = deployment.stop_retaining(target));
             context.put_deployment(&mut deployment)?;
         }
+        // Otherwise they may have the pipeline from another environment.
+        if deployment.is_in_use() {
+            port_leases::free_all(context.tables, &leaving, &deployment.pipeline)?;
+        }
     }
     port_leases::lease_all(context.tables, &coming, &releases)
 }

@@ -1,6 +1,6 @@
 //! Lets targets join: gives them a number, an address, ports, and their place in the environments that select them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 
@@ -49,8 +49,7 @@ pub(super) fn join<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) -
         port_leases::follow_range(context.tables, target.index, info.ports)?;
     }
     joined(context, info);
-    let is_moved = before.is_some_and(|before| (&before.info.region, &before.info.zone) != (&info.region, &info.zone));
-    enter_environments(context, &target, is_moved)?;
+    enter_environments(context, &target, before.as_ref().map(|before| &before.info))?;
     Ok(subject)
 }
 
@@ -62,15 +61,20 @@ pub(crate) fn check_property(what: &str, text: &str) -> Result<(), RuleError> {
     Ok(())
 }
 
-/// Gives a target its environments, with the ports of what they run.
+/// Gives a target its environments, with the ports of what they run and of no other pipeline. `before` is none for a new target.
 pub(super) fn enter_environments<T: Tables>(
     context: &mut Context<'_, T>,
     target: &Target,
-    is_moved: bool,
+    before: Option<&TargetInfo>,
 ) -> Result<(), RuleError> {
+    let is_moved = before.is_some_and(|before| (&before.region, &before.zone) != (&target.info.region, &target.info.zone));
     let environments = join_environments(context, target, is_moved)?;
-    lease_ports(context, &environments, target)?;
-    check_not_shared(context, &target.info.name, &environments)
+    let pipelines = pipelines_of(context, &target.info.name, &environments)?;
+    // A drained target returns with each service on its former ports, to which a gateway without a server still routes.
+    if before.is_some() && !target.is_drained {
+        port_leases::free_except(context.tables, target.index, &pipelines)?;
+    }
+    lease_ports(context, &environments, target)
 }
 
 fn check(info: &TargetInfo) -> Result<(), RuleError> {
@@ -161,12 +165,12 @@ fn join_environments<T: Tables>(
     Ok(environments)
 }
 
-/// Refuses a target in two environments that run the same pipeline: only one of them can assign the target a release.
-fn check_not_shared<T: Tables>(
+/// The pipelines that the `environments` of a target run. Refuses two that run the same: only one of them can assign the target a release.
+fn pipelines_of<T: Tables>(
     context: &Context<'_, T>,
     target: &TargetName,
     environments: &[EnvironmentName],
-) -> Result<(), RuleError> {
+) -> Result<BTreeSet<PipelineName>, RuleError> {
     let mut seen: BTreeMap<PipelineName, &EnvironmentName> = BTreeMap::new();
     for environment in environments {
         let in_environment = Scan::prefix(key(environment.as_str()));
@@ -181,5 +185,5 @@ fn check_not_shared<T: Tables>(
             }
         }
     }
-    Ok(())
+    Ok(seen.into_keys().collect())
 }

@@ -146,8 +146,23 @@ pub(crate) fn free_all<T: Tables>(tables: &mut T, targets: &RoaringBitmap, pipel
     Ok(())
 }
 
-/// Frees the pairs of `targets` in `leases`.
-pub(crate) fn take_from<T: Tables>(tables: &mut T, mut leases: PortLeases, targets: TargetChunk) -> Result<(), TablesError> {
+/// Frees all pairs that `target` leases for other pipelines than `kept`.
+pub(crate) fn free_except<T: Tables>(tables: &mut T, target: u32, kept: &BTreeSet<PipelineName>) -> Result<(), TablesError> {
+    let chunk = chunk_of(target);
+    let only = TargetChunk::of(&[target].into(), chunk);
+    for leases in tables.scan::<PortLeases>(&Scan::prefix(key(chunk)), SCAN_RECORDS_MAX)? {
+        if !kept.contains(&leases.pipeline) {
+            take_from(tables, leases, only)?;
+        }
+    }
+    Ok(())
+}
+
+/// Frees the pairs of `targets` in `leases`. Writes nothing if they have none, since a write wakes the rollouts of the chunk.
+fn take_from<T: Tables>(tables: &mut T, mut leases: PortLeases, targets: TargetChunk) -> Result<(), TablesError> {
+    if (leases.first_ports.targets() & targets).is_empty() {
+        return Ok(());
+    }
     leases.first_ports.set(targets, None);
     put_or_delete(tables, &leases)
 }

@@ -154,6 +154,7 @@ fn selector_moves_deployments_and_shares_no_target() {
     world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy: PolicyLimits::default() });
     let Subject::Rollout(id) = world.ok(deploy("shop@1", "staging")).outcome.subject else { panic!("not a rollout") };
     world.begin(id);
+    world.ok(RolloutAction::AssignTargets { rollout: id, targets: [1].into(), left_out: Default::default() });
     assert_eq!(world.refused(select(BTreeMap::new())), "shared_target");
     world.ok(undeploy());
     let leases = world.tables.records::<PortLeases>().next().unwrap();

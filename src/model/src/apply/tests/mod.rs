@@ -15,6 +15,7 @@ mod events;
 mod fleet;
 mod health;
 mod judging;
+mod leases;
 mod lifecycle;
 mod lost;
 mod planning;

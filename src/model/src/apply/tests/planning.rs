@@ -10,16 +10,14 @@ use crate::{
         testing::*,
         tests::{
             fleet::{labeled, selected},
+            leases::use_up_ports,
             waits::{decide, set},
         },
     },
     command::*,
     digest::Digest,
     event::Subject,
-    fleet::{
-        EnvironmentEdit, ObservedSets, PortLeases, TARGET_GRACE, Target, TargetInfo, chunk::TargetChunk,
-        chunk_values::ChunkValues, observation::Progress,
-    },
+    fleet::{EnvironmentEdit, ObservedSets, TARGET_GRACE, Target, TargetInfo, observation::Progress},
     ids::{ReleaseId, RolloutId},
     pipeline_file::{PipelineFile, WAVES_MAX},
     rejection::Rejection,
@@ -354,12 +352,7 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
     let id = world.start(&second, Purpose::Deploy).unwrap();
     let (canary, all, none) = (world.wave_targets(id).min().unwrap(), set(0..2), set([]));
     let other = 1 - canary;
-    for number in 1..50_u16 {
-        let (pipeline, service, port) = (name("blog"), name("web"), name(&format!("p{number}")));
-        let mut first_ports = ChunkValues::default();
-        first_ports.set(TargetChunk::of(&set([canary]), 0), Some(20_000 + 2 * number));
-        world.put(&PortLeases { chunk: 0, pipeline, service, port, first_ports });
-    }
+    use_up_ports(&mut world, canary);
     let change = |target| RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) };
     assert_eq!(world.refused(change(canary)), "no_free_ports");
     let next = decide(&world, id, &all, &none, 0).action.unwrap();

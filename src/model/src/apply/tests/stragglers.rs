@@ -37,7 +37,7 @@ fn on(world: &World, release: &ReleaseId) -> RoaringBitmap {
 }
 
 /// Takes a rollout to its end in steps, with every target healthy that it changes.
-fn finish(world: &mut World, id: RolloutId) {
+pub(super) fn finish(world: &mut World, id: RolloutId) {
     let release = world.rollout(id).head.release;
     while world.rollout(id).state != RolloutState::Deployed {
         assert!(world.index < 5000, "the rollout does not get there");
@@ -146,6 +146,17 @@ fn straggler_that_was_lost_in_its_step_counts_again_when_it_returns() {
     assert_eq!(step(&world, 0), None, "it stops what it serves now");
     world.report(4, Some(&new), Progress::Healthy, true);
     assert_eq!(step(&world, 0), Some(catch_up([6], [])));
+}
+
+#[test]
+fn straggler_that_was_drained_in_its_step_returns_as_any_target_that_joins() {
+    let (mut world, _, new) = joined_late(4..7, QUARTER);
+    world.ok(catch_up([4], []));
+    world.ok(FleetAction::Drain { name: name("web-4"), why: None });
+    world.ok(catch_up([5], []));
+    world.report(5, Some(&new), Progress::Healthy, true);
+    world.ok(uncordon(4));
+    assert_eq!((world.assigned(4), step(&world, 0)), (Some(new), Some(catch_up([6], []))));
 }
 
 #[test]

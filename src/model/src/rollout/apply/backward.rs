@@ -6,14 +6,14 @@ use crate::{
     apply::context::Context,
     check::{Check, is_enforced},
     event::{DataKey, EventKind, Subject},
-    fleet::{ObservedSets, lost_of, members, port_leases},
+    fleet::{ObservedSets, lost_of, members},
     ids::RolloutId,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
         EndReason, Gate, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState,
         apply::{
             create::quarantine,
-            steps::{end, illegal, move_to, open, open_batch, open_head, save, save_head},
+            steps::{end, illegal, lease_stable, move_to, open, open_batch, open_head, save, save_head},
         },
         availability,
     },
@@ -91,11 +91,7 @@ pub(crate) fn revert_targets<T: Tables>(
     // Targets that missed the deadline do not hold up the others. It starts anew for those of this step, which count.
     rollout.sets.given_up = rollout.given_up();
     rollout.elapsed = Millis(0);
-    if let Some(stable) = &rollout.stable {
-        // Targets that never ran it lack ports. Those without free ones are reverted all the same, and report that they fail.
-        let stable = context.release(stable)?;
-        port_leases::lease(context.tables, targets, &stable)?;
-    }
+    lease_stable(context, &rollout, targets)?;
     let lost = lost_of(context.tables, &members)?;
     let newly = targets - &rollout.sets.reverted;
     let serving = ObservedSets::of(context.tables, &rollout.pipeline, &newly)?.serving;

@@ -134,8 +134,9 @@ pub(super) fn end<T: Tables>(
         settle_reverted(context, &mut deployment, &rollout)?;
     }
     if end == RolloutState::Deployed {
-        settle_left_out(context, &mut deployment, &rollout)?;
-        free_ports(context, &deployment, &rollout)?;
+        let members = members(context.tables, &rollout.environment)?;
+        settle_left_out(context, &mut deployment, &rollout, &members)?;
+        free_ports(context, &deployment, &rollout, &members)?;
         deployment.stable = Some(rollout.release.clone());
     }
     let was_started = rollout.started_at.is_some();
@@ -172,7 +173,9 @@ fn settle_reverted<T: Tables>(
     rollout: &Rollout,
 ) -> Result<(), RuleError> {
     let touched = rollout.touched() & members(context.tables, &rollout.environment)?;
-    let observed = ObservedSets::of(context.tables, &rollout.pipeline, &(&touched - &rollout.sets.reverted))?;
+    let lost = &touched - &rollout.sets.reverted;
+    lease_stable(context, rollout, &lost)?;
+    let observed = ObservedSets::of(context.tables, &rollout.pipeline, &lost)?;
     for index in touched {
         if rollout.sets.reverted.contains(index) {
             deployment.stop_retaining(index);
@@ -183,9 +186,28 @@ fn settle_reverted<T: Tables>(
     Ok(())
 }
 
+/// Leases `targets` the ports of the release that `rollout` goes back to, which they lack if they never ran it. Those without free ones go
+/// back all the same, and report that they fail.
+pub(super) fn lease_stable<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &RolloutHead,
+    targets: &RoaringBitmap,
+) -> Result<(), RuleError> {
+    if let Some(stable) = &rollout.stable {
+        let stable = context.release(stable)?;
+        port_leases::lease(context.tables, targets, &stable)?;
+    }
+    Ok(())
+}
+
 /// Frees the `auto` ports that neither the new stable release nor the one before it uses, on targets that are healthy on the new one.
 /// Instances of the one before may still be draining. A rollback to an older release leases its ports again.
-fn free_ports<T: Tables>(context: &mut Context<'_, T>, deployment: &Deployment, rollout: &Rollout) -> Result<(), RuleError> {
+fn free_ports<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &Deployment,
+    rollout: &Rollout,
+    members: &RoaringBitmap,
+) -> Result<(), RuleError> {
     let mut gone = BTreeSet::new();
     for former in deployment.rollback_candidates() {
         gone.extend(port_leases::auto_ports(&context.release(former)?));
@@ -195,11 +217,8 @@ fn free_ports<T: Tables>(context: &mut Context<'_, T>, deployment: &Deployment, 
             gone.remove(&port);
         }
     }
-    if gone.is_empty() {
-        return Ok(());
-    }
     // One that has moved to another environment may need them there.
-    let healthy = members(context.tables, &rollout.environment)? & &rollout.sets.healthy;
+    let healthy = members & &rollout.sets.healthy;
     for port in &gone {
         port_leases::free(context.tables, &healthy, &rollout.pipeline, port)?;
     }
@@ -212,12 +231,13 @@ fn settle_left_out<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
     rollout: &Rollout,
+    members: &RoaringBitmap,
 ) -> Result<(), RuleError> {
     for index in &rollout.sets.changed {
         deployment.stop_retaining(index);
     }
     let release = context.release(&rollout.release)?;
-    let left_out = members(context.tables, &rollout.environment)? - &rollout.sets.changed;
+    let left_out = members - &rollout.sets.changed;
     let unleased = port_leases::lease_uncordoned(context.tables, &left_out, &release)?;
     let stays = unleased.cordoned | unleased.without_ports;
     let observed = ObservedSets::of(context.tables, &rollout.pipeline, &left_out)?;

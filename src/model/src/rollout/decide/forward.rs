@@ -5,7 +5,7 @@ use roaring::RoaringBitmap;
 use super::{Conditions, Next, serving_nothing};
 use crate::{
     command::RolloutAction,
-    fleet::{cordoned_of, members, port_leases::without_ports},
+    fleet::{cordoned_of, members, port_leases},
     release::{Release, release_key},
     rollout::{
         Evidence, FailureCause, Gate, Purpose, Rollout, TargetSample, Verdict, WaitReason, WaveTally,
@@ -73,12 +73,11 @@ fn converge<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions, wav
     let cordoned = cordoned_of(tables, &changeable)?;
     changeable -= &cordoned;
     let left_out = (&unchanged & &seen.lost) | cordoned;
+    // They would take the places of others in every batch.
+    changeable -= without_ports(tables, rollout, &(&changeable & &sets.left_out))?;
     let mut batch = batch(tables, rollout, &wave.tally.members, &changeable)?;
-    // Others may have been leased the last ports since it was planned.
-    let release: Option<Release> = if batch.is_empty() { None } else { tables.get(&release_key(&rollout.release))? };
-    let without_ports = release.map(|release| without_ports(tables, &batch, &release)).transpose()?.unwrap_or_default();
+    let without_ports = without_ports(tables, rollout, &batch)?;
     batch -= &without_ports;
-    changeable -= &without_ports;
     let left_out = (left_out | without_ports) - &sets.left_out;
     if !batch.is_empty() || !left_out.is_empty() {
         return Ok(Next::act(RolloutAction::AssignTargets { rollout: rollout.id, targets: batch, left_out }));
@@ -188,6 +187,12 @@ fn batch<T: ReadTables>(
         max_unavailable: max_unavailable(rollout),
         spread_zone: rollout.plan.spread_zone,
     }))
+}
+
+/// Those of `targets` that cannot run the release, since others were leased their last ports after it was planned.
+fn without_ports<T: ReadTables>(tables: &T, rollout: &Rollout, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
+    let release: Option<Release> = if targets.is_empty() { None } else { tables.get(&release_key(&rollout.release))? };
+    release.map_or(Ok(RoaringBitmap::new()), |release| port_leases::without_ports(tables, targets, &release))
 }
 
 fn too_many_failures<T: ReadTables>(tables: &T, rollout: &Rollout, wave: &Wave) -> Result<Next, TablesError> {
