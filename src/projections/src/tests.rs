@@ -10,7 +10,7 @@ use swell_model::{
     change::{AppliedBatch, Change},
     command::*,
     fleet::{
-        Target,
+        EnvironmentEdit, PortRange, Target, TargetInfo,
         observation::{AssignedBy, Observation, Progress, Report},
     },
     ids::*,
@@ -87,7 +87,7 @@ impl History {
         let pick = self.random.below(open.len().max(1) as u64) as usize;
         let rollout: Option<Rollout> = open.get(pick).map(|open| self.world.rollout(open.rollout));
         let target = self.random.below(8) as u32;
-        match self.random.below(15) {
+        match self.random.below(17) {
             0 => self.attempt(FleetAction::Join { info: info(target) }),
             1 => {
                 let connected = self.random.some_of(&self.world.members().iter().take(6).collect());
@@ -140,6 +140,7 @@ impl History {
                 }
             }
             13 => self.push(),
+            14 | 15 => self.change_members(target),
             _ => match rollout {
                 Some(rollout) if self.random.below(4) == 0 => {
                     self.attempt(RolloutAction::Abort { rollout: rollout.id, why: Some("no".into()) });
@@ -151,6 +152,25 @@ impl History {
                 }
                 None => {}
             },
+        }
+    }
+
+    /// Moves targets or the pipeline out of the environment or back, or changes the ports of `target`.
+    fn change_members(&mut self, target: u32) {
+        let labels = if self.random.below(2) == 0 { BTreeMap::from([("tier".into(), "gold".into())]) } else { BTreeMap::new() };
+        match self.random.below(12) {
+            0 => self.attempt(FleetAction::Drain { name: info(target).name, why: None }),
+            1 => self.attempt(FleetAction::Remove { name: info(target).name }),
+            2 => self.attempt(EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None }),
+            3..=5 => {
+                let edit = EnvironmentEdit { selector: Some(labels), ..EnvironmentEdit::default() };
+                self.attempt(EnvironmentAction::Edit { name: name("production"), edit });
+            }
+            6 => {
+                let ports = PortRange { first: 30_000, last: 30_099 };
+                self.attempt(FleetAction::Join { info: TargetInfo { labels, ports, ..info(target) } });
+            }
+            _ => self.attempt(FleetAction::Join { info: TargetInfo { labels, ..info(target) } }),
         }
     }
 
@@ -348,17 +368,18 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
     let state = |held: &Assignments, target| {
         held.of(target).map(|assigned| (Some(assigned.identity().hash), assigned.assigned_by)).unwrap_or_default()
     };
+    let targets = |world: &World| world.tables.scan::<Target>(&Scan::all(), 100).unwrap().into_iter().map(|target| target.index);
     let desired = |held: &Assignments, target| held.of(target).map(|assigned| assigned.since(&assigned.identity(), &[]).desired);
     for_each_batch(|seed, projections, batch, world, is_last| {
         let Some(held) = projections else {
             let fresh = Projections::from(world);
-            before = world.members().iter().map(|target| (target, state(&fresh.assignments, target))).collect();
+            before = targets(world).map(|target| (target, state(&fresh.assignments, target))).collect();
             followed.clear();
             *projections = is_last.then_some(fresh);
             return;
         };
         let changed = held.assignments.update(batch, &world.tables).unwrap();
-        for target in world.members() {
+        for target in targets(world) {
             let (hash, steps) = state(&held.assignments, target);
             let (hash_before, steps_before) = before.entry(target).or_default();
             let is_same = hash == *hash_before && steps.iter().all(|(pipeline, step)| steps_before.get(pipeline) == Some(step));
