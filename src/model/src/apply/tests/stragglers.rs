@@ -344,6 +344,20 @@ fn targets_that_were_lost_while_others_went_back_in_place_follow_step_by_step() 
 }
 
 #[test]
+fn target_that_is_lost_when_a_first_deploy_is_rolled_back_is_assigned_nothing() {
+    let (mut world, _) = World::with_fleet(1, FILE);
+    let bad = world.release(1, &in_place(QUARTER));
+    let id = world.start(&bad, Purpose::Deploy).unwrap();
+    world.change_wave(id);
+    world.report(0, Some(&bad), Progress::Healthy, true);
+    world.connect(1, &set([]));
+    world.ok(FleetAction::DeclareLost { targets: set([0]) });
+    world.ok(RolloutAction::Abort { rollout: id, why: None });
+    world.ok(RolloutAction::FinishRollback { rollout: id, unreachable: set([0]) });
+    assert_eq!((world.rollout(id).state, world.assigned(0)), (RolloutState::RolledBack, None));
+}
+
+#[test]
 fn rollback_leaves_stragglers_where_the_preempted_rollout_took_them() {
     let (mut world, _, new) = cordoned_meanwhile();
     (1..4).for_each(|number| drop(world.ok(uncordon(number))));

@@ -76,7 +76,7 @@ pub(crate) fn catch_up<T: Tables>(
 }
 
 /// Lets `target`, which `rollout` has not moved to the stable release, follow it when the rollout ends: at once, or as a straggler where that
-/// stops what it serves. `observed` covers the target.
+/// stops what it serves. Without a stable release all stop, and stragglers would take no step. `observed` covers the target.
 pub(super) fn follow_stable(
     deployment: &mut Deployment,
     rollout: &Rollout,
@@ -85,7 +85,7 @@ pub(super) fn follow_stable(
     target: u32,
 ) {
     let assigned = assigned_release(deployment, Some(rollout), target);
-    let stops = rollout.settings.in_place && assigned.as_ref() != stable;
+    let stops = rollout.settings.in_place && stable.is_some() && assigned.as_ref() != stable;
     if stops && is_straggler(observed, target, assigned.as_ref()) {
         deployment.retain(target, assigned);
         deployment.stragglers.insert(target);
