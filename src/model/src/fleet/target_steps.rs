@@ -1,7 +1,5 @@
 //! Steps that the commands on targets share: membership of environments, ports, reports, and the set of lost targets. Decides nothing.
 
-use std::collections::BTreeSet;
-
 use roaring::RoaringBitmap;
 
 use crate::{
@@ -13,9 +11,9 @@ use crate::{
         observation::{Observation, observation_key},
         observed, port_leases,
     },
-    ids::{EnvironmentName, ReleaseId},
+    ids::EnvironmentName,
     rejection::RuleError,
-    rollout::{Deployment, Rollout, TargetSample, assignment::assigned_release, deployed::deployments_in},
+    rollout::{Deployment, Rollout, TargetSample, assignment::possible_releases, deployed::deployments_in},
     tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
 };
 
@@ -111,30 +109,17 @@ pub(super) fn lease_ports<T: Tables>(
     target: &Target,
 ) -> Result<(), RuleError> {
     let mut releases = Vec::new();
+    let chunks = [chunk_of(target.index)].into();
     for environment in environments {
         for deployment in deployments_in(context.tables, environment)? {
-            for release in releases_of(context, &deployment, target.index)? {
+            let head = deployment.rollout.map(|id| context.rollout_head(id)).transpose()?;
+            let rollout = head.map(|head| Rollout::with_chunks(context.tables, head, &chunks)).transpose()?;
+            for release in possible_releases(&deployment, rollout.as_ref(), target) {
                 releases.push(context.release(&release)?);
             }
         }
     }
     port_leases::lease_all(context.tables, &[target.index].into(), &releases)
-}
-
-/// The release that `target` is assigned, and those that it is to follow: the stable one, and that of the rollout at work even if its plan
-/// does not have the target. Not one from which it was left out, which may have been for lack of ports.
-fn releases_of<T: Tables>(
-    context: &Context<'_, T>,
-    deployment: &Deployment,
-    target: u32,
-) -> Result<BTreeSet<ReleaseId>, RuleError> {
-    let head = deployment.rollout.map(|id| context.rollout_head(id)).transpose()?;
-    let rollout = head.map(|head| Rollout::with_chunks(context.tables, head, &[chunk_of(target)].into())).transpose()?;
-    let assigned = assigned_release(deployment, rollout.as_ref(), target);
-    let is_retained = deployment.retained.iter().any(|(_, targets)| targets.contains(target));
-    let stable = deployment.stable.clone().filter(|_| !is_retained || deployment.stragglers.contains(target));
-    let next = rollout.filter(|rollout| !rollout.sets.left_out.contains(target)).map(|rollout| rollout.head.release);
-    Ok([assigned, stable, next].into_iter().flatten().collect())
 }
 
 pub(super) fn by_address(target: &Target) -> TargetByAddress {

@@ -227,6 +227,18 @@ pub fn assigned_release(deployment: &Deployment, rollout: Option<&Rollout>, targ
     retained.or_else(before).unwrap_or(&deployment.stable).clone()
 }
 
+/// The release that `target` is assigned, and those that it is to follow: the stable one, and that of a rollout that goes forward, even if its
+/// plan does not have the target. A rollout goes without a target that is cordoned or left out, which may be for lack of ports.
+pub(crate) fn possible_releases(deployment: &Deployment, rollout: Option<&Rollout>, target: &Target) -> BTreeSet<ReleaseId> {
+    let index = target.index;
+    let is_retained = deployment.retained.iter().any(|(_, targets)| targets.contains(index));
+    let stable = deployment.stable.clone().filter(|_| !is_retained || deployment.stragglers.contains(index));
+    let next = rollout
+        .filter(|rollout| rollout.state.is_forward() && target.cordoned.is_none() && !rollout.sets.left_out.contains(index))
+        .map(|rollout| rollout.release.clone());
+    [assigned_release(deployment, rollout, index), stable, next].into_iter().flatten().collect()
+}
+
 /// The step of the open `rollout` that assigned `target` its release, or without one the restart that has reached it. None where neither
 /// has touched it.
 pub fn assigned_by(deployment: &Deployment, rollout: Option<&Rollout>, target: u32) -> Option<AssignedBy> {

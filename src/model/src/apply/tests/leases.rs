@@ -20,6 +20,7 @@ use crate::{
     },
     ids::{ReleaseId, RolloutId},
     pipeline_file::PipelineFile,
+    rejection::Rejection,
     rollout::{Purpose, Verdict},
 };
 
@@ -33,6 +34,10 @@ fn two_ports() -> PipelineFile {
 fn leased(world: &World, target: u32) -> Vec<&str> {
     let own = world.tables.records::<PortLeases>().filter(|leases| leases.pair(target).is_some());
     own.map(|leases| leases.port.as_str()).collect()
+}
+
+fn join_with_one_pair(target: u32, role: &str) -> FleetAction {
+    FleetAction::Join { info: TargetInfo { ports: PortRange { first: 20_000, last: 20_001 }, ..labeled(target, role) } }
 }
 
 /// Leases another pipeline all ports of `target` but its first pair.
@@ -74,12 +79,46 @@ fn target_that_was_left_out_for_lack_of_ports_can_join_again() {
     let new = world.release(2, &two_ports());
     let id = world.start(&new, Purpose::Deploy).unwrap();
     world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([]), left_out: set([0]) });
-    let narrow =
-        |role| FleetAction::Join { info: TargetInfo { ports: PortRange { first: 20_000, last: 20_001 }, ..labeled(0, role) } };
-    world.ok(narrow("during"));
+    world.ok(join_with_one_pair(0, "during"));
     finish(&mut world, id);
-    world.ok(narrow("after"));
+    world.ok(join_with_one_pair(0, "after"));
     assert_eq!((world.assigned(0), leased(&world, 0)), (Some(old), vec!["http"]));
+}
+
+#[test]
+fn cordoned_target_needs_the_ports_of_a_rollout_only_once_it_is_uncordoned() {
+    let (mut world, file) = World::with_fleet(3, FILE);
+    let old = world.deployed(1, &file);
+    world.ok(FleetAction::Cordon { name: name("web-0"), why: "ports".into() });
+    let new = world.release(2, &two_ports());
+    let id = world.start(&new, Purpose::Deploy).unwrap();
+    world.ok(join_with_one_pair(0, "web"));
+    let uncordoned = world.try_apply(FleetAction::Uncordon { name: name("web-0") });
+    assert!(matches!(uncordoned, Err(Rejection::NoFreePorts { .. })), "{uncordoned:?}");
+    finish(&mut world, id);
+    assert_eq!((world.assigned(0), leased(&world, 0)), (Some(old), vec!["http"]));
+}
+
+#[test]
+fn release_that_is_rolled_back_does_not_keep_a_target_from_joining() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let old = world.deployed(1, &file);
+    let bad = world.release(2, &two_ports());
+    let id = world.start(&bad, Purpose::Deploy).unwrap();
+    world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([0]), left_out: set([]) });
+    world.ok(RolloutAction::Abort { rollout: id, why: None });
+    world.ok(join_with_one_pair(2, "web"));
+    assert_eq!((world.assigned(2), leased(&world, 2)), (Some(old), vec!["http"]));
+}
+
+#[test]
+fn new_target_that_could_not_follow_a_rollback_is_refused() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let good = world.deployed(1, &two_ports());
+    world.deployed(2, &file);
+    world.start(&good, Purpose::Rollback).unwrap();
+    let joined = world.try_apply(join_with_one_pair(1, "web"));
+    assert!(matches!(joined, Err(Rejection::NoFreePorts { .. })), "{joined:?}");
 }
 
 #[test]
