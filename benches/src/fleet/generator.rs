@@ -29,6 +29,21 @@ const NEWS_EVERY: Duration = Duration::from_millis(10);
 /// That of the servers' consensus. A generator stands for thousands of machines, whose frames do not wait while a server applies reports.
 const NICENESS: &str = "-10";
 
+/// Runs `work` with this program's main thread at the priority of a generator. A server that `work` starts would inherit it.
+pub async fn with_priority<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    renice(NICENESS).await?;
+    let done = work.await;
+    renice("0").await?;
+    done
+}
+
+/// Without the right to it, `renice` prints a warning, as `nice` does, and the priority stays.
+async fn renice(niceness: &str) -> Result<()> {
+    let mut command = Command::new("renice");
+    command.args(["--priority", niceness, "--pid"]).arg(std::process::id().to_string());
+    command.stdout(Stdio::null()).status().await.map(drop).context("failed to run `renice`")
+}
+
 /// The agents of one generator.
 #[derive(Serialize, Deserialize)]
 pub struct Share {

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::{
     PATIENCE,
+    generator::with_priority,
     scale::{ENVIRONMENT, START, Scale, canary, clients, pipeline_name, rolling},
 };
 use crate::{
@@ -71,7 +72,8 @@ async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Ve
     figure("deploy to first canary told, 99th percentile", canaries, "ms", Goal::Max(1_000.0));
     let mut aborts = Vec::new();
     for _ in 0..setup.rounds(ABORTS) {
-        aborts.push(abort(server, fleet.counters(), scale.agents, &stable).await.context("aborting a rollout")?);
+        let aborted = with_priority(abort(server, fleet.counters(), scale.agents, &stable));
+        aborts.push(aborted.await.context("aborting a rollout")?);
     }
     let totals = clients.totals();
     eprintln!("aborts, until told and restored: {aborts:.0?}; {totals:?}");
