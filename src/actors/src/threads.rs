@@ -1,10 +1,14 @@
 //! Threads of their own for some tasks, which then neither wait behind requests and sessions nor keep those waiting. Knows nothing of the
 //! tasks.
 
-use std::io;
+use std::{io, thread, time::Duration};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
+
+/// How long a thread of sessions pauses when it runs out of work. Frames that arrive meanwhile share one wake-up, which takes about as much
+/// processor time as a heartbeat. A thread that has been idle for longer answers at once.
+const IDLE_PAUSE: Duration = Duration::from_millis(2);
 
 /// A runtime that may be dropped anywhere; what still runs on it then is aborted.
 pub(super) struct Threads(Option<Runtime>);
@@ -24,7 +28,8 @@ impl Threads {
     /// # Errors
     /// When the system allows no further thread.
     pub fn for_sessions() -> io::Result<Self> {
-        Self::build(Builder::new_multi_thread().global_queue_interval(1).thread_name("agent-sessions"))
+        let pause = || thread::sleep(IDLE_PAUSE);
+        Self::build(Builder::new_multi_thread().global_queue_interval(1).on_thread_park(pause).thread_name("agent-sessions"))
     }
 
     fn build(builder: &mut Builder) -> io::Result<Self> {
@@ -65,7 +70,7 @@ impl Drop for Threads {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::sync::mpsc;
+    use std::{sync::mpsc, time::Instant};
 
     use super::*;
 
@@ -78,5 +83,23 @@ mod tests {
         let request = async move { release.send(7).unwrap() };
         let (read, ()) = tokio::join!(reading, request);
         assert_eq!(read, Some(7));
+    }
+
+    #[test]
+    fn work_that_trickles_in_wakes_a_thread_of_sessions_about_once_a_pause() {
+        let began = Instant::now();
+        let threads = Threads::for_sessions().unwrap();
+        let handle = threads.handle().unwrap();
+        let (sender, done) = mpsc::channel();
+        for sender in vec![sender; 1_000] {
+            handle.spawn(async move { sender.send(()).unwrap() });
+            thread::sleep(Duration::from_micros(50));
+        }
+        assert_eq!(done.iter().count(), 1_000);
+        let metrics = handle.metrics();
+        let parks = (0..metrics.num_workers()).map(|worker| metrics.worker_park_count(worker)).max().unwrap();
+        let pauses = began.elapsed().as_millis() / IDLE_PAUSE.as_millis();
+        // A thread may also wake for nothing, and then parks without a pause.
+        assert!(u128::from(parks) <= 3 * pauses, "{parks} wake-ups in the time of {pauses} pauses");
     }
 }
