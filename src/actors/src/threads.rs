@@ -6,8 +6,8 @@ use std::{io, thread, time::Duration};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
-/// How long a thread of sessions pauses when it runs out of work. Frames that arrive meanwhile share one wake-up, which takes about as much
-/// processor time as a heartbeat. A thread that has been idle for longer answers at once.
+/// How long a thread of sessions pauses when it runs out of work. Frames that arrive meanwhile share one wake-up, which saves about a
+/// tenth of the processor time of an idle server. A thread that has been idle for longer answers at once.
 const IDLE_PAUSE: Duration = Duration::from_millis(2);
 
 /// A runtime that may be dropped anywhere; what still runs on it then is aborted.
