@@ -307,7 +307,7 @@ async fn auto_port_passes_over_a_taken_one_and_follows_a_new_lease() {
     for (number, ports) in (1..).zip([leased, leased, moved]) {
         server.want(&target.name, &[shell(&server, "shop", number, &ports, json!({}))]);
         let port = *server.until_healthy("shop", number).await.instances[0].ports.values().next().unwrap();
-        assert!(if ports == moved { port == moved[0] } else { (20_000..30_000).contains(&port) }, "{port}");
+        assert!(if ports == moved { port == moved[0] } else { target_ports().contains(&port) }, "{port}");
         assert_eq!(run(port, "echo $SWELL_RELEASE"), format!("shop@{number}"));
     }
     assert!(server.history("shop").iter().all(|report| report.failure.is_none()));

@@ -5,6 +5,8 @@
 mod confinement;
 mod converge;
 mod crashes;
+#[path = "../system/ports.rs"]
+mod ports;
 mod rules;
 mod sessions;
 mod support;

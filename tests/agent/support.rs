@@ -6,12 +6,13 @@ use std::{
     fs,
     io::{Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
+    ops::RangeInclusive,
     os::unix::{fs::PermissionsExt, process::CommandExt},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::{
-        Arc, Mutex,
-        atomic::{AtomicU32, AtomicU64, Ordering},
+        Arc, LazyLock, Mutex,
+        atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -39,6 +40,8 @@ use tokio_tungstenite::{
     WebSocketStream,
     tungstenite::{Message, handshake::derive_accept_key, protocol::Role},
 };
+
+use crate::ports::ReservedPorts;
 
 pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 /// Names the file of [`AgentOptions`] for [`agent_process`].
@@ -493,15 +496,22 @@ pub fn release(pipeline: &str, number: u64, packed: &Packed, services: &[(&str, 
     }
 }
 
-/// A port that was free a moment ago, below those that the kernel gives out by itself; each once.
+/// The ports of all tests in this process: [`free_port`] gives out the lower half, and [`target_ports`] is the upper one.
+static PORTS: LazyLock<ReservedPorts> = LazyLock::new(ReservedPorts::reserve);
+
+/// The range of every [`Target`], from which its agent takes a spare port.
+pub fn target_ports() -> RangeInclusive<u16> {
+    PORTS.first + ReservedPorts::COUNT / 2..=PORTS.first + ReservedPorts::COUNT - 1
+}
+
+/// A port that was free a moment ago and that no other test uses; each once.
 pub fn free_port() -> u16 {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
+    static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
-        // Tests may run as processes of their own.
-        let spread = std::process::id().wrapping_mul(61) % 9000;
-        let port = 11_000 + (spread + NEXT.fetch_add(1, Ordering::Relaxed)) % 9000;
-        if TcpListener::bind(("0.0.0.0", port as u16)).is_ok() {
-            return port as u16;
+        let port = PORTS.first + NEXT.fetch_add(1, Ordering::Relaxed);
+        assert!(port < *target_ports().start(), "the tests of this process have used up its ports");
+        if TcpListener::bind(("0.0.0.0", port)).is_ok() {
+            return port;
         }
     }
 }
@@ -587,6 +597,7 @@ impl Target {
         let (data_dir, config) = (root.path().join(data), root.path().join("agent.toml"));
         let (service_data, id_claims) = (root.path().join("services"), root.path().join("ids"));
         let servers: Vec<String> = servers.iter().map(|server| server.address.to_string()).collect();
+        let (first_port, last_port) = target_ports().into_inner();
         let text = format!(
             r#"
             data_dir = {data_dir:?}
@@ -601,7 +612,7 @@ impl Target {
             address = "127.0.0.1"
             agent_version = ""
             labels = {{}}
-            ports = {{ first = 20000, last = 29999 }}
+            ports = {{ first = {first_port}, last = {last_port} }}
             [timing]
             restart_first = "50ms"
             restart_most = "400ms"

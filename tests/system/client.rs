@@ -17,6 +17,8 @@ use std::{
 use reqwest::{Method, RequestBuilder};
 use serde_json::Value;
 
+use crate::ports::ReservedPorts;
+
 /// The program under test.
 pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 
@@ -36,28 +38,11 @@ pub struct Client {
 }
 
 struct Shared {
-    _ports: nix::fcntl::Flock<File>,
+    _ports: ReservedPorts,
     tokens: Mutex<BTreeMap<String, String>>,
     has_failed: AtomicBool,
     http: reqwest::Client,
     runtime: tokio::runtime::Runtime,
-}
-
-/// Service ports of one test: a range that no other test holds, whichever process it runs in.
-fn service_ports() -> (u16, nix::fcntl::Flock<std::fs::File>) {
-    let folder = std::env::temp_dir().join("swell-test-ports");
-    std::fs::create_dir_all(&folder).unwrap();
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        for slot in 0..14 {
-            let file = std::fs::File::create(folder.join(slot.to_string())).unwrap();
-            if let Ok(held) = nix::fcntl::Flock::lock(file, nix::fcntl::FlockArg::LockExclusiveNonblock) {
-                return (10_000 + slot * 1_400, held);
-            }
-        }
-        assert!(Instant::now() < deadline, "every range of test ports is held by another test");
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }
 
 impl Client {
@@ -67,7 +52,8 @@ impl Client {
         // Services run as users of their own: they must be able to pass through the folders above theirs.
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         std::fs::create_dir(folder.path().join("logs")).unwrap();
-        let (first_port, ports) = service_ports();
+        let ports = ReservedPorts::reserve();
+        let first_port = ports.first;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         // A connection that was kept may be one to a server that was killed since.
         let http = reqwest::Client::builder().timeout(Duration::from_secs(10)).pool_max_idle_per_host(0).build().unwrap();

@@ -37,6 +37,7 @@ mod outage;
 mod phase_kills;
 mod planted_bugs;
 mod policy;
+mod ports;
 mod private_sources;
 mod push;
 mod pusher;
