@@ -1,7 +1,7 @@
 //! One server of a test's cluster as a user drives it: by `swell` and by the API. Must not know how the cluster was started.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::File,
     net::SocketAddr,
     os::unix::fs::PermissionsExt as _,
@@ -266,13 +266,30 @@ impl Client {
         self.logs().into_values().collect()
     }
 
-    /// Prints the end of each log on standard output, which the test runner shows before the message of a panic.
-    pub fn print_log_tails(&self) {
+    /// Prints the end of each log and the bound ports on standard output, which the test runner shows before the message of a panic.
+    pub fn print_diagnostics(&self) {
         let logs = self.logs();
         for (name, log) in &logs {
             let lines: Vec<&str> = log.lines().collect();
             let first = lines.len().saturating_sub((60 / logs.len()).max(15));
             println!("--- the last of the log of {name} ---\n{}", lines[first..].join("\n"));
+        }
+        self.print_bound_ports();
+    }
+
+    /// Prints who has this test's ports, for when a service could not listen. A closed connection shows for a minute.
+    fn print_bound_ports(&self) {
+        let filter = format!("sport >= :{} and sport < :{}", self.first_port, self.first_port + ReservedPorts::COUNT);
+        let Ok(listed) = Command::new("ss").args(["-tanpH", &filter]).output() else { return };
+        println!("--- the first socket of each port and state ---");
+        let mut seen = BTreeSet::new();
+        for line in text(&listed.stdout).lines() {
+            let fields: Vec<&str> = line.split_whitespace().collect();
+            if let [state, _, _, address, ..] = fields[..]
+                && seen.insert(format!("{state} {address}"))
+            {
+                println!("{}", fields.join(" "));
+            }
         }
     }
 }

@@ -203,7 +203,7 @@ impl Dev {
 impl Drop for Dev {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.print_log_tails();
+            self.print_diagnostics();
         }
         if let Some(mut child) = self.child.take() {
             signal(&child, Signal::SIGTERM);

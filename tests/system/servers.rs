@@ -476,7 +476,7 @@ impl Servers {
 impl Drop for Servers {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.client.print_log_tails();
+            self.client.print_diagnostics();
         }
         if let Some(kept) = std::env::var_os("KEEP_LOGS") {
             copy(&self.client.log_path(""), &Path::new(&kept).join(std::thread::current().name().unwrap_or_default()));
