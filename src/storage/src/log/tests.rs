@@ -72,6 +72,27 @@ async fn reopened_log_keeps_what_was_appended_truncated_and_purged() {
 }
 
 #[tokio::test]
+async fn log_that_is_purged_again_and_again_keeps_few_files() {
+    let dir = TempDir::new().unwrap();
+    let log = RaftLog::open(dir.path()).unwrap();
+    let db = &log.shared().db;
+    let mut files = Vec::new();
+    // A file for every ten entries. Every fifth also has a purge, which leaves fifteen entries.
+    for end in (10..=1500).step_by(10) {
+        append(&log, end - 10..end).await;
+        if end % 50 == 0 {
+            log.purge(end - 16, vec![0]).await.unwrap();
+        }
+        for family in [ENTRIES, META] {
+            db.flush_cf(log.shared().family(family).unwrap()).unwrap();
+        }
+        db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+        files.push(db.live_files().unwrap().len());
+    }
+    assert!(files.iter().all(|files| *files <= 16), "files after each flush: {files:?}");
+}
+
+#[tokio::test]
 async fn callbacks_keep_the_order_of_the_queue() {
     let dir = TempDir::new().unwrap();
     let log = RaftLog::open(dir.path()).unwrap();
