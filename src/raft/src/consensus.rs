@@ -175,6 +175,8 @@ impl Consensus {
                 self.publish_addresses();
             }
             if *leadership.borrow() != now {
+                // Heartbeats are ours, so openraft's timer would wake a leader for nothing. Any other server needs it for elections.
+                self.raft.runtime_config().tick(!now.is_leader);
                 if now.is_leader {
                     self.record_leader_contact(Duration::ZERO);
                 }

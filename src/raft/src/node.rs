@@ -331,6 +331,11 @@ impl Node {
     }
 
     #[cfg(test)]
+    pub(super) fn consensus(&self) -> &Consensus {
+        &self.shared.consensus
+    }
+
+    #[cfg(test)]
     pub(super) fn purged(&self) -> Option<u64> {
         self.shared.consensus.metrics(|metrics| metrics.purged).map(|id| id.index)
     }

@@ -2,10 +2,14 @@
 
 use std::{fs, process::Command};
 
+use openraft::{async_runtime::watch::WatchReceiver as _, raft::AppendEntriesRequest};
+use tokio::time::timeout;
+
 use super::{cluster::Cluster, *};
 use crate::{
     MembersChange, MembersError,
     messages::{Candidacy, VOTE},
+    types::Vote,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -74,5 +78,29 @@ async fn server_that_returns_empty_or_older_neither_votes_nor_follows() {
     cluster.restart(4).await;
     let candidacy = Candidacy { term: 99, last: None, is_pre_vote: false, is_transfer: false };
     assert!(cluster.network.start(lost).call(4, &VOTE, &candidacy).await.unwrap().is_none());
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_that_leads_alone_sleeps_and_is_elected_again_when_deposed() {
+    let mut cluster = Cluster::start().await;
+    let (id, leader) = cluster.leader(None).await;
+    for other in cluster.others(id) {
+        leader.change_members(leader.members().await.unwrap().version, MembersChange::Remove(other)).await.unwrap();
+        cluster.kill(other).await;
+    }
+    // openraft publishes its metrics whenever it wakes up, and its timer fires several times in an election time-out.
+    let (raft, quiet) = (&leader.consensus().raft, cluster.options(id).election_timeout_min);
+    let mut metrics = raft.metrics();
+    let asleep = async { while let Ok(Ok(())) = timeout(quiet, metrics.changed()).await {} };
+    timeout(PATIENCE, asleep).await.expect("consensus never sleeps");
+
+    // A late message of a later term. Without other members, only that timer starts an election.
+    let term = leader.status().term + 1;
+    let late =
+        AppendEntriesRequest { vote: Vote::new_committed(term, 4), prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    raft.append_entries(late).await.unwrap();
+    eventually("it is elected again", || leader.status().term > term).await;
+    applied(&leader, "after").await;
     cluster.stop().await;
 }
