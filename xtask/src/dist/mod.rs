@@ -72,9 +72,9 @@ pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
 fn build() -> Result<PathBuf> {
     setup::run(setup::Purpose::Build)?;
     let libraries = steps::output(Command::new("pkg-config").args(["--variable=libdir", "libseccomp"]))?;
-    let mut cargo = steps::cargo(&format!("build {SELECTION} --profile release --bin swell"))?;
+    let mut cargo = steps::cargo(&format!("build {SELECTION} --profile dist --bin swell"))?;
     steps::run(cargo.env("LIBSECCOMP_LINK_TYPE", "static").env("LIBSECCOMP_LIB_PATH", libraries))?;
-    let binary = steps::target_dir()?.join("release/swell");
+    let binary = steps::target_dir()?.join("dist/swell");
     ensure!(!bundle::loads_libseccomp(&binary)?, "libseccomp was not linked in; install the package with libseccomp.a");
     Ok(binary)
 }
