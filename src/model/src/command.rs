@@ -7,6 +7,8 @@ use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    health::FailingRequests,
+    routing::messages::ServedServices,
     archive::{ArchiveEntry, SealedEntry, SegmentSummary},
     build::{AttemptEnd, Cause, PhaseRecord, Resources, cache::CacheAction, messages::RunnerInfo},
     clock::MonotonicTime,
@@ -370,6 +372,11 @@ pub enum EnvironmentAction {
         /// Targets of earlier steps that missed the deadline. They no longer count as unavailable.
         given_up: RoaringBitmap,
     },
+    /// Stops the old release that `rollout` left warm: `environment.warm-time-ended`. Proposed by the pipeline's actor.
+    StopWarmRelease { name: EnvironmentName, pipeline: PipelineName, rollout: RolloutId },
+    /// Records that a pipeline has begun to fail its users, or with `None` that it has recovered: `environment.requests-failing`,
+    /// `environment.requests-recovered`. Proposed by the leader.
+    RecordFailingRequests { name: EnvironmentName, pipeline: PipelineName, failing: Option<FailingRequests> },
 }
 
 /// Actions on targets and runners.
@@ -414,7 +421,7 @@ pub enum FleetAction {
     /// Forgets a runner: `runner.removed`. Proposed by admins, and by the scheduler for one that left its pool. Rejected while it has attempts.
     RemoveRunner { name: RunnerName },
     /// Has every server wait for a gateway before instances drain. No event. Proposed by its server before that sends it routes.
-    RegisterGateway { id: GatewayId, name: String },
+    RegisterGateway { id: GatewayId, name: String, serves: ServedServices },
     /// Ends that for gateways that have had no session for their grace. No event. Proposed by the leader.
     ForgetGateways { gateways: Vec<GatewayId> },
 }
@@ -442,6 +449,8 @@ pub enum RolloutAction {
         /// Revisions of state that the plan was made from. Rejected where the plan no longer fits what changed since, or another
         /// environment runs the pipeline on a member by now; that targets joined is no reason.
         basis: PlanBasis,
+        /// Random bytes for the split of traffic.
+        secret: Digest,
     },
     /// Cancels a rollout for which no plan can be made, with the rejection as the reason: `rollout.canceled`.
     Reject { rollout: RolloutId, rejection: Box<Rejection> },
@@ -453,22 +462,25 @@ pub enum RolloutAction {
         /// Targets of the wave that are left out because their agents are not connected.
         left_out: RoaringBitmap,
     },
-    /// Records the time for which the present gate has been watched, from which a new leader continues.
+    /// Records the time for which the present step has been watched, from which a new leader continues.
     RecordElapsed {
         rollout: RolloutId,
         /// The wave that was watched.
         wave: u32,
-        /// The gate that was watched.
-        gate: Gate,
+        /// The step of that wave.
+        step: u32,
         /// Number of assignments so far ([`crate::rollout::RolloutHead::targets_assigned`]), since the time starts anew with each batch.
         targets_assigned: u64,
-        /// Total time at this gate.
+        /// Total time at this step.
         elapsed: Millis,
     },
-    /// Records the verdict of the present gate: `rollout.gate-judged`. After a pass the rollout goes on to the next gate or wave, or
-    /// ends. After a failure it rolls back; a rollback ends as failed, and an irreversible rollout pauses. A pass is rejected if the
+    /// Records the verdict of a gate of the present step: `rollout.gate-judged`. Once all have passed, the rollout goes on to the next
+    /// step or wave, or ends; traffic follows in the same command: `rollout.traffic-shifted`.
+    /// After a failure it rolls back; a rollback ends as failed, and an irreversible rollout pauses. A pass is rejected if the
     /// targets do not meet its condition any more.
-    RecordVerdict { rollout: RolloutId, wave: u32, gate: Gate, verdict: Verdict, evidence: Evidence },
+    RecordVerdict { rollout: RolloutId, wave: u32, step: u32, gate: Gate, verdict: Verdict, evidence: Evidence },
+    /// Begins the round of analysis that follows the round `after`, at the traffic of the present step. Rejected after another round.
+    BeginRound { rollout: RolloutId, after: u32 },
     /// Assigns touched targets the stable release again: `rollout.targets-reverted`. Rejected unless the rollout rolls back, and when
     /// more targets would be unavailable than allowed.
     RevertTargets { rollout: RolloutId, targets: RoaringBitmap },

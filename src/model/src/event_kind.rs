@@ -182,6 +182,11 @@ names! {
     /// The next targets of a restart replace their instances.
     EnvironmentRestartAdvanced => "environment.restart-advanced",
     EnvironmentRestartEnded => "environment.restart-ended",
+    /// The release that was kept warm after a rollout is being stopped.
+    EnvironmentWarmTimeEnded => "environment.warm-time-ended",
+    /// A pipeline fails too many of its users' requests.
+    EnvironmentRequestsFailing => "environment.requests-failing",
+    EnvironmentRequestsRecovered => "environment.requests-recovered",
     TargetJoined => "target.joined",
     TargetCordoned => "target.cordoned",
     TargetUncordoned => "target.uncordoned",
@@ -215,6 +220,8 @@ names! {
     /// The numbers of healthy, failed or restored targets changed.
     RolloutProgressed => "rollout.progressed",
     RolloutGateJudged => "rollout.gate-judged",
+    /// A release has another share of the traffic.
+    RolloutTrafficShifted => "rollout.traffic-shifted",
     /// Targets get the current version of a secret, since the one of their release is revoked.
     RolloutSecretReplaced => "rollout.secret-replaced",
     RolloutPaused => "rollout.paused",
@@ -256,6 +263,7 @@ names! {
     Forced => "forced",
     Returned => "returned",
     Gate => "gate",
+    Gateway => "gateway",
     Healthy => "healthy",
     Holder => "holder",
     Image => "image",
@@ -274,6 +282,7 @@ names! {
     Region => "region",
     Release => "release",
     Request => "request",
+    Requests => "requests",
     Restarts => "restarts",
     Restored => "restored",
     Rollout => "rollout",
@@ -287,6 +296,8 @@ names! {
     Skipped => "skipped",
     Target => "target",
     Targets => "targets",
+    /// A share of the traffic, such as `5%`.
+    Traffic => "traffic",
     Unavailable => "unavailable",
     Unchanged => "unchanged",
     Unreachable => "unreachable",

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
+    command::EnvironmentAction,
+    routing::traffic::RecentTotals,
     fleet::{
         ObservedTargets,
         chunk::{TargetChunk, chunks_of},
@@ -72,7 +74,7 @@ pub enum HealthState {
     Healthy,
     /// Some targets are starting, and the others are healthy.
     Starting,
-    /// Some targets are unhealthy or unreachable.
+    /// Some targets are unhealthy or unreachable, or too many of the users' requests fail.
     Degraded,
     /// Some targets are unhealthy, and none is known to serve.
     Down,
@@ -99,6 +101,26 @@ impl HealthState {
     }
 }
 
+/// The requests of a deployment in the minute in which it began to fail its users.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailingRequests {
+    pub requests: u64,
+    /// Requests that got a status from 500 to 599, or no answer.
+    pub errors: u64,
+}
+
+/// The command that records that `deployment` has begun or ceased to fail its users, by the requests of its last minute. None if state
+/// says so already.
+pub fn failing_change(deployment: &Deployment, recent: &RecentTotals) -> Option<EnvironmentAction> {
+    let (figures, was_failing) = (recent.of(deployment).figures(), deployment.failing.is_some());
+    let is_failing = deployment.is_in_use() && swell_analysis::is_failing(figures, was_failing);
+    (is_failing != was_failing).then(|| EnvironmentAction::RecordFailingRequests {
+        name: deployment.environment.clone(),
+        pipeline: deployment.pipeline.clone(),
+        failing: is_failing.then_some(FailingRequests { requests: figures.requests, errors: figures.errors }),
+    })
+}
+
 /// The targets that one release has reached, by their own reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReleaseHealth {
@@ -116,6 +138,8 @@ pub struct DeploymentHealth {
     /// Restarts of the present instances after their processes ended.
     pub restarts: u64,
     pub releases: BTreeMap<ReleaseId, ReleaseHealth>,
+    /// Set while too many of the users' requests fail.
+    pub failing: Option<FailingRequests>,
 }
 
 impl DeploymentHealth {
@@ -127,7 +151,7 @@ impl DeploymentHealth {
         let rollout = deployment.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten();
         let assigned = assigned_sets(deployment, rollout.as_ref(), &members(tables, &deployment.environment)?);
         let expected = assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
-        let (mut health, away) = (Self::default(), &expected - connected);
+        let (mut health, away) = (Self { failing: deployment.failing, ..Self::default() }, &expected - connected);
         for (chunk, targets) in chunks_of(&expected) {
             let observed = ObservedTargets::load(tables, chunk, &deployment.pipeline)?;
             health.add(&observed, targets, targets - TargetChunk::of(&away, chunk));
@@ -173,7 +197,7 @@ impl DeploymentHealth {
             0 => HealthState::Stopped,
             total if unreachable == total => HealthState::Unknown,
             _ if unhealthy > 0 && self.serving == 0 => HealthState::Down,
-            _ if unhealthy + unreachable > 0 => HealthState::Degraded,
+            _ if unhealthy + unreachable > 0 || self.failing.is_some() => HealthState::Degraded,
             _ if self.count(TargetHealth::Starting) > 0 => HealthState::Starting,
             _ => HealthState::Healthy,
         }

@@ -10,11 +10,11 @@ use crate::{
     cluster::Epoch,
     command::{Action, Outcome},
     digest::Digest,
-    ids::{BuildId, ReceiverName, RunnerName, SecretName},
+    ids::{BuildId, PipelineName, ReceiverName, RunnerName, SecretName},
     notification::{Notification, Topic},
     principal::Principal,
     rejection::Rejection,
-    routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
+    routing::{messages::{GatewayHello, GatewayToServer, ServerToGateway}, traffic::{RecentTotals, TrialKey, TrialTraffic}},
     secret::{Purpose, SecretError, SecretValue},
     service_logs::LogRequest,
     wire::{AgentToServer, ServerToAgent},
@@ -131,6 +131,12 @@ pub trait SessionSink: Send + Sync {
 
     /// The runners that are connected to any server and accept work.
     fn available_runners(&self) -> BTreeSet<RunnerName>;
+
+    /// The requests of the last minute at the gateways of all servers that answer: of `pipeline`, or of all pipelines. Bounds its wait.
+    fn recent_traffic(&self, pipeline: Option<PipelineName>) -> BoxFuture<'_, RecentTotals>;
+
+    /// What the gateways of all servers that answer have measured in one round of analysis. Bounds its wait.
+    fn trial_traffic(&self, key: TrialKey) -> BoxFuture<'_, TrialTraffic>;
 
     /// Serves a gateway's session until it ends.
     fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()>;

@@ -33,6 +33,8 @@ pub enum Topic {
     Restart,
     /// A service on a target crashed, fails its probes or does not start.
     FailedInstance,
+    /// A deployment fails too many of its users' requests, although its probes may pass.
+    FailingRequests,
     LostTarget,
     /// A server stepped aside for a full disk, or has other events than the rest; events are lost; the content store passed a water mark;
     /// or an actor of the leader keeps failing.
@@ -43,11 +45,12 @@ pub enum Topic {
 
 impl Topic {
     /// All topics, in the order of their definition.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::FailedBuild,
         Self::Rollback,
         Self::Restart,
         Self::FailedInstance,
+        Self::FailingRequests,
         Self::LostTarget,
         Self::FailedServer,
         Self::Approval,
@@ -74,7 +77,8 @@ impl Topic {
             | EventKind::ClusterContentLevelChanged => &[Self::FailedServer],
             // Any developer can make the schedule of a pipeline fail.
             EventKind::ActorFailed if !matches!(event.subject, Subject::Pipeline(_)) => &[Self::FailedServer],
-            EventKind::RolloutPaused if says(DataKey::Reason, "irreversible") => &[Self::Approval],
+            EventKind::RolloutPaused if !says(DataKey::Reason, "requested") => &[Self::Approval],
+            EventKind::EnvironmentRequestsFailing => &[Self::FailingRequests],
             _ => &[],
         }
     }

@@ -204,7 +204,7 @@ impl World {
 
     /// What the leader proposes for a rollout that waits for its plan.
     pub fn plan(&self, id: RolloutId) -> RolloutAction {
-        start_or_reject(&self.tables, &self.rollout(id)).unwrap()
+        start_or_reject(&self.tables, &self.rollout(id), Digest::of(&self.index.to_le_bytes())).unwrap()
     }
 
     /// Lets the leader plan and begin a rollout, where nothing else keeps it from that.
@@ -332,10 +332,13 @@ impl World {
         self.ok(RolloutAction::AssignTargets { rollout: id, targets, left_out: Default::default() });
     }
 
-    /// Records a verdict of the present gate.
+    /// Records a verdict of the present step. For a pass, its checks pass first.
     pub fn judge(&mut self, id: RolloutId, verdict: Verdict) -> Result<Applied, Rejection> {
-        let RolloutHead { wave, gate, .. } = self.rollout(id).head;
-        self.try_apply(RolloutAction::RecordVerdict { rollout: id, wave, gate, verdict, evidence: evidence(verdict) })
+        let head = self.rollout(id).head;
+        for check in head.pending.iter().filter(|_| verdict == Verdict::Pass) {
+            self.try_apply(head.verdict_of(*check, verdict, evidence(verdict)))?;
+        }
+        self.try_apply(head.verdict_of(head.gate, verdict, evidence(verdict)))
     }
 
     /// Takes the rollout to its end, with every target healthy.
@@ -508,7 +511,7 @@ pub fn phase_record(phase: Phase) -> PhaseRecord {
 pub fn evidence(verdict: Verdict) -> Evidence {
     match verdict {
         Verdict::Pass => Evidence::Converged { healthy: 1, failed: 0, down_before: 0, left_out: 0 },
-        Verdict::Fail => {
+        Verdict::Fail | Verdict::Suspect | Verdict::Inconclusive => {
             let failed = TargetSample { names: Vec::new(), count: 1 };
             Evidence::TooManyFailures { failed, max_failures: 0, cause: None }
         }

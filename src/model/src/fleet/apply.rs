@@ -45,8 +45,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &FleetActio
         FleetAction::DeclareLost { targets } => declare_lost(context, targets),
         FleetAction::RecordPresence { server, connected, disconnected } => presence(context, *server, connected, disconnected),
         FleetAction::RecordReports { targets } => report(context, targets),
-        FleetAction::RegisterGateway { id, name } => {
-            context.tables.put(&RegisteredGateway { id: id.clone(), name: name.clone(), revision: context.index })?;
+        FleetAction::RegisterGateway { id, name, serves } => {
+            let (id, name, serves) = (id.clone(), name.clone(), serves.clone());
+            context.tables.put(&RegisteredGateway { id, name, serves, revision: context.index })?;
             Ok(Subject::Cluster)
         }
         FleetAction::ForgetGateways { gateways } => {

@@ -15,7 +15,7 @@ use crate::{
     rejection::{Rejection, RuleError},
     rollout::{
         Deployment,
-        apply::{catch_up, restart},
+        apply::{catch_up, restart, traffic},
     },
     tables::{Tables, key},
     units::{Amount, BasisPoints},
@@ -38,6 +38,10 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Environmen
         }
         EnvironmentAction::AdvanceRestart { name, pipeline, overdue } => restart::advance(context, name, pipeline, overdue),
         EnvironmentAction::CatchUp { name, pipeline, targets, given_up } => catch_up(context, name, pipeline, targets, given_up),
+        EnvironmentAction::StopWarmRelease { name, pipeline, rollout } => traffic::stop_warm_release(context, name, pipeline, *rollout),
+        EnvironmentAction::RecordFailingRequests { name, pipeline, failing } => {
+            traffic::record_failing_requests(context, name, pipeline, *failing)
+        }
         EnvironmentAction::ClearQuarantine { name, release } => {
             let mut environment = context.environment(name)?;
             let subject = Subject::Environment(name.clone());
@@ -103,6 +107,7 @@ fn edit<T: Tables>(context: &mut Context<'_, T>, name: &EnvironmentName, edit: &
     let subject = Subject::Environment(name.clone());
     context.check_revision(&subject, before.revision)?;
     let policy = PolicyLimits {
+        pause_inconclusive: edit.pause_inconclusive.unwrap_or(before.policy.pause_inconclusive),
         min_bake: edit.min_bake.or(before.policy.min_bake).filter(|least| least.0 > 0),
         max_first_wave: edit
             .max_first_wave
@@ -123,9 +128,10 @@ fn edit<T: Tables>(context: &mut Context<'_, T>, name: &EnvironmentName, edit: &
 }
 
 /// The settings as events show them.
-fn settings(Environment { selector, policy, .. }: &Environment) -> [(&'static str, String); 3] {
+fn settings(Environment { selector, policy, .. }: &Environment) -> [(&'static str, String); 4] {
     [
         ("selector", format!("{selector:?}")),
+        ("pause_inconclusive", policy.pause_inconclusive.to_string()),
         ("min_bake", policy.min_bake.unwrap_or_default().to_string()),
         ("max_first_wave", policy.max_first_wave.unwrap_or(Amount::Share(BasisPoints::ALL)).to_string()),
     ]

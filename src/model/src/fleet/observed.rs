@@ -10,7 +10,7 @@ use crate::{
     fleet::{
         chunk::{TargetChunk, chunk_numbers, chunk_of},
         chunk_values::ChunkValues,
-        observation::{AssignedBy, Observation, Progress, Report},
+        observation::{AssignedBy, InstanceState, Observation, Progress, Report},
     },
     ids::{PipelineName, ReleaseId},
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
@@ -29,6 +29,9 @@ pub struct ObservedTargets {
     pub serving: TargetChunk,
     /// Targets on which that release is unhealthy or does not start.
     pub failing: TargetChunk,
+    /// Targets on which the release that is kept beside it answers with all of its instances.
+    #[serde(default, skip_serializing_if = "TargetChunk::is_empty")]
+    pub warm: TargetChunk,
     /// Restarts of the present instances after their processes ended, by target. Most targets have none, and no entry.
     pub restarts: BTreeMap<u32, u32>,
     /// Number of the requested restart that each report answers, if any: [`AssignedBy::Restart`].
@@ -45,6 +48,7 @@ impl ObservedTargets {
             settled: TargetChunk::default(),
             serving: TargetChunk::default(),
             failing: TargetChunk::default(),
+            warm: TargetChunk::default(),
             restarts: BTreeMap::new(),
             answered_restarts: ChunkValues::default(),
         }))
@@ -55,6 +59,7 @@ impl ObservedTargets {
         let mut is_changed = self.settled.set(target, report.is_some_and(is_settled));
         is_changed |= self.serving.set(target, report.is_some_and(|report| report.serving));
         is_changed |= self.failing.set(target, report.is_some_and(|report| report.progress.is_failing()));
+        is_changed |= self.warm.set(target, report.is_some_and(is_warm));
         is_changed |= self.releases.replace(target, report.map(|report| &report.release));
         let answered = match report.and_then(|report| report.assigned_by) {
             Some(AssignedBy::Restart(number)) => Some(number),
@@ -70,6 +75,11 @@ impl ObservedTargets {
     fn store<T: Tables>(&self, tables: &mut T) -> Result<(), TablesError> {
         if self.releases.is_empty() { tables.delete::<Self>(&self.key()) } else { tables.put(self) }
     }
+}
+
+fn is_warm(report: &Report) -> bool {
+    let mut kept = report.staying().filter(|instance| Some(&instance.release) != report.release.as_ref()).peekable();
+    kept.peek().is_some() && kept.all(|instance| instance.state == InstanceState::Warm)
 }
 
 fn is_settled(report: &Report) -> bool {
@@ -145,6 +155,8 @@ pub struct ObservedSets {
     pub settled: RoaringBitmap,
     /// Targets on which every service has a healthy instance, of any release.
     pub serving: RoaringBitmap,
+    /// Targets on which the release that is kept beside it answers with all of its instances.
+    pub warm: RoaringBitmap,
 }
 
 impl ObservedSets {
@@ -158,6 +170,7 @@ impl ObservedSets {
             let Some(observed) = tables.get::<ObservedTargets>(&observed_key(chunk, pipeline))? else { continue };
             all.settled |= observed.settled.bitmap(chunk) & targets;
             all.serving |= observed.serving.bitmap(chunk) & targets;
+            all.warm |= observed.warm.bitmap(chunk) & targets;
             for (release, assigned) in observed.releases.iter() {
                 let assigned = assigned.bitmap(chunk) & targets;
                 silent -= &assigned;

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    routing::messages::ServedServices,
     change::Change,
     fleet::{
         chunk::{ChunkRecord, TargetChunk},
@@ -177,6 +178,8 @@ impl ChunkRecord for LostTargets {
 pub struct RegisteredGateway {
     pub id: GatewayId,
     pub name: String,
+    /// The services that it routes to. A verdict on their traffic needs its measurements.
+    pub serves: ServedServices,
     /// Log index of its last registration.
     pub revision: u64,
 }
@@ -245,10 +248,12 @@ pub struct Freeze {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PolicyLimits {
-    /// Least time for which every wave but the last bakes.
+    /// Least time of every bake.
     pub min_bake: Option<Millis>,
     /// The most targets of the first wave.
     pub max_first_wave: Option<Amount>,
+    /// Whether a bake with too few requests to judge pauses the rollout, and `mode = "shadow"` is ignored.
+    pub pause_inconclusive: bool,
 }
 
 /// New settings of an environment. Those that are `None` stay.
@@ -259,6 +264,7 @@ pub struct EnvironmentEdit {
     pub min_bake: Option<Millis>,
     /// 100% lifts the limit.
     pub max_first_wave: Option<Amount>,
+    pub pause_inconclusive: Option<bool>,
 }
 
 /// A named set of targets and the policy for changing them.

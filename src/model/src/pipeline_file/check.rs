@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use swell_analysis::kayenta::POINTS_MIN;
+
 use crate::pipeline_file::{
     deploy::{Deploy, Strategy},
     diagnostic::Diagnostic,
@@ -11,7 +13,10 @@ use crate::pipeline_file::{
     read::{DIAGNOSTICS_MAX, nearest},
     service::{Limits, Log, Port, Service, Start},
 };
-use crate::units::{Amount, BasisPoints};
+use crate::units::{Amount, BasisPoints, Millis};
+
+/// The way out for a setting that needs a service that speaks HTTP.
+const GIVE_HTTP: &str = "give a service `health = { port = \"http\", http = \"/\" }`";
 
 /// Adds the contradictions of `file` to `found`. Skips sections that have problems already, since a part of a section would lead to
 /// misleading messages.
@@ -199,44 +204,81 @@ impl Checker<'_> {
             self.add(&format!("{path}.waves"), "contradiction", "only a canary has waves", help);
         }
         self.traffic(path, deploy);
+        // The cause may be a problem in a service, which is reported already.
+        if !self.broken.iter().any(|broken| broken.starts_with("service")) {
+            self.gates(path, deploy);
+            self.split(path, deploy);
+        }
     }
 
-    /// Checks the settings that need a gateway in front of the services, and both releases at once.
+    fn contradiction(&mut self, path: &str, message: impl Into<String>, help: impl Into<String>) {
+        self.add(path, "contradiction", message, Some(help.into()));
+    }
+
+    /// Checks that the steps of traffic fit the strategy and the waves.
     fn traffic(&mut self, path: &str, deploy: &Deploy) {
-        let is_blue_green = deploy.strategy == Strategy::BlueGreen;
-        let has_steps = !deploy.traffic.is_empty();
-        if has_steps && deploy.strategy == Strategy::Rolling {
-            let help = Some("remove `traffic`, or write `strategy = \"canary\"`".to_owned());
-            self.add(&format!("{path}.traffic"), "contradiction", "rolling has no traffic steps", help);
-        } else if has_steps && deploy.strategy == Strategy::Canary && deploy.traffic.len() != deploy.waves.len() {
-            let message = format!("{} traffic steps for {} waves", deploy.traffic.len(), deploy.waves.len());
-            self.add(&format!("{path}.traffic"), "contradiction", message, Some("write one step for each wave".to_owned()));
+        let (at, steps) = (format!("{path}.traffic"), deploy.traffic.len());
+        if steps > 0 && deploy.strategy != Strategy::Canary {
+            self.contradiction(&at, "only a canary has traffic steps", "remove `traffic`, or write `strategy = \"canary\"`");
+        } else if steps > 0 && steps != deploy.waves.len() {
+            self.contradiction(&at, format!("{steps} traffic steps for {} waves", deploy.waves.len()), "write one step for each wave");
         }
-        // The cause may be a problem in the service, which is reported already.
-        let services_are_broken = self.broken.iter().any(|broken| broken.starts_with("service"));
+        if deploy.analysis.is_some() && deploy.bake == Millis(0) && deploy.strategy != Strategy::Rolling {
+            let message = "traffic is judged during the bake, and `bake` is 0s";
+            self.contradiction(&format!("{path}.analysis"), message, "write `bake = \"5m\"`, or remove `analysis`");
+        }
+    }
+
+    /// Checks that each HTTP gate has a service, and each comparison enough values.
+    fn gates(&mut self, path: &str, deploy: &Deploy) {
+        for (place, gate) in deploy.gates.iter().enumerate() {
+            let at = format!("{path}.gates[{place}]");
+            if gate.http.is_some() && self.file.service_of(gate).is_none() {
+                let speaking = self.file.service.iter().filter(|(_, service)| service.speaks_http());
+                let names: Vec<&str> = speaking.map(|(name, _)| name.as_str()).collect();
+                match names.first() {
+                    None => self.contradiction(&at, "an HTTP gate needs a service that speaks HTTP", GIVE_HTTP),
+                    Some(first) => self.contradiction(
+                        &at,
+                        format!("an HTTP gate must name one of the services that speak HTTP: {}", names.join(", ")),
+                        format!("write `service = \"{first}\"` in the gate"),
+                    ),
+                }
+            }
+            let window = gate.window(deploy.bake);
+            let least = Millis(window.0.saturating_mul(POINTS_MIN as u64));
+            if gate.compare.is_some() && deploy.bake < least {
+                let message = format!("a comparison needs {POINTS_MIN} values, {window} apart, and `bake` is {}", deploy.bake);
+                self.contradiction(&at, message, format!("write `bake = \"{least}\"`, or use a shorter range in the query"));
+            }
+        }
+    }
+
+    /// Checks the settings that need both releases at once behind a gateway. Reports the first of them, since they share their cause.
+    fn split(&mut self, path: &str, deploy: &Deploy) {
         let needs = [
-            ("strategy", is_blue_green, "blue-green"),
-            ("traffic", has_steps, "splitting traffic"),
-            ("sticky", deploy.sticky.is_some(), "telling users apart"),
+            ("strategy", deploy.strategy == Strategy::BlueGreen, "blue-green"),
+            ("traffic", !deploy.traffic.is_empty() && deploy.strategy == Strategy::Canary, "splitting traffic"),
+            ("sticky", deploy.sticky.is_some(), "keeping users on one release"),
             ("analysis", deploy.analysis.is_some(), "analysis of traffic"),
+            ("gates", deploy.gates.iter().any(|gate| gate.compare.is_some()), "comparing two releases"),
+            ("keep_warm", ![Millis(0), Deploy::default().keep_warm].contains(&deploy.keep_warm), "keeping the old release warm"),
         ];
-        for (key, _, what) in needs.iter().filter(|(_, is_asked, _)| *is_asked && !services_are_broken) {
-            let file = self.file;
-            let mut speaking = file.service.iter().filter(|(_, service)| service.speaks_http()).peekable();
-            if speaking.peek().is_none() {
-                let help = "give a service `health = { port = \"http\", http = \"/\" }`".to_owned();
-                self.add(
-                    &format!("{path}.{key}"),
-                    "contradiction",
-                    format!("{what} needs a service that speaks HTTP"),
-                    Some(help),
-                );
-            }
-            for (name, _) in speaking.filter(|(_, service)| service.start == Start::InPlace) {
-                let message = format!("{what} needs both releases at once, but `service.{name}` starts in place");
-                let help = format!("write `start = \"beside\"` in `[service.{name}]`");
-                self.add(&format!("{path}.{key}"), "contradiction", message, Some(help));
-            }
+        let Some((key, _, what)) = needs.into_iter().find(|(_, is_asked, _)| *is_asked) else { return };
+        let (at, file) = (format!("{path}.{key}"), self.file);
+        if deploy.strategy == Strategy::Rolling {
+            let message = format!("{what} needs both releases at once, but a rolling deploy replaces one by the other");
+            return self.contradiction(&at, message, format!("remove `{key}`, or write `strategy = \"canary\"`"));
+        }
+        if !file.service.values().any(Service::speaks_http) {
+            self.contradiction(&at, format!("{what} needs a service that speaks HTTP"), GIVE_HTTP);
+        }
+        for (name, service) in file.service.iter().filter(|(_, service)| service.speaks_http() && !service.can_be_split()) {
+            let (obstacle, help) = match service.ports.iter().find(|(_, port)| **port != Port::Auto) {
+                Some((port, _)) => ("has a fixed port", format!("write `{port} = \"auto\"` in the `ports` of `[service.{name}]`")),
+                None => ("starts in place", format!("write `start = \"beside\"` in `[service.{name}]`")),
+            };
+            self.contradiction(&at, format!("{what} needs both releases at once, but `service.{name}` {obstacle}"), help);
         }
     }
 }

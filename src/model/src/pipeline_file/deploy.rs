@@ -4,7 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::pipeline_file::{
-    gates::{Analysis, Gate, Sticky},
+    analysis::{Analysis, Sticky},
+    gates::Gate,
     paths::{glob, glob_set},
     read::Value,
     schema,
@@ -31,7 +32,8 @@ pub struct Deploy {
     /// by default [1, "10%", "50%", "100%"].
     #[schemars(with = "Vec<schema::AmountText>")]
     pub waves: Vec<Amount>,
-    /// Share of traffic that the new release gets during each wave. Default: the share of targets that run it.
+    /// Share of traffic that the new release gets during the bake of each wave, and never more than the share of changed targets.
+    /// Default: half the share of changed targets, and at most 5% in the first wave.
     #[schemars(with = "Vec<schema::ShareText>")]
     pub traffic: Vec<BasisPoints>,
     /// Order in which regions are changed.
@@ -44,20 +46,24 @@ pub struct Deploy {
     /// The most targets that may fail for a wave to pass. A share is of the targets changed so far, rounded down.
     #[schemars(with = "schema::AmountText")]
     pub max_failures: Amount,
-    /// Time for which each wave but the last is watched after its targets are healthy (0s to 7d). Default: 5m for a canary, else 0s.
+    /// Time for which each wave is watched after its targets are healthy (0s to 7d). The last wave bakes only if its traffic is
+    /// split or there are `gates`. Default: 5m, or 0s for "rolling".
     #[schemars(with = "schema::DurationText")]
     pub bake: Millis,
     /// Time within which each batch of targets must be healthy (1s to 1d). Default: one minute to fetch the release, and for the slowest
     /// service its `stop.drain + stop.timeout + health.start_timeout + health.min_healthy`.
     #[schemars(with = "schema::DurationText")]
     pub deadline: Option<Millis>,
-    /// Analysis of the release's traffic. Without it the release is judged by the health of its instances only.
+    /// How the release is judged by its users' requests. A release whose traffic is split is judged without this key too.
     #[schemars(with = "Analysis")]
     pub analysis: Option<Analysis>,
-    /// Header or cookie that identifies a user, so that a user stays on the same release.
+    /// What identifies a user, so that a user stays on one release. Default: a cookie that the gateway sets during a rollout.
     #[schemars(with = "Sticky")]
     pub sticky: Option<Sticky>,
-    /// Further checks that must pass before the next wave.
+    /// Time for which the old release keeps running after the rollout, so that a rollback is instant (0s to 7d). Default: 10m.
+    #[schemars(with = "schema::DurationText")]
+    pub keep_warm: Millis,
+    /// Further checks that must pass during each bake.
     pub gates: Vec<Gate>,
     /// Name of the task that runs before the first target is changed.
     #[schemars(with = "String")]
@@ -96,6 +102,7 @@ impl Default for Deploy {
             deadline: None,
             analysis: None,
             sticky: None,
+            keep_warm: Millis::from_secs(600),
             gates: Vec::new(),
             before: None,
             after: None,
@@ -123,9 +130,10 @@ impl Deploy {
         let strategy = section.or("strategy", default.strategy, |value| value.word(&strategies));
         let (waves, bake) = match strategy {
             Strategy::Canary => (default.waves, default.bake),
-            Strategy::BlueGreen | Strategy::Rolling => (vec![share(10_000)], Millis(0)),
+            Strategy::BlueGreen => (vec![share(10_000)], default.bake),
+            Strategy::Rolling => (vec![share(10_000)], Millis(0)),
         };
-        let day = Millis::from_secs(24 * 3600);
+        let (day, week) = (Millis::from_secs(24 * 3600), Millis::from_secs(7 * 24 * 3600));
         let deploy = Self {
             auto: section.or("auto", default.auto, |value| value.texts(r#"["main"]"#, BRANCHES_MAX)),
             strategy,
@@ -135,10 +143,11 @@ impl Deploy {
             spread: section.or("spread", default.spread, |value| value.word(&[("none", Spread::None), ("zone", Spread::Zone)])),
             max_unavailable: section.or("max_unavailable", default.max_unavailable, |value| read_positive(&value)),
             max_failures: section.or("max_failures", default.max_failures, |value| value.amount()),
-            bake: section.or("bake", bake, |value| value.duration(Millis(0), Millis::from_secs(7 * 24 * 3600))),
+            bake: section.or("bake", bake, |value| value.duration(Millis(0), week)),
             deadline: section.opt("deadline", |value| value.duration(Millis::from_secs(1), day)),
             analysis: section.opt("analysis", Analysis::read),
             sticky: section.opt("sticky", Sticky::read),
+            keep_warm: section.or("keep_warm", default.keep_warm, |value| value.duration(Millis(0), week)),
             gates: section.or("gates", default.gates, |value| {
                 let items = value.items("a list of gates such as [{ http = \"/deep-health\" }]", GATES_MAX)?;
                 Some(items.into_iter().filter_map(Gate::read).collect())
@@ -162,7 +171,7 @@ pub enum Strategy {
     Canary,
     /// All new instances start beside the old ones, then all traffic switches to them.
     BlueGreen,
-    /// In one wave, in batches of `max_unavailable` targets.
+    /// In one wave, in batches of `max_unavailable` targets. Needs no spare capacity, and splits no traffic.
     Rolling,
 }
 
@@ -262,7 +271,7 @@ fn read_waves(value: &Value<'_>) -> Option<Vec<Amount>> {
 }
 
 fn read_traffic(value: &Value<'_>) -> Option<Vec<BasisPoints>> {
-    let items = value.items(r#"a list of shares such as ["1%", "100%"]"#, WAVES_MAX)?;
+    let items = value.items(r#"a list of shares such as ["1%", "50%"]"#, WAVES_MAX)?;
     let mut steps = Vec::new();
     for item in &items {
         let step = item.share()?;
@@ -271,10 +280,6 @@ fn read_traffic(value: &Value<'_>) -> Option<Vec<BasisPoints>> {
             return None;
         }
         steps.push(step);
-    }
-    if steps.last().is_some_and(|last| *last != BasisPoints::ALL) {
-        value.report("bad_traffic", "the last step is not 100%".to_owned(), Some("let it be \"100%\"".to_owned()));
-        return None;
     }
     Some(steps)
 }

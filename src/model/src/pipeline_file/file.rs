@@ -148,6 +148,13 @@ impl PipelineFile {
         self.deploy.get(environment).cloned().unwrap_or_default()
     }
 
+    /// The service that the HTTP gate `gate` checks: the one that it names, else the only one that speaks HTTP.
+    pub fn service_of(&self, gate: &super::Gate) -> Option<&ServiceName> {
+        let is_meant = |name: &ServiceName| gate.service.as_ref().is_none_or(|named| named == name);
+        let mut speaking = self.service.iter().filter(|(name, service)| service.speaks_http() && is_meant(name));
+        speaking.next().filter(|_| speaking.next().is_none()).map(|(name, _)| name)
+    }
+
     /// Whether the old instance of a service stops before the new one starts.
     pub fn starts_in_place(&self) -> bool {
         self.service.values().any(|service| service.start == Start::InPlace)

@@ -1,86 +1,40 @@
-//! `analysis`, `gates` and `sticky` of `[deploy.NAME]`: by what a release is judged besides its health. Knows nothing of statistics.
+//! `gates` of `[deploy.NAME]`: HTTP checks and Prometheus queries that a release must pass. Knows nothing of how they are run.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::pipeline_file::{health::read_path, quantities::Thousandths, read::Value, schema, service::read_command};
-use crate::units::BasisPoints;
+use crate::{
+    ids::{EnvironmentName, ReleaseId, ServiceName},
+    pipeline_file::{
+        health::read_path,
+        quantities::Thousandths,
+        read::{Section, Value},
+        schema,
+    },
+    units::{BasisPoints, Millis},
+};
 
-/// `analysis = { … }`: compares the traffic of the new release with that of the old one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(deny_unknown_fields)]
-pub struct Analysis {
-    /// Statistical test that compares the two releases.
-    pub judge: Judge,
-    /// The highest error rate of the new release, as a multiple of the old one's (1 to 1000).
-    #[schemars(with = "schema::Number")]
-    pub error_rate: Thousandths,
-    /// The highest 99th percentile of latency of the new release, as a multiple of the old one's (1 to 1000).
-    #[schemars(with = "schema::Number")]
-    pub p99: Thousandths,
-    /// Whether a failing verdict rolls back, or is only recorded.
-    pub mode: AnalysisMode,
-}
+/// The longest query, in bytes. Verdicts quote it.
+const QUERY_BYTES_MAX: usize = 2000;
 
-impl Default for Analysis {
-    fn default() -> Self {
-        Self { judge: Judge::Sequential, error_rate: Thousandths::whole(2), p99: Thousandths(1500), mode: AnalysisMode::Enforce }
-    }
-}
+/// The most values of each release that a comparison reads.
+const POINTS_MAX: u64 = 20;
 
-impl Analysis {
-    pub(super) fn read(value: Value<'_>) -> Option<Self> {
-        let section = value.section()?;
-        let default = Self::default();
-        let judges = [("threshold", Judge::Threshold), ("sequential", Judge::Sequential), ("mann-whitney", Judge::MannWhitney)];
-        let modes = [("enforce", AnalysisMode::Enforce), ("shadow", AnalysisMode::Shadow)];
-        let ratio = |value: Value<'_>| value.decimal(Thousandths::whole(1), Thousandths::whole(1000));
-        let analysis = Self {
-            judge: section.or("judge", default.judge, |value| value.word(&judges)),
-            error_rate: section.or("error_rate", default.error_rate, ratio),
-            p99: section.or("p99", default.p99, ratio),
-            mode: section.or("mode", default.mode, |value| value.word(&modes)),
-        };
-        section.finish();
-        Some(analysis)
-    }
-}
-
-/// Statistical test that compares two releases.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum Judge {
-    /// Compares the ratios, from a least number of requests on.
-    Threshold,
-    /// A sequential test, which can fail a release at any second without raising the rate of false alarms.
-    Sequential,
-    /// The Mann-Whitney U test, as Kayenta uses it.
-    MannWhitney,
-}
-
-/// Effect of a failing verdict.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum AnalysisMode {
-    /// The rollout rolls back.
-    Enforce,
-    /// The verdict is recorded and changes nothing.
-    Shadow,
-}
-
-/// One custom gate: an HTTP check, a Prometheus query or a command; exactly one of the three.
+/// A check that runs during every bake: either `http` or `prometheus`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Gate {
-    /// Path that is requested from every instance of the new release.
+    /// Path that the leading server requests from the new instances, ten times a second. A status from 200 to 399 is a success.
     #[schemars(with = "String")]
     pub http: Option<String>,
+    /// The service whose instances get these requests. Default: the only service that speaks HTTP.
+    #[schemars(with = "String")]
+    pub service: Option<ServiceName>,
     /// Share of these requests that must succeed. Default: 100%.
     #[schemars(with = "schema::ShareText")]
     pub success: Option<BasisPoints>,
-    /// Prometheus query whose value is compared with `below` or `above`.
+    /// PromQL query that gives one number. `${release}`, `${pipeline}` and `${environment}` are replaced.
     #[schemars(with = "String")]
     pub prometheus: Option<String>,
     /// Upper bound of the query's value, exclusive.
@@ -89,68 +43,116 @@ pub struct Gate {
     /// Lower bound of the query's value, exclusive.
     #[schemars(with = "schema::Number")]
     pub above: Option<Thousandths>,
-    /// Command that must exit with 0.
-    pub command: Vec<String>,
+    /// Runs the query for both releases, and compares their values over the bake.
+    #[schemars(with = "Compare")]
+    pub compare: Option<Compare>,
+    /// What happens when the gate fails. Default: "pause" with `compare`, else "rollback".
+    #[schemars(with = "OnFailure")]
+    pub on_failure: Option<OnFailure>,
+}
+
+/// What the new release's values must be, beside those of the old release.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Compare {
+    /// The gate fails when they are clearly higher, by a factor of 1.2 or more.
+    NotHigher,
+    /// The gate fails when they are clearly lower, by a factor of 1.2 or more.
+    NotLower,
+}
+
+/// Effect of a gate that fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum OnFailure {
+    /// The rollout rolls back.
+    Rollback,
+    /// Traffic returns to the old release, and the rollout waits for a person.
+    Pause,
 }
 
 impl Gate {
+    /// The effect of a failure, with its default. A comparison of correlated samples can fail a good release, so it only pauses.
+    pub fn on_failure(&self) -> OnFailure {
+        self.on_failure.unwrap_or(if self.compare.is_some() { OnFailure::Pause } else { OnFailure::Rollback })
+    }
+
+    /// The Prometheus query about `release` in `environment`. Empty for an HTTP gate.
+    pub fn query(&self, release: &ReleaseId, environment: &EnvironmentName) -> String {
+        let query = self.prometheus.as_deref().unwrap_or_default();
+        let query = query.replace("${release}", &release.to_string()).replace("${pipeline}", release.pipeline.as_str());
+        query.replace("${environment}", environment.as_str())
+    }
+
+    /// Whether `value` is within `below` and `above`.
+    pub fn allows(&self, value: f64) -> bool {
+        self.below.is_none_or(|bound| value < bound.as_f64()) && self.above.is_none_or(|bound| value > bound.as_f64())
+    }
+
+    /// Time between two values of a comparison over `bake`: at least the longest range in the query, so that no two windows overlap.
+    pub fn window(&self, bake: Millis) -> Millis {
+        let ranges = self.prometheus.iter().flat_map(|query| query.split('[').skip(1));
+        let longest = ranges.filter_map(|rest| rest.split([']', ':']).next()?.trim().parse::<Millis>().ok()).max();
+        longest.unwrap_or_default().max(Millis(bake.0 / POINTS_MAX)).max(Millis::from_secs(1))
+    }
+
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let number = |value: Value<'_>| value.decimal(Thousandths(0), Thousandths::whole(1_000_000_000_000));
+        let comparisons = [("not-higher", Compare::NotHigher), ("not-lower", Compare::NotLower)];
+        let effects = [("rollback", OnFailure::Rollback), ("pause", OnFailure::Pause)];
         let gate = Self {
             http: section.opt("http", read_path),
+            service: section.opt("service", |value| value.parsed(r#""web""#)),
             success: section.opt("success", |value| value.share()),
-            prometheus: section.opt("prometheus", |value| value.text(r#""queue_depth""#)),
+            prometheus: section.opt("prometheus", read_query),
             below: section.opt("below", number),
             above: section.opt("above", number),
-            command: section.or("command", Vec::new(), |value| read_command(&value)),
+            compare: section.opt("compare", |value| value.word(&comparisons)),
+            on_failure: section.opt("on_failure", |value| value.word(&effects)),
         };
-        let kinds = [gate.http.is_some(), gate.prometheus.is_some(), !gate.command.is_empty()];
-        let help = |text: &str| Some(text.to_owned());
-        if kinds.iter().filter(|kind| **kind).count() != 1 {
-            let message = format!("`{}` must be exactly one of http, prometheus and command", section.path);
-            section.report("contradiction", message, help("write each check as a gate of its own"));
-        } else if gate.prometheus.is_some() == (gate.below.is_none() && gate.above.is_none()) {
-            let message =
-                format!("`{}`: `below` or `above` goes with `prometheus`, and `prometheus` with one of them", section.path);
-            section.report("contradiction", message, help("write { prometheus = \"queue_depth\", below = 1000 }"));
-        } else if gate.success.is_some() && gate.http.is_none() {
-            section.report("contradiction", format!("`{}`: `success` goes with `http`", section.path), None);
-        }
+        gate.report_contradiction(&section);
         section.finish();
         Some(gate)
     }
-}
 
-/// Header or cookie that identifies a user; exactly one of the two.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
-#[serde(default)]
-#[schemars(deny_unknown_fields)]
-pub struct Sticky {
-    /// Name of a request header.
-    #[schemars(with = "String")]
-    pub header: Option<String>,
-    /// Name of a cookie, which the gateway sets if a request has none.
-    #[schemars(with = "String")]
-    pub cookie: Option<String>,
-}
-
-impl Sticky {
-    pub(super) fn read(value: Value<'_>) -> Option<Self> {
-        let section = value.section()?;
-        let token = |value: Value<'_>| {
-            let name = value.text(r#""x-user-id""#)?;
-            if name.chars().all(|c| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c)) {
-                return Some(name);
-            }
-            value.report("bad_value", format!("`{name}` is not the name of a header or a cookie"), None);
-            None
+    /// Goes by the keys that are written, so that a key with a bad value is not reported as missing too.
+    fn report_contradiction(&self, section: &Section<'_>) {
+        let has = |key: &str| section.get(key).is_some();
+        let has_bound = has("below") || has("above");
+        let (problem, help) = if has("http") == has("prometheus") {
+            ("must have exactly one of `http` and `prometheus`", "write each check as a gate of its own")
+        } else if has("http") && (has_bound || has("compare")) {
+            ("is an HTTP gate, which takes no `below`, `above` or `compare`", "write { http = \"/health\", success = \"99%\" }")
+        } else if has("prometheus") && (has("success") || has("service")) {
+            ("is a Prometheus gate, which takes no `success` or `service`", "remove that key")
+        } else if has("prometheus") && has_bound == has("compare") {
+            ("needs either a bound (`below`, `above`) or `compare`", "write { prometheus = \"queue_depth\", below = 1000 }")
+        } else if self.below.zip(self.above).is_some_and(|(below, above)| below <= above) {
+            ("can never pass, because no value is within its bounds", "let `below` be greater than `above`")
+        } else if self.compare.is_some() && self.prometheus.as_ref().is_some_and(|query| !query.contains("${release}")) {
+            ("compares two releases, but its query names none", "add the label release=\"${release}\" to the query")
+        } else {
+            return;
         };
-        let sticky = Self { header: section.opt("header", token), cookie: section.opt("cookie", token) };
-        if sticky.header.is_some() == sticky.cookie.is_some() {
-            section.report("contradiction", format!("`{}` must be exactly one of header and cookie", section.path), None);
-        }
-        section.finish();
-        Some(sticky)
+        section.report("contradiction", format!("`{}` {problem}", section.path), Some(help.to_owned()));
     }
+}
+
+fn read_query(value: Value<'_>) -> Option<String> {
+    let query = value.text(r#""max(queue_depth)""#)?;
+    // `${1}` is a group of `label_replace`.
+    let mut names = query.split("${").skip(1).filter_map(|rest| rest.split('}').next());
+    let is_known = |name: &str| ["release", "pipeline", "environment"].contains(&name) || name.parse::<u8>().is_ok();
+    if let Some(name) = names.find(|name| !is_known(name)) {
+        let help = Some("a query can use ${release}, ${pipeline} and ${environment}".to_owned());
+        value.report("bad_variable", format!("`${{{name}}}` is not a variable of a query"), help);
+        return None;
+    }
+    if query.len() > QUERY_BYTES_MAX {
+        let help = Some("move a part of it into a recording rule".to_owned());
+        value.report("bad_value", format!("the query is longer than {QUERY_BYTES_MAX} bytes"), help);
+        return None;
+    }
+    Some(query)
 }

@@ -4,6 +4,7 @@
 //! decides whether a push is built; [`expand`] replaces `${…}` on a target; [`json_schema`] is the published schema. Knows nothing of
 //! files, servers or builds.
 
+mod analysis;
 mod build;
 mod check;
 mod deploy;
@@ -23,12 +24,13 @@ mod task;
 mod unsupported;
 
 pub use self::destination::{DESTINATIONS_MAX, Destination, HOST_BYTES_MAX, is_host_name};
+pub use analysis::{Analysis, AnalysisMode, Inconclusive, Judge, Sticky};
 pub use build::{Build, Cache, Image, Network, Package, Test};
 pub use deploy::{Deploy, Order, Rollback, Spread, Strategy, WAVES_MAX};
 pub use diagnostic::{Diagnostic, render_all};
 pub(crate) use file::CACHES_MAX;
 pub use file::{FILE_BYTES_MAX, PipelineFile};
-pub use gates::{Analysis, AnalysisMode, Gate, Judge, Sticky};
+pub use gates::{Compare, Gate, OnFailure};
 pub use health::{Health, Probe};
 pub use interpolate::{InterpolationError, Variable, expand, variables};
 pub use paths::PathFilter;

@@ -87,9 +87,14 @@ impl Service {
         http.or(self.health.port.as_ref()).or_else(|| self.ports.keys().next().filter(|_| self.ports.len() == 1))
     }
 
-    /// Whether a gateway can split its traffic: it has an HTTP probe or a port named `http`.
+    /// Whether the service has an HTTP probe or a port named `http`.
     pub fn speaks_http(&self) -> bool {
         matches!(self.health.probe(), Probe::Http { .. }) || self.ports.keys().any(|port| port.as_str() == "http")
+    }
+
+    /// Whether a gateway can split its traffic: it speaks HTTP, and two of its instances can run on one target, each on ports of its own.
+    pub fn can_be_split(&self) -> bool {
+        self.speaks_http() && self.start == Start::Beside && self.ports.values().all(|port| *port == Port::Auto)
     }
 
     pub(super) fn read(value: Value<'_>) -> Option<Self> {

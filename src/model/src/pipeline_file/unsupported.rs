@@ -1,6 +1,6 @@
 //! Lists the features of pipeline files that this version does not support yet.
 
-use crate::pipeline_file::{deploy::Strategy, diagnostic::Diagnostic, file::PipelineFile};
+use crate::pipeline_file::{diagnostic::Diagnostic, file::PipelineFile};
 
 /// Returns a problem for each part of the file that is not supported.
 pub(super) fn unsupported(file: &PipelineFile) -> Vec<Diagnostic> {
@@ -18,11 +18,6 @@ pub(super) fn unsupported(file: &PipelineFile) -> Vec<Diagnostic> {
     }
     for (name, deploy) in &file.deploy {
         let at = |key: &str| format!("deploy.{name}.{key}");
-        part(deploy.strategy == Strategy::BlueGreen, at("strategy"), "blue-green");
-        part(!deploy.traffic.is_empty(), at("traffic"), "splitting traffic apart from targets");
-        part(deploy.analysis.is_some(), at("analysis"), "judging by traffic");
-        part(deploy.sticky.is_some(), at("sticky"), "keeping users on one release");
-        part(!deploy.gates.is_empty(), at("gates"), "custom gates");
         part(deploy.approval, at("approval"), "approval by a person");
         part(deploy.before.is_some(), at("before"), "running tasks");
         part(deploy.after.is_some(), at("after"), "running tasks");

@@ -52,6 +52,8 @@ pub enum RefusedStep {
     PassUnhealthy,
     #[error("pass a gate while more targets fail than may")]
     PassFailing,
+    #[error("pass a step whose checks have not passed")]
+    PassUnchecked,
     #[error("revert targets")]
     Revert,
     /// The rollout goes forward, or it did not touch some of the targets.

@@ -12,7 +12,7 @@ use crate::{
     pipeline::Pipeline,
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, Release},
     repository::Bundle,
-    rollout::RolloutEvidence,
+    rollout::{Evidence, RolloutEvidence},
     tables::{ReadTables, Record, Scan, TablesError, key},
     units::{Millis, Timestamp},
 };
@@ -126,6 +126,11 @@ pub fn unnamed_content<T: ReadReports>(tables: &T, mut stored: Vec<Digest>) -> R
     tables.for_each_report(|_, report| report.failure.iter().filter_map(|failure| failure.output_blob).for_each(&mut name))?;
     tables.for_each(Scan::all(), |evidence: RolloutEvidence| {
         evidence.failures.iter().filter_map(|failed| failed.failure.output_blob).for_each(&mut name);
+        for record in &evidence.verdicts {
+            if let Evidence::Traffic(traffic) = &record.evidence {
+                traffic.series.into_iter().for_each(&mut name);
+            }
+        }
     })?;
     let mut is_named = is_named.into_iter();
     stored.retain(|_| is_named.next() != Some(true));

@@ -15,7 +15,7 @@ use crate::{
         EndReason, FailedTarget, PreviousAssignments, RollbackReason, RolloutByPipeline, RolloutEvidence, RolloutHead,
         RolloutPlan, RolloutPlanTargets, RolloutPlanWave, RolloutState, RolloutTargets, TargetSets, Verdict, VerdictRecord,
         WaveStatus,
-        plan::{Plan, PlannedWave},
+        plan::{Plan, PlannedWave, Step},
         record::{PlacedChunks, put_head_and_chunks, targets_key},
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
@@ -131,6 +131,11 @@ impl Rollout {
             state if number == self.wave && state.is_forward() => WaveStatus::Active,
             _ => WaveStatus::Waiting,
         }
+    }
+
+    /// The present step of the present wave. None before the rollout is planned.
+    pub fn present_step(&self) -> Option<&Step> {
+        self.plan.waves.get(self.wave as usize)?.steps.get(self.step as usize)
     }
 
     /// Whether the present wave is the last.
@@ -250,7 +255,7 @@ fn united(before: &PreviousAssignments) -> RoaringBitmap {
 }
 
 fn outline(rollout: RolloutId, plan: &Plan) -> RolloutPlan {
-    let wave = |wave: &PlannedWave| RolloutPlanWave { region: wave.region.clone(), max_failures: wave.max_failures };
+    let wave = |wave: &PlannedWave| RolloutPlanWave { region: wave.region.clone(), max_failures: wave.max_failures, steps: wave.steps.clone() };
     RolloutPlan {
         rollout,
         waves: plan.waves.iter().map(wave).collect(),
@@ -267,6 +272,7 @@ fn planned(outline: RolloutPlan) -> Plan {
         targets: RoaringBitmap::new(),
         region: wave.region,
         max_failures: wave.max_failures,
+        steps: wave.steps,
     };
     Plan {
         waves: outline.waves.into_iter().map(wave).collect(),

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     change::Change,
+    health::FailingRequests,
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     release::Uses,
-    rollout::{PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState},
+    rollout::{PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState, Split, assignment::Beside},
     tables::{Key, ReadTables, Record, Table, TablesError, key},
     units::Timestamp,
 };
@@ -67,6 +68,12 @@ pub struct Deployment {
     /// The restart that is under way, or else the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
+    /// How traffic is divided while two releases run side by side. Without it, every serving instance gets traffic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split: Option<Split>,
+    /// Set while too many of its users' requests fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing: Option<FailingRequests>,
     /// The log index of its last change; 0 before it was first stored.
     #[serde(default)]
     pub revision: u64,
@@ -136,6 +143,8 @@ impl Deployment {
             stragglers: RoaringBitmap::new(),
             catching_up: RoaringBitmap::new(),
             restart: None,
+            split: None,
+            failing: None,
             revision: 0,
         }
     }
@@ -158,6 +167,11 @@ impl Deployment {
     /// The restart that is under way. Deploys wait for its present batch; a rollback ends it at once.
     pub fn open_restart(&self) -> Option<&Restart> {
         self.restart.as_ref().filter(|restart| restart.state == RestartState::Restarting)
+    }
+
+    /// What a target that is assigned `release` keeps running beside it.
+    pub fn beside(&self, release: &ReleaseId) -> Option<Beside> {
+        self.split.as_ref()?.beside(release)
     }
 
     /// Whether it assigns a release to targets.

@@ -4,9 +4,11 @@ mod aggregate;
 pub(crate) mod apply;
 pub mod assignment;
 pub mod availability;
+pub mod checks;
 pub mod decide;
 pub(crate) mod deployed;
 mod deployment;
+pub mod instances;
 pub mod plan;
 pub mod planning;
 mod reason;
@@ -14,6 +16,7 @@ pub(crate) mod record;
 mod restart;
 mod restart_answers;
 pub mod restart_steps;
+mod split;
 mod stage_clock;
 mod state;
 pub mod stragglers;
@@ -26,14 +29,15 @@ pub use self::{
         deployment_key, rollback_under_way,
     },
     reason::{
-        BlockReason, EndReason, Evidence, FailureCause, PauseReason, REASON_TEXT_BYTES_MAX, RollbackReason, SAMPLE_NAMES_MAX,
-        StartReason, TargetSample, WaitReason,
+        BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, REASON_TEXT_BYTES_MAX, RollbackReason, SAMPLE_NAMES_MAX,
+        StartReason, TargetSample, TrafficEvidence, WaitReason,
     },
     record::{
         ChunkSets, OpenRollout, PlacedChunks, RolloutByPipeline, RolloutCounts, RolloutEvidence, RolloutHead, RolloutPlan,
         RolloutPlanTargets, RolloutPlanWave, RolloutTargets,
     },
     restart::{Restart, RestartState},
+    split::{GatewayShares, PREVIEW_HEADER, Round, Split, SplitPhase, Trial, Unsplit},
     stage_clock::{Stage, StageClock},
     state::{
         ELAPSED_EVERY, ELAPSED_SHARE, FAILURES_KEPT_MAX, FailedTarget, Gate, Pause, PreviousAssignments, Purpose, RolloutState,

@@ -4,12 +4,14 @@
 pub mod allowed;
 mod batch;
 mod order;
+mod steps;
 mod timing;
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
 pub use batch::{BatchInput, next_batch};
+pub use steps::Step;
 pub use timing::{Timing, batches, delivery_time, least_duration, least_rollback_duration, wave_deadline};
 
 use crate::{
@@ -105,6 +107,8 @@ pub struct PlannedWave {
     pub region: Option<String>,
     /// The most targets of this wave and the earlier ones that may have failed for it to pass.
     pub max_failures: u32,
+    /// What the wave must pass, in order. Empty until [`Plan::set_steps`].
+    pub steps: Vec<Step>,
 }
 
 /// Plans a rollout.
@@ -186,7 +190,7 @@ fn split(input: &PlanInput, ordered: &[Candidate], region: &Option<String>, wave
         targets.optimize();
         let attempted = waves.iter().map(|wave| wave.targets.len() as u32).sum::<u32>() + (end - start) as u32;
         let max_failures = input.max_failures.rounded_down(attempted);
-        waves.push(PlannedWave { targets, region: region.clone(), max_failures });
+        waves.push(PlannedWave { targets, region: region.clone(), max_failures, steps: Vec::new() });
         start = end;
     }
 }

@@ -12,12 +12,13 @@ use crate::{
         port_leases,
     },
     ids::{EnvironmentName, PipelineName, ReleaseId},
-    pipeline_file::{Deploy, Order, Spread, Strategy},
+    pipeline_file::{AnalysisMode, Deploy, Inconclusive, Order, Spread, Strategy},
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{
-        BlockReason, Deployment, DeploymentByPipeline, Purpose, RolloutHead, RolloutState, Settings, deployment_key,
+        BlockReason, Deployment, DeploymentByPipeline, Purpose, RolloutHead, RolloutState, Settings, Unsplit, deployment_key,
         plan::{Plan, PlanError, PlanInput, PlanTarget, PlannedWave, Timing, delivery_time, plan},
+        split::splittable,
     },
     secret::versions,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
@@ -163,8 +164,9 @@ pub fn planned<T: ReadTables>(
     let stable = deployment.as_ref().and_then(|deployment| deployment.stable.clone());
     let shape = plan_shape(&deploy, &environment, purpose, targets.len() as u32);
     let input = PlanInput { rollout_seed: release.id.number, targets, ..shape };
-    let plan = plan(&input).map_err(|error| refused(&Subject::Environment(environment.name.clone()), error))?;
+    let mut plan = plan(&input).map_err(|error| refused(&Subject::Environment(environment.name.clone()), error))?;
     let settings = planned_settings(tables, &release, &environment, deployment.as_ref(), purpose, &plan)?;
+    plan.set_steps(&input, &deploy, &settings);
     let blocked = blocked(&environment, deployment.as_ref(), purpose);
     let basis = PlanBasis::of(&environment, deployment.as_ref());
     Ok(PlannedRollout { plan, settings, stable, blocked, connected, basis })
@@ -345,6 +347,18 @@ pub(crate) fn settings<T: ReadTables>(
     let deadline_of = |release: &Release| Timing::of(&release.file, &release.file.deploy_to(&environment.name)).batch_deadline;
     let own = Timing::of(&release.file, deploy).batch_deadline;
     let slowest = present.iter().map(deadline_of).fold(own, Millis::max);
+    let stable = deployment.and_then(|deployment| deployment.stable.as_ref());
+    let unsplit = match present.iter().find(|present| Some(&present.id) == stable) {
+        _ if purpose == Purpose::Rollback => Some(Unsplit::Rollback),
+        None => Some(Unsplit::FirstDeploy),
+        Some(stable) if stable.id == release.id => Some(Unsplit::SameRelease),
+        Some(_) if rolling => Some(Unsplit::Rolling),
+        Some(stable) => splittable(&stable.file, &release.file).err(),
+    };
+    let mut analysis = deploy.analysis.unwrap_or_default();
+    if environment.policy.pause_inconclusive {
+        (analysis.mode, analysis.inconclusive) = (AnalysisMode::Enforce, Inconclusive::Pause);
+    }
     Ok(Settings {
         canary,
         in_place,
@@ -355,6 +369,8 @@ pub(crate) fn settings<T: ReadTables>(
         rollback_deadline: slowest,
         rollback_max_unavailable,
         irreversible: deploy.irreversible,
+        unsplit,
+        analysis,
     })
 }
 

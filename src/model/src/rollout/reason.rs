@@ -3,16 +3,21 @@
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
+use swell_analysis::{Assessment, Weight};
 
 use crate::{
+    digest::Digest,
     event::cut,
     fleet::{Freeze, Target},
-    ids::{RolloutId, TargetName},
+    ids::{RolloutId, ServiceName, TargetName},
+    interfaces::QueryError,
+    pipeline_file::{Compare, Thousandths},
     principal::Principal,
     rejection::Rejection,
     rollout::Gate,
+    routing::traffic::BlownFuse,
     tables::{ReadTables, TablesError, key},
-    units::Millis,
+    units::{BasisPoints, Millis},
 };
 
 /// The most targets that a sample names.
@@ -86,6 +91,10 @@ pub enum PauseReason {
     Requested(Option<String>),
     /// A gate failed, and the release is irreversible: a person promotes or aborts the rollout.
     Irreversible(Evidence),
+    /// A check found the release suspect, and it has no traffic. Resuming repeats the step.
+    Suspect(Evidence),
+    /// A check lacks data. Resuming repeats the step.
+    Inconclusive(Evidence),
 }
 
 /// Why targets are reverted from a release.
@@ -161,6 +170,45 @@ pub enum Evidence {
     UnavailabilityExhausted { unchanged: TargetSample, unavailable: TargetSample },
     /// A person promoted the rollout.
     Promoted { by: Principal, why: Option<String> },
+    /// What the judge found in users' requests.
+    Traffic(Box<TrafficEvidence>),
+    /// A gateway took all traffic from the new release, because its requests failed in a row.
+    Fuse(BlownFuse),
+    /// Gateways that serve the release send no measurements. `names` has at most [`SAMPLE_NAMES_MAX`] of them.
+    GatewaysSilent { names: Vec<String>, count: u64 },
+    /// The requests of an HTTP gate, of which the share `success` had to succeed.
+    Http { path: String, requests: u64, failed: u64, success: BasisPoints, last_failure: Option<String> },
+    /// The answer to the query of a Prometheus gate, whose variables are replaced.
+    Query { query: String, result: QueryResult },
+}
+
+/// The judge's assessment of one service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficEvidence {
+    pub service: ServiceName,
+    /// The region whose gateways measured it. None for the gateways that apply the environment's overall weight.
+    pub region: Option<String>,
+    /// The new release's share of the traffic at those gateways.
+    pub weight: Weight,
+    pub assessment: Assessment,
+    /// Time for which gateways measured.
+    pub watched: Millis,
+    /// Whether the verdict was only recorded, as `mode = "shadow"` asks.
+    pub is_shadow: bool,
+    /// The assessments over time, as JSON in the content store. None if they could not be stored.
+    pub series: Option<Digest>,
+}
+
+/// What a Prometheus gate found. Numbers are decimal text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueryResult {
+    /// The last value, with the gate's bounds.
+    Value { value: String, below: Option<Thousandths>, above: Option<Thousandths> },
+    /// The comparison of `points` values of each release.
+    Compared { compare: Compare, is_worse: bool, new_mean: String, old_mean: String, points: u32 },
+    /// There was no number to judge.
+    Unanswered(QueryError),
 }
 
 /// Why the first target of a failing gate failed.
@@ -189,6 +237,8 @@ pub enum WaitReason {
     Convergence { targets: TargetSample, remaining: Millis },
     /// The bake to end.
     Bake { elapsed: Millis, duration: Millis },
+    /// The verdicts of these checks, after the least time of their step.
+    Checks { gates: Vec<Gate> },
     /// Other targets to be available again, before these may be changed.
     Availability { targets: TargetSample },
     /// Targets that have not been changed to connect, or to be lost.
@@ -231,6 +281,7 @@ impl WaitReason {
             WaitReason::Paused { .. } => "paused",
             WaitReason::Convergence { .. } => "convergence",
             WaitReason::Bake { .. } => "bake",
+            WaitReason::Checks { .. } => "checks",
             WaitReason::Availability { .. } => "availability",
             WaitReason::Connection { .. } => "connection",
             WaitReason::Reconnection { .. } => "reconnection",
@@ -255,6 +306,7 @@ impl WaitReason {
             | WaitReason::Rollback(_)
             | WaitReason::Convergence { .. }
             | WaitReason::Bake { .. }
+            | WaitReason::Checks { .. }
             | WaitReason::Availability { .. }
             | WaitReason::Connection { .. }
             | WaitReason::Reconnection { .. }

@@ -9,14 +9,15 @@ use serde::{Deserialize, Serialize};
 use crate::{
     archive::Archivable,
     change::Change,
+    command::RolloutAction,
     digest::Digest,
     fleet::chunk::{TargetChunk, chunk_numbers},
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     principal::Principal,
     release::Uses,
     rollout::{
-        BlockReason, EndReason, FailedTarget, Gate, Pause, Purpose, RollbackReason, RolloutState, Settings, StartReason,
-        TargetSets, VerdictRecord,
+        BlockReason, EndReason, Evidence, FailedTarget, Gate, Pause, Purpose, RollbackReason, RolloutState, Settings, StartReason,
+        TargetSets, Verdict, VerdictRecord, plan::Step,
     },
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
     units::{Millis, Timestamp},
@@ -95,9 +96,13 @@ pub struct RolloutHead {
     pub settings: Settings,
     /// The present wave, from 0.
     pub wave: u32,
-    /// The gate that the present wave stands at.
+    /// The present step of that wave, from 0.
+    pub step: u32,
+    /// The gate that leads the present step.
     pub gate: Gate,
-    /// Time that the leaders have watched this gate, by their monotonic clocks.
+    /// The checks of the present step that have not passed yet.
+    pub pending: Vec<Gate>,
+    /// Time that the leaders have watched this step, by their monotonic clocks.
     pub elapsed: Millis,
     /// The rollback that took its place.
     pub preempted_by: Option<RolloutId>,
@@ -135,6 +140,22 @@ impl RolloutHead {
     /// Number of assignments that it made, forward and back. Grows with every batch.
     pub fn targets_assigned(&self) -> u64 {
         self.counts.changed + self.counts.reverted
+    }
+
+    /// The least time that the present step takes.
+    pub fn step_duration(&self) -> Millis {
+        if self.gate == Gate::Bake { self.settings.bake } else { Millis(0) }
+    }
+
+    /// The command that records a verdict of `gate` in the present step.
+    pub fn verdict_of(&self, gate: Gate, verdict: Verdict, evidence: Evidence) -> RolloutAction {
+        RolloutAction::RecordVerdict { rollout: self.id, wave: self.wave, step: self.step, gate, verdict, evidence }
+    }
+
+    /// The command that records that the present step has been watched for `elapsed`.
+    pub fn watched_for(&self, elapsed: Millis) -> RolloutAction {
+        let (wave, step, targets_assigned) = (self.wave, self.step, self.targets_assigned());
+        RolloutAction::RecordElapsed { rollout: self.id, wave, step, targets_assigned, elapsed }
     }
 
     /// Whether it assigned its release to any target. A release that no target got is never quarantined for it: others were unavailable.
@@ -207,6 +228,7 @@ pub struct RolloutPlan {
 pub struct RolloutPlanWave {
     pub region: Option<String>,
     pub max_failures: u32,
+    pub steps: Vec<Step>,
 }
 
 impl Record for RolloutPlan {

@@ -3,7 +3,7 @@
 
 use crate::{
     command::RolloutAction,
-    rollout::{ELAPSED_EVERY, ELAPSED_SHARE, Gate, RolloutHead, RolloutState},
+    rollout::{ELAPSED_EVERY, ELAPSED_SHARE, RolloutHead, RolloutState},
     units::{Millis, Timestamp},
 };
 
@@ -12,7 +12,7 @@ use crate::{
 pub struct Stage {
     state: RolloutState,
     wave: u32,
-    gate: Gate,
+    step: u32,
     targets_assigned: u64,
     paused_at: Option<Timestamp>,
 }
@@ -23,7 +23,7 @@ impl Stage {
         Self {
             state: rollout.state,
             wave: rollout.wave,
-            gate: rollout.gate,
+            step: rollout.step,
             targets_assigned: rollout.targets_assigned(),
             paused_at: rollout.paused.as_ref().map(|pause| pause.at),
         }
@@ -70,8 +70,7 @@ impl StageClock {
         if rollout.state == RolloutState::Blocked || !(is_over || has_grown) {
             return None;
         }
-        let (wave, gate, targets) = (rollout.wave, rollout.gate, rollout.targets_assigned());
-        Some(RolloutAction::RecordElapsed { rollout: rollout.id, wave, gate, targets_assigned: targets, elapsed })
+        Some(rollout.watched_for(elapsed))
     }
 
     /// How long the leader may leave the rollout alone while nothing changes. None: until something does.
@@ -161,11 +160,11 @@ mod tests {
         assert_eq!(clock.due_record(&head, Millis(9000), due), None, "nothing was watched");
         clock.elapsed(&head, Millis(0));
         assert_eq!(clock.due_record(&head, Millis(7999), due), None);
-        let (rollout, gate, elapsed) = (head.id, head.gate, Millis(8000));
+        let (rollout, elapsed) = (head.id, Millis(8000));
         let blocked = RolloutHead { state: RolloutState::Blocked, ..head.clone() };
         assert_eq!(clock.due_record(&blocked, elapsed, due), None);
         assert_eq!(clock.due_record(&head, elapsed, None), None);
-        let record = RolloutAction::RecordElapsed { rollout, wave: 0, gate, targets_assigned: 0, elapsed };
+        let record = RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned: 0, elapsed };
         assert_eq!(clock.due_record(&head, elapsed, due), Some(record));
         assert_eq!(clock.due_record(&RolloutHead { elapsed, ..head }, elapsed, due), None, "that was recorded");
     }

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     fleet::observation::TargetFailure,
     ids::ReleaseId,
+    pipeline_file::Analysis,
     principal::Principal,
-    rollout::{Evidence, PauseReason},
+    rollout::{Evidence, PauseReason, Unsplit},
     units::{Millis, Timestamp},
 };
 
@@ -143,7 +144,7 @@ pub struct Settings {
     pub in_place: bool,
     /// Whether a wave is changed in batches of what may be unavailable at once, and not all at once.
     pub batched: bool,
-    /// How long each wave but the last is watched after it converged.
+    /// How long each bake lasts.
     pub bake: Millis,
     /// How long a batch may take to converge.
     pub batch_deadline: Millis,
@@ -153,23 +154,28 @@ pub struct Settings {
     pub rollback_max_unavailable: u32,
     /// Whether the release cannot be rolled back automatically: a failing verdict pauses the rollout instead.
     pub irreversible: bool,
+    /// Why traffic is not split between the two releases. None where it is.
+    pub unsplit: Option<Unsplit>,
+    /// How split traffic is judged.
+    pub analysis: Analysis,
 }
 
-impl Settings {
-    /// Whether the wave `number`, counted from 0, of a plan with `waves` is baked after it has converged.
-    pub fn bakes(&self, number: usize, waves: usize) -> bool {
-        self.bake > Millis(0) && number + 1 < waves
-    }
-}
-
-/// What must hold before the next wave.
+/// A condition that a release must meet. The first three each lead a [`Step`](super::plan::Step); the others are checks within one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Gate {
     /// The wave's targets become healthy within the deadline, but for as many as may fail.
     Convergence,
+    /// They stay healthy while HTTP gates check them, before they get more traffic.
+    Check,
     /// They stay healthy for the time of the bake.
     Bake,
+    /// The new release serves its users as well as the old one does.
+    Analysis,
+    /// The HTTP gate at this place in the `gates` of the pipeline file.
+    Http(u8),
+    /// The Prometheus gate at this place in the `gates` of the pipeline file.
+    Prometheus(u8),
 }
 
 impl Gate {
@@ -177,8 +183,17 @@ impl Gate {
     pub const fn name(self) -> &'static str {
         match self {
             Gate::Convergence => "convergence",
+            Gate::Check => "check",
             Gate::Bake => "bake",
+            Gate::Analysis => "analysis",
+            Gate::Http(_) => "http",
+            Gate::Prometheus(_) => "prometheus",
         }
+    }
+
+    /// Its place in the `gates` of the pipeline file. None for a gate that is built in.
+    pub const fn place(self) -> Option<u8> {
+        if let Gate::Http(place) | Gate::Prometheus(place) = self { Some(place) } else { None }
     }
 }
 
@@ -190,6 +205,10 @@ pub enum Verdict {
     Pass,
     /// The rollout goes back, or pauses where its release is irreversible.
     Fail,
+    /// The release looks worse, but that is not proven. It loses its traffic, and the rollout waits for a person.
+    Suspect,
+    /// Data is missing. The release keeps its traffic, and the rollout waits for a person.
+    Inconclusive,
     /// A person promoted the rollout: it goes on, whatever the gate would have concluded.
     Overridden,
 }
@@ -200,6 +219,8 @@ impl Verdict {
         match self {
             Verdict::Pass => "pass",
             Verdict::Fail => "fail",
+            Verdict::Suspect => "suspect",
+            Verdict::Inconclusive => "inconclusive",
             Verdict::Overridden => "overridden",
         }
     }
@@ -210,6 +231,8 @@ impl Verdict {
 pub struct VerdictRecord {
     /// Counted from 0.
     pub wave: u32,
+    /// The step of that wave, from 0.
+    pub step: u32,
     pub gate: Gate,
     pub verdict: Verdict,
     pub evidence: Evidence,
@@ -222,7 +245,7 @@ pub struct VerdictRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
     pub reason: PauseReason,
-    /// The person who paused it, or the rollout actor after a failing verdict.
+    /// The person who paused it, or the rollout actor after a verdict.
     pub by: Principal,
     pub at: Timestamp,
 }

@@ -22,7 +22,7 @@ use crate::{
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, assignment::StateVersion},
     routing::table::{
-        Instance, InstanceState as Routed, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing, Weights,
+        Instance, InstanceState as Routed, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing,
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
@@ -72,7 +72,8 @@ fn routes_of<T: ReadTables>(
         let own = |instance: &&InstanceObserved| instance.environment == deployment.environment;
         for instance in observation.report.instances.iter().filter(own) {
             let release = releases.of(tables, &instance.release)?;
-            if let Some(route) = route(instance, &target, release) {
+            let is_kept = deployment.split.as_ref().is_some_and(|split| split.keeps(&instance.service, &instance.release));
+            if let Some(route) = route(instance, &target, release, is_kept) {
                 let of_service = instances.entry(instance.service.clone()).or_default();
                 of_service
                     .entry(instance.release.clone())
@@ -98,18 +99,20 @@ impl Releases {
     }
 }
 
-fn route(instance: &InstanceObserved, target: &Target, release: Option<&Release>) -> Option<Instance> {
+fn route(instance: &InstanceObserved, target: &Target, release: Option<&Release>, is_kept: bool) -> Option<Instance> {
     let state = match instance.state {
         InstanceState::Serving => Routed::Serving,
         InstanceState::Draining => Routed::Draining,
-        InstanceState::Starting | InstanceState::Unhealthy => return None,
+        InstanceState::Warm if is_kept => Routed::Serving,
+        InstanceState::Warm | InstanceState::Starting | InstanceState::Unhealthy => return None,
     };
     let settings = release.and_then(|release| release.file.service.get(&instance.service));
     let named = settings.and_then(Service::traffic_port).and_then(|port| instance.ports.get(port));
     // Without the release's record, the only port of the instance is the one.
     let port = named.or_else(|| instance.ports.values().next())?;
     let address = SocketAddr::new(target.info.address, *port);
-    Some(Instance { target: target.info.name.clone(), zone: target.info.zone.clone(), address, state, is_lost: false })
+    let (region, zone) = (target.info.region.clone(), target.info.zone.clone());
+    Some(Instance { target: target.info.name.clone(), region, zone, address, state, is_lost: false })
 }
 
 /// Leaves out the instances of cordoned and lost targets, by [`RoutedStandings`].
@@ -139,6 +142,6 @@ fn service_route(
         environment: deployment.environment.clone(),
         service: service.clone(),
     };
-    let weights = Weights { version: applied, ..Weights::default() };
-    (key, Arc::new(ServiceRoute { version: applied, releases, weights }))
+    let split = deployment.split.clone().filter(|split| split.services.contains(service)).map(Arc::new);
+    (key, Arc::new(ServiceRoute { version: applied, releases, split }))
 }

@@ -1,9 +1,6 @@
-//! Measurements of gateways, by release and second. Knows nothing of how they are gathered or judged.
+//! The counters of a release that a gateway exports as metrics. What it sends to servers is in `traffic`.
 
 use serde::{Deserialize, Serialize};
-
-use super::table::ServiceKey;
-use crate::ids::ReleaseId;
 
 /// Upper bounds of the latency buckets, in microseconds, each inclusive. One more bucket has the slower answers.
 pub const LATENCY_BOUNDS_US: [u64; 23] = [
@@ -13,16 +10,6 @@ pub const LATENCY_BOUNDS_US: [u64; 23] = [
 
 /// Number of latency buckets, including the one without a bound.
 pub const LATENCY_BUCKETS: usize = LATENCY_BOUNDS_US.len() + 1;
-
-/// Measurements of one gateway for one release in one second.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReleaseSecond {
-    pub service: ServiceKey,
-    pub release: ReleaseId,
-    /// Seconds since 1970-01-01T00:00:00Z by the gateway's clock.
-    pub second: u64,
-    pub counts: Counts,
-}
 
 /// Counts of attempts to get an answer from an instance. A request that was retried at another instance counts at both, so that retries
 /// do not hide a release whose instances fail.
@@ -49,15 +36,6 @@ impl Counts {
         self.latency[LATENCY_BOUNDS_US.partition_point(|bound| *bound < latency_us)] += 1;
     }
 
-    /// Adds the counts of `other`.
-    pub fn add(&mut self, other: &Counts) {
-        self.responses.iter_mut().zip(other.responses).for_each(|(sum, count)| *sum += count);
-        self.latency.iter_mut().zip(other.latency).for_each(|(sum, count)| *sum += count);
-        self.unanswered += other.unanswered;
-        self.broken += other.broken;
-        self.latency_us_sum += other.latency_us_sum;
-    }
-
     /// Number of all attempts, answered or not.
     pub fn requests(&self) -> u64 {
         self.responses.iter().sum::<u64>() + self.unanswered
@@ -77,20 +55,5 @@ mod tests {
         assert_eq!(counts.responses, [0, 2, 0, 1, 1]);
         assert_eq!((counts.latency[0], counts.latency[1], counts.latency[LATENCY_BUCKETS - 1]), (2, 1, 1));
         assert_eq!(counts.requests(), 4);
-    }
-
-    #[test]
-    fn sum_of_counts_has_the_answers_and_failures_of_both() {
-        let count = |status, latency_us, unanswered, broken| {
-            let mut counts = Counts { unanswered, broken, ..Counts::default() };
-            counts.count_answer(status, latency_us);
-            counts
-        };
-        let mut sum = count(200, 100, 3, 5);
-        sum.add(&count(200, 200, 4, 6));
-        let mut expected = count(200, 100, 7, 11);
-        expected.count_answer(200, 200);
-        assert_eq!(sum, expected);
-        assert_eq!((sum.requests(), sum.latency_us_sum), (9, 300));
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     table::{RoutesHash, ServiceKey},
+    traffic::{RecentTraffic, TrialReport},
     update::RouteUpdate,
 };
 pub use crate::ids::GatewayId;
@@ -41,6 +42,8 @@ pub struct GatewayHello {
     pub gateway: GatewayId,
     /// Name for people. Need not be unique.
     pub name: String,
+    /// Empty if it names none.
+    pub region: String,
     pub zone: String,
     /// Addresses at which it listens for requests.
     pub addresses: Vec<SocketAddr>,
@@ -73,6 +76,12 @@ pub enum GatewayToServer {
     Saved { state_version: StateVersion },
     /// An update does not fit the gateway's routes. The server sends all routes.
     SnapshotWanted,
+    /// What it has measured of the splits that are on trial. Sent every [`TRIALS_EVERY`](super::traffic::TRIALS_EVERY) while there are
+    /// any, in as many messages as it takes to stay within the size of a frame.
+    Trials(Vec<TrialReport>),
+    /// The requests of its last minute. Sent every [`RECENT_EVERY`](super::traffic::RECENT_EVERY) while there were any, in as many
+    /// messages as it takes.
+    Recent(Vec<RecentTraffic>),
     /// The gateway is alive.
     Heartbeat,
 }
@@ -102,6 +111,7 @@ mod tests {
             version: 1,
             gateway: GatewayId("g".into()),
             name: "g".into(),
+            region: String::new(),
             zone: "a".into(),
             addresses: Vec::new(),
             serves: ServedServices::All,

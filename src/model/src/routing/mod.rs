@@ -5,4 +5,5 @@ pub mod derive;
 pub mod measurement;
 pub mod messages;
 pub mod table;
+pub mod traffic;
 pub mod update;

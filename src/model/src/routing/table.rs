@@ -8,8 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::{
     digest::Digest,
     ids::{EnvironmentName, IdError, PipelineName, ReleaseId, ServiceName, TargetName},
-    rollout::assignment::StateVersion,
-    units::BasisPoints,
+    rollout::{Split, assignment::StateVersion},
 };
 
 /// A service of a pipeline in an environment, to which gateways route. Written `shop/production/web`.
@@ -129,61 +128,36 @@ pub struct RoutesHash(u128);
 impl RoutesHash {
     /// Adds a service to the sum.
     pub fn add(&mut self, service: ServiceHash) {
-        self.0 = self.0.wrapping_add(service.instances).wrapping_add(service.weights);
+        self.0 = self.0.wrapping_add(service.0);
     }
 
     /// Removes a service that was added before.
     pub fn remove(&mut self, service: ServiceHash) {
-        self.0 = self.0.wrapping_sub(service.instances).wrapping_sub(service.weights);
+        self.0 = self.0.wrapping_sub(service.0);
     }
 }
 
-/// Hashes of a service's route, with the weights apart: the first 16 bytes of the SHA-256 of their MessagePack.
+/// Hash of a service's route: the first 16 bytes of the SHA-256 of its MessagePack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ServiceHash {
-    pub instances: u128,
-    pub weights: u128,
-}
+pub struct ServiceHash(u128);
 
 /// The route to one service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ServiceRoute {
-    /// Log index of the last change of instances. For people only, since servers may differ in it.
+    /// Log index of its last change. For people only, since servers may differ in it.
     pub version: u64,
-    /// Instances by release.
+    /// Instances by release. A warm instance is among them, as serving, only while `split` names its release.
     pub releases: BTreeMap<ReleaseId, Vec<Instance>>,
-    pub weights: Weights,
+    /// How requests are divided between the new release and all others. Without it, all serving instances are treated alike.
+    pub split: Option<Arc<Split>>,
 }
 
 impl ServiceRoute {
-    /// Hashes of this route to `key`, without its versions.
+    /// Hash of this route to `key`, without its version.
     pub fn hash(&self, key: &ServiceKey) -> ServiceHash {
-        ServiceHash {
-            instances: hash_of(&("instances", key, &self.releases)),
-            weights: hash_of(&("weights", key, &self.weights.shares)),
-        }
-    }
-}
-
-fn hash_of(value: &impl Serialize) -> u128 {
-    // Plain fields always serialize.
-    let digest = Digest::of(&rmp_serde::to_vec(value).unwrap_or_default()).0;
-    u128::from_le_bytes(std::array::from_fn(|byte| digest[byte]))
-}
-
-/// Shares of traffic of the releases of a service. Kept apart from the instances, so that shares can change without sending those.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Weights {
-    /// Log index of the last change of the shares.
-    pub version: u64,
-    /// Share of each release. A release with zero gets no traffic; all others are treated alike for now.
-    pub shares: BTreeMap<ReleaseId, BasisPoints>,
-}
-
-impl Weights {
-    /// Share of `release`: 100% unless another one is set.
-    pub fn share(&self, release: &ReleaseId) -> BasisPoints {
-        self.shares.get(release).copied().unwrap_or(BasisPoints::ALL)
+        // Plain fields always serialize.
+        let digest = Digest::of(&rmp_serde::to_vec(&(key, &self.releases, &self.split)).unwrap_or_default()).0;
+        ServiceHash(u128::from_le_bytes(std::array::from_fn(|byte| digest[byte])))
     }
 }
 
@@ -191,7 +165,8 @@ impl Weights {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
     pub target: TargetName,
-    /// Zone of the target. A gateway prefers instances of its own zone.
+    /// Region of the target. A gateway prefers instances of its own zone, and then those of its own region.
+    pub region: String,
     pub zone: String,
     pub address: SocketAddr,
     pub state: InstanceState,
@@ -297,12 +272,13 @@ mod tests {
         let instance = Instance {
             is_lost: false,
             target: "host-1".parse().unwrap(),
+            region: "eu".into(),
             zone: "a".into(),
             address: "10.0.0.1:8080".parse().unwrap(),
             state: InstanceState::Draining,
         };
         let releases = BTreeMap::from([("shop@3".parse().unwrap(), vec![instance])]);
-        let route = ServiceRoute { version: 3, releases, weights: Weights::default() };
+        let route = ServiceRoute { version: 3, releases, split: None };
         RouteTable::new(StateVersion { cluster: 1, index }, [("shop/production/web".parse().unwrap(), Arc::new(route))])
     }
 
@@ -321,20 +297,10 @@ mod tests {
         let route = ServiceRoute::clone(&changed.services()[&key]);
         changed.insert(key.clone(), Arc::new(ServiceRoute { version: 8, ..route.clone() }));
         assert_eq!(changed.hash(), table(7).hash());
-        let weights = Weights { version: 8, shares: BTreeMap::from([("shop@3".parse().unwrap(), BasisPoints(0))]) };
-        changed.insert(key.clone(), Arc::new(ServiceRoute { weights, ..route.clone() }));
-        assert_ne!(changed.hash(), table(7).hash());
         changed.insert(key.clone(), Arc::new(ServiceRoute { releases: BTreeMap::new(), ..route }));
         assert_ne!(changed.hash(), table(7).hash());
         changed.remove(&key);
         assert_eq!(changed.hash(), RoutesHash::default());
-    }
-
-    #[test]
-    fn release_has_all_of_its_traffic_unless_a_share_is_set() {
-        let weights = Weights { version: 8, shares: BTreeMap::from([("shop@3".parse().unwrap(), BasisPoints(0))]) };
-        let shares = ["shop@3", "shop@4"].map(|release| weights.share(&release.parse().unwrap()));
-        assert_eq!(shares, [BasisPoints(0), BasisPoints::ALL]);
     }
 
     #[test]

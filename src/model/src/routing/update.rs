@@ -7,14 +7,14 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::table::{RouteTable, RoutesHash, ServiceKey, ServiceRoute, Weights};
-use crate::rollout::assignment::StateVersion;
+use super::table::{RouteTable, RoutesHash, ServiceKey, ServiceRoute};
+use crate::rollout::{Split, assignment::StateVersion};
 
 /// The most frames of one update. With frames of 4 MiB this bounds a table at 1 GiB.
 pub const UPDATE_FRAMES_MAX: usize = 256;
 
 /// The most bytes that an instance takes in a frame.
-const INSTANCE_BYTES_MAX: usize = 320;
+const INSTANCE_BYTES_MAX: usize = 400;
 
 /// The most bytes that a service takes besides its instances and host names, and a release besides its instances.
 const ENTRY_BYTES_MAX: usize = 512;
@@ -32,8 +32,6 @@ pub struct RouteUpdate {
     pub services: BTreeMap<ServiceKey, Arc<ServiceRoute>>,
     /// Services that the table no longer has.
     pub removed: BTreeSet<ServiceKey>,
-    /// Services of which only the weights changed.
-    pub weights: BTreeMap<ServiceKey, Weights>,
     /// Whether the update continues in the next frame. It is applied once it is complete.
     pub more: bool,
 }
@@ -71,7 +69,6 @@ impl RouteUpdate {
             hash: table.hash(),
             services: table.services().clone(),
             removed: BTreeSet::new(),
-            weights: BTreeMap::new(),
             more: false,
         }
     }
@@ -86,7 +83,6 @@ impl RouteUpdate {
         }
         self.services.extend(next.services);
         self.removed.extend(next.removed);
-        self.weights.extend(next.weights);
         self.more = next.more;
         Ok(())
     }
@@ -100,7 +96,6 @@ impl RouteUpdate {
             hash,
             services: BTreeMap::new(),
             removed: BTreeSet::new(),
-            weights: BTreeMap::new(),
             more: true,
         };
         let (mut frames, mut frame, mut bytes) = (Vec::new(), empty(), 0);
@@ -115,10 +110,6 @@ impl RouteUpdate {
             begin_frame_for(&mut frame, service_bytes_max(&route));
             frame.services.insert(key, route);
         }
-        for (key, weights) in self.weights {
-            begin_frame_for(&mut frame, ENTRY_BYTES_MAX * (1 + weights.shares.len()));
-            frame.weights.insert(key, weights);
-        }
         for key in self.removed {
             begin_frame_for(&mut frame, ENTRY_BYTES_MAX);
             frame.removed.insert(key);
@@ -131,7 +122,8 @@ impl RouteUpdate {
 
 fn service_bytes_max(route: &ServiceRoute) -> usize {
     let instances: usize = route.releases.values().map(Vec::len).sum();
-    let entries = 1 + route.releases.len() + route.weights.shares.len();
+    let of_split = |split: &Split| 2 + split.services.len() + split.trial().map_or(0, |trial| trial.regions.len());
+    let entries = 1 + route.releases.len() + route.split.as_deref().map_or(0, of_split);
     INSTANCE_BYTES_MAX * instances + ENTRY_BYTES_MAX * entries
 }
 
@@ -152,12 +144,6 @@ impl RouteTable {
             Some(from) if from == current => BTreeMap::new(),
             Some(from) => return Err(UpdateError::Gap { from, current }),
         };
-        for (key, weights) in update.weights {
-            // Weights of an unknown service show in the hash.
-            if let Some(route) = self.services().get(&key) {
-                changes.insert(key, Some(Arc::new(ServiceRoute { weights, ..ServiceRoute::clone(route) })));
-            }
-        }
         changes.extend(update.services.into_iter().map(|(key, route)| (key, Some(route))));
         changes.extend(update.removed.into_iter().map(|key| (key, None)));
         let before = self.replace(changes);
@@ -204,7 +190,6 @@ mod tests {
             messages::{GatewayToServer, ServerToGateway},
             table::{Instance, InstanceState},
         },
-        units::BasisPoints,
     };
 
     fn state_version(index: u64) -> StateVersion {
@@ -219,6 +204,7 @@ mod tests {
         let instance = |number| Instance {
             is_lost: false,
             target: format!("host-{number}").parse().unwrap(),
+            region: "eu".into(),
             zone: "a".into(),
             address: ([10, 0, 0, number], 8080).into(),
             state: InstanceState::Serving,
@@ -290,22 +276,6 @@ mod tests {
     }
 
     #[test]
-    fn weights_change_without_instances() {
-        let before = table(3, &[2]);
-        let weights = Weights { version: 4, shares: BTreeMap::from([("shop@1".parse().unwrap(), BasisPoints(0))]) };
-        let mut after = before.clone();
-        after.state_version = state_version(4);
-        after.insert(key(0), Arc::new(ServiceRoute { weights: weights.clone(), ..ServiceRoute::clone(&route(2)) }));
-        let delta = RouteUpdate {
-            from: Some(state_version(3)),
-            services: BTreeMap::new(),
-            weights: BTreeMap::from([(key(0), weights)]),
-            ..RouteUpdate::snapshot(&after)
-        };
-        assert_eq!(before.updated(delta).unwrap(), after);
-    }
-
-    #[test]
     fn large_update_is_sent_in_frames_and_joined() {
         let whole = RouteUpdate::snapshot(&table(9, &[100; 50]));
         let bytes_max = 200_000;
@@ -344,14 +314,11 @@ mod tests {
         let keys: Vec<ServiceKey> =
             (0..100).map(|number| format!("{long}/{long}/{number:0NAME_BYTES_MAX$}").parse().unwrap()).collect();
         let release = |number: u64| format!("{long}@{number}").parse::<ReleaseId>().unwrap();
-        for (releases, shares) in [(0, 0), (20, 0), (0, 20)] {
-            let weights =
-                Weights { version: 1, shares: (1..=shares).map(|number| (release(number), BasisPoints::ALL)).collect() };
+        for releases in [0, 20] {
             let releases = (1..=releases).map(|number| (release(number), Vec::new())).collect();
-            let route = Arc::new(ServiceRoute { version: 1, releases, weights });
+            let route = Arc::new(ServiceRoute { version: 1, releases, split: None });
             let update = RouteUpdate {
                 services: keys.iter().map(|key| (key.clone(), Arc::clone(&route))).collect(),
-                weights: keys.iter().map(|key| (key.clone(), route.weights.clone())).collect(),
                 ..RouteUpdate::snapshot(&table(9, &[]))
             };
             for frame in update.into_frames(bytes_max) {

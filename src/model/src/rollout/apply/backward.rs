@@ -14,6 +14,7 @@ use crate::{
         apply::{
             create::quarantine,
             steps::{end, illegal, lease_stable, move_to, open, open_batch, open_head, save, save_head},
+            traffic,
         },
         availability,
     },
@@ -55,7 +56,7 @@ pub(crate) fn begin<T: Tables>(
     save(context, rollout)
 }
 
-/// Moves a rollout to its rollback: quarantines the release in the environment where it is to blame, and ends a pause.
+/// Moves a rollout to its rollback: takes the traffic from its release, quarantines the release where it is to blame, and ends a pause.
 fn turn_back<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &mut RolloutHead,
@@ -64,13 +65,15 @@ fn turn_back<T: Tables>(
     rollout.paused = None;
     rollout.elapsed = Millis(0);
     rollout.gate = Gate::Convergence;
+    rollout.pending.clear();
     move_to(context, rollout, RolloutState::RollingBack, Some(&reason))?;
+    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    traffic::withdraw(context, &mut deployment, rollout);
     // The release of a rollback was deployed before, and so was the stable one where it is deployed once more: neither is to blame.
     if rollout.purpose == Purpose::Deploy && rollout.stable.as_ref() != Some(&rollout.release) && rollout.has_tried_release() {
-        let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
         quarantine(context, &mut deployment, &rollout.release, rollout.id, reason.clone())?;
-        context.put_deployment(&mut deployment)?;
     }
+    context.put_deployment(&mut deployment)?;
     if let Some(stable) = &rollout.stable {
         pins::announce_replacements(context, rollout, stable)?;
     }

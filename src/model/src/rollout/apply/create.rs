@@ -14,6 +14,7 @@ use crate::{
         RolloutState, StartReason,
         apply::event_reason::EventReason,
         apply::steps::{end, save},
+        apply::traffic,
         planning::{blocked, check_release, settings},
         rollback_under_way,
     },
@@ -35,7 +36,7 @@ pub(crate) struct Request<'a> {
 }
 
 /// Creates a rollout that waits for its plan, or for what blocks it. Returns the rollback that is under way where it leads to the same release.
-/// The cost does not grow with the environment.
+/// The cost does not grow with the environment, except for a rollback to the warm release.
 pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) -> Result<Subject, RuleError> {
     let environment = context.environment(request.environment)?;
     let release = context.release(request.release)?;
@@ -69,7 +70,9 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
         paused: None,
         settings,
         wave: 0,
+        step: 0,
         gate: Gate::Convergence,
+        pending: Vec::new(),
         elapsed: Millis(0),
         preempted_by: None,
         start_reason: request.reason,
@@ -101,7 +104,10 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
     take_place(context, &rollout, &mut deployment)?;
     match rollout.purpose {
         Purpose::Deploy => deployment.next = Some(id),
-        Purpose::Rollback => deployment.rollback = Some(id),
+        Purpose::Rollback => {
+            deployment.rollback = Some(id);
+            traffic::roll_back(context, &mut deployment, &rollout)?;
+        }
     }
     if let Some(blocked) = rollout.blocked.as_ref().filter(|blocked| **blocked != BlockReason::Planning) {
         blocked.describe(context.event(subject, EventKind::RolloutBlocked));

@@ -1,9 +1,11 @@
 //! Writes the reason why a rollout waits, goes back or ended into its event. Knows nothing of when that happens.
 
+use swell_analysis::{Assessment, Finding, Symptom};
+
 use crate::{
     apply::context::Draft,
     event::DataKey,
-    rollout::{BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason},
+    rollout::{BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, RollbackReason, Verdict},
 };
 
 /// A reason that is written into an event: as a stable code with numbers in its data, and what a person said as its `why`.
@@ -40,6 +42,32 @@ impl EventReason for Evidence {
                 event.data(DataKey::Reason, "unavailability-exhausted");
                 event.data(DataKey::Unchanged, unchanged.count).data(DataKey::Unavailable, unavailable.count);
             }
+            Evidence::Traffic(traffic) => {
+                let Assessment { finding, new, .. } = traffic.assessment;
+                let reason = match finding {
+                    Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => "more-errors",
+                    Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => "slower",
+                    Finding::TooFewRequests => "not-judged",
+                    Finding::Leaning | Finding::Fine => "no-worse",
+                };
+                event.data(DataKey::Reason, reason).data(DataKey::Service, &traffic.service).data(DataKey::Traffic, traffic.weight);
+                event.data(DataKey::Requests, new.requests).data(DataKey::Failed, new.errors);
+            }
+            Evidence::Fuse(fuse) => {
+                event.data(DataKey::Reason, "fuse-blown").data(DataKey::Service, &fuse.service).data(DataKey::Gateway, &fuse.gateway);
+            }
+            Evidence::GatewaysSilent { names, .. } => {
+                event.data(DataKey::Reason, "gateways-silent").data(DataKey::Gateway, names.join(", "));
+            }
+            Evidence::Http { requests, failed, .. } => {
+                event.data(DataKey::Reason, "http-checked").data(DataKey::Requests, requests).data(DataKey::Failed, failed);
+            }
+            Evidence::Query { result: QueryResult::Unanswered(_), .. } => {
+                event.data(DataKey::Reason, "query-unanswered");
+            }
+            Evidence::Query { .. } => {
+                event.data(DataKey::Reason, "query-answered");
+            }
             Evidence::Promoted { by, why } => {
                 event.data(DataKey::Reason, "promoted").data(DataKey::By, by).why_given(why.as_ref());
             }
@@ -75,6 +103,14 @@ impl EventReason for PauseReason {
             PauseReason::Irreversible(evidence) => {
                 evidence.describe(event);
                 event.data(DataKey::Reason, "irreversible");
+            }
+            PauseReason::Suspect(evidence) => {
+                evidence.describe(event);
+                event.data(DataKey::Verdict, Verdict::Suspect.name());
+            }
+            PauseReason::Inconclusive(evidence) => {
+                evidence.describe(event);
+                event.data(DataKey::Verdict, Verdict::Inconclusive.name());
             }
         }
     }

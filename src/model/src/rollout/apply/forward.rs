@@ -16,6 +16,7 @@ use crate::{
         apply::{
             backward,
             steps::{end, illegal, move_to, open, open_batch, open_head, pause, save, save_head},
+            traffic,
         },
         availability,
     },
@@ -86,11 +87,11 @@ pub(crate) fn assign_targets<T: Tables>(
 pub(crate) fn record_elapsed<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
-    (wave, gate, targets): (u32, Gate, u64),
+    (wave, step, targets): (u32, u32, u64),
     elapsed: Millis,
 ) -> Result<Subject, RuleError> {
     let mut rollout = open_head(context, id, RefusedStep::Watch)?;
-    if (rollout.wave, rollout.gate, rollout.targets_assigned()) != (wave, gate, targets) || elapsed < rollout.elapsed {
+    if (rollout.wave, rollout.step, rollout.targets_assigned()) != (wave, step, targets) || elapsed < rollout.elapsed {
         return Err(illegal(&rollout, RefusedStep::WatchAnother));
     }
     rollout.elapsed = elapsed;
@@ -101,30 +102,35 @@ pub(crate) fn record_elapsed<T: Tables>(
 pub(crate) fn record_verdict<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
-    wave: u32,
-    gate: Gate,
+    at: (u32, u32, Gate),
     verdict: Verdict,
     evidence: &Evidence,
 ) -> Result<Subject, RuleError> {
     let rollout = open(context, id, RefusedStep::Judge)?;
-    judge(context, rollout, (wave, gate), verdict, evidence.clone())
+    judge(context, rollout, at, verdict, evidence.clone())
 }
 
 fn judge<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
-    (wave, gate): (u32, Gate),
+    (wave, step, gate): (u32, u32, Gate),
     verdict: Verdict,
     evidence: Evidence,
 ) -> Result<Subject, RuleError> {
     let id = rollout.id;
-    if !rollout.state.is_forward() || (rollout.wave, rollout.gate) != (wave, gate) {
+    let leads = gate == rollout.gate;
+    // A fuse can blow between two bakes.
+    let is_open = leads || rollout.pending.contains(&gate) || (gate, verdict) == (Gate::Analysis, Verdict::Fail);
+    if !rollout.state.is_forward() || (rollout.wave, rollout.step) != (wave, step) || !is_open {
         return Err(illegal(&rollout, RefusedStep::JudgeAnotherGate));
     }
-    if rollout.paused.is_some() && verdict == Verdict::Pass {
+    if rollout.paused.is_some() && verdict != Verdict::Fail {
         return Err(illegal(&rollout, RefusedStep::PassPaused));
     }
-    if verdict != Verdict::Fail && is_enforced(Check::Verdict) {
+    if leads && matches!(verdict, Verdict::Pass | Verdict::Overridden) && is_enforced(Check::Verdict) {
+        if verdict == Verdict::Pass && !rollout.pending.is_empty() {
+            return Err(illegal(&rollout, RefusedStep::PassUnchecked));
+        }
         let members = members(context.tables, &rollout.environment)?;
         check_passable(&rollout, &members, &lost_of(context.tables, &members)?, verdict)?;
     }
@@ -132,18 +138,33 @@ fn judge<T: Tables>(
     event.data(DataKey::Wave, wave + 1).data(DataKey::Gate, gate.name()).data(DataKey::Verdict, verdict.name());
     evidence.describe(event);
     let (by, at) = (context.principal.clone(), context.at);
-    rollout.verdicts.push(VerdictRecord { wave, gate, verdict, evidence: evidence.clone(), by, at });
+    rollout.verdicts.push(VerdictRecord { wave, step, gate, verdict, evidence: evidence.clone(), by, at });
     match verdict {
-        Verdict::Pass | Verdict::Overridden => pass(context, rollout),
+        Verdict::Pass | Verdict::Overridden if leads => pass(context, rollout),
+        Verdict::Pass | Verdict::Overridden => {
+            rollout.pending.retain(|pending| *pending != gate);
+            save(context, rollout)
+        }
+        Verdict::Inconclusive => {
+            pause(context, &mut rollout, PauseReason::Inconclusive(evidence));
+            save(context, rollout)
+        }
+        Verdict::Suspect if !rollout.settings.irreversible => {
+            pause(context, &mut rollout, PauseReason::Suspect(evidence));
+            traffic::shift(context, &rollout)?;
+            save(context, rollout)
+        }
         // There is no earlier release to go back to: its targets stay assigned the release until a person decides.
         Verdict::Fail if rollout.purpose == Purpose::Rollback => {
             end(context, rollout, RolloutState::Failed, Some(EndReason::Verdict { wave, gate, evidence }))
         }
-        Verdict::Fail if rollout.settings.irreversible => {
+        Verdict::Fail | Verdict::Suspect if rollout.settings.irreversible => {
+            // This reason takes the place of an earlier one, so that the checks stop.
+            rollout.paused = None;
             pause(context, &mut rollout, PauseReason::Irreversible(evidence));
             save(context, rollout)
         }
-        Verdict::Fail => backward::begin(context, rollout, RollbackReason::Verdict { wave, gate, evidence }),
+        Verdict::Fail | Verdict::Suspect => backward::begin(context, rollout, RollbackReason::Verdict { wave, gate, evidence }),
     }
 }
 
@@ -180,7 +201,7 @@ fn has_targets_to_change(rollout: &Rollout, tally: &WaveTally) -> bool {
     rollout.gate == Gate::Convergence && !tally.unchanged().is_subset(&rollout.sets.left_out)
 }
 
-/// Passes the present gate at a person's request. Without `force` that only saves waiting: the targets must be healthy.
+/// Passes the present step at a person's request, with its checks. Without `force` that only saves waiting: the targets must be healthy.
 ///
 /// Where failures paused an irreversible release in the middle of a wave, `force` accepts them and resumes the wave instead.
 pub(crate) fn promote<T: Tables>(
@@ -218,28 +239,39 @@ pub(crate) fn promote<T: Tables>(
         return Err(Rejection::NeedsForce { rollout: id, healthy, changed }.into());
     }
     rollout.paused = None;
-    let (wave, gate) = (rollout.wave, rollout.gate);
+    let at = (rollout.wave, rollout.step, rollout.gate);
     let by = context.principal.clone();
-    judge(context, rollout, (wave, gate), Verdict::Overridden, Evidence::Promoted { by, why })
+    judge(context, rollout, at, Verdict::Overridden, Evidence::Promoted { by, why })
 }
 
-/// Goes on after a passed gate: to the bake, the next wave or the end.
+/// Ends a pause. After a suspect or inconclusive verdict the step is repeated, with its traffic.
+pub(crate) fn resume<T: Tables>(context: &mut Context<'_, T>, id: RolloutId) -> Result<Subject, RuleError> {
+    let mut head = open_head(context, id, RefusedStep::Resume)?;
+    let Some(pause) = head.paused.take() else { return Err(illegal(&head, RefusedStep::ResumeUnpaused)) };
+    context.event(Subject::Rollout(id), EventKind::RolloutResumed);
+    if !matches!(pause.reason, PauseReason::Suspect(_) | PauseReason::Inconclusive(_)) {
+        return save_head(context, head);
+    }
+    let mut rollout = context.rollout(id)?;
+    rollout.paused = None;
+    begin_step(context, rollout)
+}
+
+/// Goes on after a passed step: to the next step, the next wave or the end.
 fn pass<T: Tables>(context: &mut Context<'_, T>, mut rollout: Rollout) -> Result<Subject, RuleError> {
-    rollout.elapsed = Millis(0);
-    let last = rollout.is_last_wave();
-    let bakes = rollout.settings.bakes(rollout.wave as usize, rollout.plan.waves.len());
-    if rollout.gate == Gate::Convergence && bakes {
-        rollout.gate = Gate::Bake;
-        if rollout.settings.canary && rollout.wave == 0 {
+    let steps = rollout.plan.waves.get(rollout.wave as usize).map_or(0, |wave| wave.steps.len());
+    if rollout.step as usize + 1 < steps {
+        rollout.step += 1;
+        if rollout.settings.canary && rollout.state == RolloutState::Deploying {
             move_to(context, &mut rollout, RolloutState::CanaryCheck, None)?;
         }
-        return save(context, rollout);
+        return begin_step(context, rollout);
     }
-    if last {
+    if rollout.is_last_wave() {
+        rollout.elapsed = Millis(0);
         return end(context, rollout, RolloutState::Deployed, None);
     }
-    rollout.gate = Gate::Convergence;
-    rollout.wave += 1;
+    (rollout.wave, rollout.step) = (rollout.wave + 1, 0);
     rollout.sets.late.clear();
     if rollout.state != RolloutState::RollingOut {
         move_to(context, &mut rollout, RolloutState::RollingOut, None)?;
@@ -248,5 +280,16 @@ fn pass<T: Tables>(context: &mut Context<'_, T>, mut rollout: Rollout) -> Result
         .event(Subject::Rollout(rollout.id), EventKind::RolloutWaveStarted)
         .data(DataKey::Wave, rollout.wave + 1)
         .data(DataKey::Waves, rollout.plan.waves.len());
+    begin_step(context, rollout)
+}
+
+/// Opens the gates of the present step, and gives the release the traffic of that step.
+fn begin_step<T: Tables>(context: &mut Context<'_, T>, mut rollout: Rollout) -> Result<Subject, RuleError> {
+    let step = rollout.present_step().cloned();
+    (rollout.gate, rollout.pending) = step.map_or((Gate::Convergence, Vec::new()), |step| (step.gate, step.checks));
+    rollout.elapsed = Millis(0);
+    if rollout.settings.unsplit.is_none() {
+        traffic::shift(context, &rollout)?;
+    }
     save(context, rollout)
 }

@@ -10,6 +10,7 @@ mod reconfigure;
 pub(crate) mod restart;
 mod start;
 mod steps;
+pub(crate) mod traffic;
 
 pub(crate) use catch_up::{catch_up, follow_again};
 pub(crate) use create::create_automatic_rollouts;
@@ -18,7 +19,7 @@ pub(crate) use progress::Progress;
 use crate::{
     apply::context::Context,
     command::RolloutAction,
-    event::{EventKind, Subject},
+    event::Subject,
     rejection::{RefusedStep, RuleError},
     rollout::{
         PauseReason, RolloutState, StartReason,
@@ -38,17 +39,18 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RolloutAct
         RolloutAction::Reconfigure { environment, release, file, why } => {
             reconfigure::reconfigure(context, environment, release, file, given(why.as_ref()))
         }
-        RolloutAction::Start { rollout, plan, basis } => start::start(context, *rollout, plan, basis),
+        RolloutAction::Start { rollout, plan, basis, secret } => start::start(context, *rollout, plan, basis, *secret),
         RolloutAction::Reject { rollout, rejection } => start::reject(context, *rollout, rejection),
         RolloutAction::AssignTargets { rollout, targets, left_out } => {
             forward::assign_targets(context, *rollout, targets, left_out)
         }
-        RolloutAction::RecordElapsed { rollout, wave, gate, targets_assigned: targets, elapsed } => {
-            forward::record_elapsed(context, *rollout, (*wave, *gate, *targets), *elapsed)
+        RolloutAction::RecordElapsed { rollout, wave, step, targets_assigned: targets, elapsed } => {
+            forward::record_elapsed(context, *rollout, (*wave, *step, *targets), *elapsed)
         }
-        RolloutAction::RecordVerdict { rollout, wave, gate, verdict, evidence } => {
-            forward::record_verdict(context, *rollout, *wave, *gate, *verdict, evidence)
+        RolloutAction::RecordVerdict { rollout, wave, step, gate, verdict, evidence } => {
+            forward::record_verdict(context, *rollout, (*wave, *step, *gate), *verdict, evidence)
         }
+        RolloutAction::BeginRound { rollout, after } => traffic::next_round(context, *rollout, *after),
         RolloutAction::RevertTargets { rollout, targets } => backward::revert_targets(context, *rollout, targets),
         RolloutAction::FinishRollback { rollout, unreachable } => backward::finish_rollback(context, *rollout, unreachable),
         RolloutAction::Pause { rollout, why } => {
@@ -59,14 +61,7 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RolloutAct
             pause(context, &mut rollout, PauseReason::Requested(given(why.as_ref())));
             save_head(context, rollout)
         }
-        RolloutAction::Resume { rollout } => {
-            let mut rollout = open_head(context, *rollout, RefusedStep::Resume)?;
-            if rollout.paused.take().is_none() {
-                return Err(illegal(&rollout, RefusedStep::ResumeUnpaused));
-            }
-            context.event(Subject::Rollout(rollout.id), EventKind::RolloutResumed);
-            save_head(context, rollout)
-        }
+        RolloutAction::Resume { rollout } => forward::resume(context, *rollout),
         RolloutAction::Abort { rollout, why } => backward::abort(context, *rollout, given(why.as_ref())),
         RolloutAction::Promote { rollout, force, why } => forward::promote(context, *rollout, *force, given(why.as_ref())),
     }

@@ -10,6 +10,7 @@ use crate::{
     rejection::{Rejection, RuleError},
     rollout::{
         Deployment, Restart, RestartState,
+        apply::traffic,
         assignment::assigned_sets,
         restart_steps::{RestartStep, due_step},
     },
@@ -52,6 +53,8 @@ pub(crate) fn request<T: Tables>(
     if let Some(target) = target {
         event.data(DataKey::Target, target);
     }
+    // The new instances need the ports of the warm release.
+    traffic::end_warm_time(context, &mut deployment);
     deployment.restart = Some(Restart {
         number: context.index,
         state: RestartState::Restarting,

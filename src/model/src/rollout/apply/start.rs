@@ -7,6 +7,7 @@ use roaring::RoaringBitmap;
 
 use crate::{
     apply::context::{Context, invalid},
+    digest::Digest,
     event::Subject,
     fleet::members,
     ids::{ReleaseId, RolloutId},
@@ -17,6 +18,7 @@ use crate::{
             create::quarantine,
             restart,
             steps::{end, illegal, move_to, open, save},
+            traffic,
         },
         availability,
         plan::{Plan, allowed::is_allowed},
@@ -32,6 +34,7 @@ pub(super) fn start<T: Tables>(
     id: RolloutId,
     plan: &Plan,
     basis: &PlanBasis,
+    secret: Digest,
 ) -> Result<Subject, RuleError> {
     let mut rollout = open(context, id, RefusedStep::Start)?;
     if rollout.state != RolloutState::Blocked {
@@ -64,13 +67,15 @@ pub(super) fn start<T: Tables>(
     if rollout.if_plan.is_some_and(|expected| expected != now) {
         return cancel(context, rollout, Rejection::PlanChanged { subject: place, now: now.to_string() });
     }
-    let shape = plan_shape(&release.file.deploy_to(&environment.name), &environment, rollout.purpose, plan.total);
+    let deploy = release.file.deploy_to(&environment.name);
+    let shape = plan_shape(&deploy, &environment, rollout.purpose, plan.total);
     if !is_allowed(plan, &shape, &members) {
         return Err(invalid("plan", format!("it is not one that {} allows for {}", rollout.release, environment.name)));
     }
     rollout.settings = planned_settings(context.tables, &release, &environment, Some(&deployment), rollout.purpose, plan)?;
     rollout.stable = deployment.stable.clone();
     rollout.plan = plan.clone();
+    rollout.plan.set_steps(&shape, &deploy, &rollout.head.settings);
     if let Some(open) = deployment.rollout {
         take_over(&mut rollout, &context.rollout(open)?, &members);
     } else if let Some(pace) = Pace::of(context.tables, &deployment)? {
@@ -80,6 +85,7 @@ pub(super) fn start<T: Tables>(
         preempt(context, &mut deployment, &rollout)?;
         restart::supersede(context, &mut deployment)?;
     }
+    traffic::start(context, &mut deployment, &rollout, &release, secret)?;
     rollout.blocked = None;
     rollout.started_at = Some(context.at);
     deployment.rollout = Some(id);

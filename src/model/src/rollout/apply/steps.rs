@@ -12,7 +12,7 @@ use crate::{
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
         Deployment, EndReason, OpenRollout, PastRollout, Pause, PauseReason, Purpose, Rollout, RolloutHead, RolloutState,
-        apply::{catch_up::follow_stable, event_reason::EventReason},
+        apply::{catch_up::follow_stable, event_reason::EventReason, traffic},
         assignment::assigned_release,
     },
     tables::{Record, Tables},
@@ -107,6 +107,7 @@ pub(super) fn end<T: Tables>(
     let (was_forward, was_back) = (rollout.state.is_forward(), rollout.state == RolloutState::RollingBack);
     move_to(context, &mut rollout, end, reason.as_ref().map(|reason| reason as &dyn EventReason))?;
     rollout.paused = None;
+    rollout.pending.clear();
     rollout.end_reason = reason;
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     // There is no earlier release to go back to after a failed rollback. Every target keeps its assignment until a person decides.
@@ -138,6 +139,9 @@ pub(super) fn end<T: Tables>(
         settle_left_out(context, &mut deployment, &rollout, &members)?;
         free_ports(context, &deployment, &rollout, &members)?;
         deployment.stable = Some(rollout.release.clone());
+        traffic::complete(context, &mut deployment, &rollout)?;
+    } else if end == RolloutState::Canceled {
+        traffic::withdraw(context, &mut deployment, &rollout);
     }
     let was_started = rollout.started_at.is_some();
     let was_aborted = (was_back && end != RolloutState::Preempted) || (was_started && end == RolloutState::Canceled);

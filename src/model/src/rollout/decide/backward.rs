@@ -51,8 +51,7 @@ pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditio
 
 /// `apply` knows of a deadline by the time recorded in state.
 fn record_elapsed(rollout: &Rollout, seen: &Conditions) -> Next {
-    let (wave, gate, targets_assigned) = (rollout.wave, rollout.gate, rollout.targets_assigned());
-    Next::act(RolloutAction::RecordElapsed { rollout: rollout.id, wave, gate, targets_assigned, elapsed: seen.elapsed })
+    Next::act(rollout.watched_for(seen.elapsed))
 }
 
 /// The `lost` targets that are not reverted while they are lost. In place they would all stop at once when they return: they follow the

@@ -34,6 +34,6 @@ fn end_of_stage(rollout: &Rollout) -> Option<Millis> {
         (state, _) if state.is_end() => None,
         (RolloutState::RollingBack, _) => Some(after(settings.rollback_deadline)),
         (_, Gate::Convergence) => Some(after(settings.batch_deadline)),
-        (_, Gate::Bake) => Some(settings.bake),
+        _ => Some(rollout.step_duration()),
     }
 }

@@ -36,16 +36,17 @@ pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditio
     }
     match rollout.gate {
         Gate::Convergence => converge(tables, rollout, seen, &wave),
-        Gate::Bake if seen.elapsed < rollout.settings.bake => {
+        _ if seen.elapsed < rollout.step_duration() => {
             Ok(Next::wait(WaitReason::Bake { elapsed: whole_secs(seen.elapsed), duration: rollout.settings.bake }))
         }
-        Gate::Bake => {
+        _ if !rollout.pending.is_empty() => Ok(Next::wait(WaitReason::Checks { gates: rollout.pending.clone() })),
+        _ => {
             if let Some(next) = missing_data(tables, rollout, seen, &wave)? {
                 return Ok(next);
             }
             let changed = &rollout.sets.changed & &wave.tally.members;
             let healthy = &(&rollout.sets.healthy & &changed) & &seen.connected;
-            let evidence = Evidence::Baked { healthy: healthy.len(), changed: changed.len(), duration: rollout.settings.bake };
+            let evidence = Evidence::Baked { healthy: healthy.len(), changed: changed.len(), duration: rollout.step_duration() };
             Ok(verdict(rollout, Verdict::Pass, evidence))
         }
     }
@@ -202,8 +203,7 @@ fn too_many_failures<T: ReadTables>(tables: &T, rollout: &Rollout, wave: &Wave) 
 }
 
 fn verdict(rollout: &Rollout, verdict: Verdict, evidence: Evidence) -> Next {
-    let (wave, gate) = (rollout.wave, rollout.gate);
-    Next::act(RolloutAction::RecordVerdict { rollout: rollout.id, wave, gate, verdict, evidence })
+    Next::act(rollout.verdict_of(rollout.gate, verdict, evidence))
 }
 
 /// The cause of the first failure that counts against the wave.

@@ -16,8 +16,8 @@ use roaring::RoaringBitmap;
 
 use crate::{
     command::RolloutAction,
+    digest::Digest,
     fleet::{Environment, ObservedSets, TARGET_GRACE, connected, lost_of, members},
-    ids::RolloutId,
     rejection::RuleError,
     rollout::{
         BlockReason, Deployment, Purpose, Rollout, RolloutHead, RolloutState, WaitReason, deployment_key,
@@ -111,18 +111,21 @@ pub fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions) -> 
         RolloutState::RollingBack => backward::next(tables, rollout, seen),
         _ => match &rollout.paused {
             Some(pause) => Ok(Next::wait(WaitReason::Paused { by: pause.by.clone(), reason: pause.reason.clone() })),
-            None => match rollback_in_waiting(tables, rollout)? {
-                Some(rollback) => Ok(Next::wait(WaitReason::Rollback(rollback))),
-                None => forward::next(tables, rollout, seen),
-            },
+            None => going_forward(tables, rollout, seen),
         },
     }
 }
 
-/// The rollback that is about to take the rollout's place.
-fn rollback_in_waiting<T: ReadTables>(tables: &T, rollout: &Rollout) -> Result<Option<RolloutId>, TablesError> {
+fn going_forward<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions) -> Result<Next, TablesError> {
     let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
-    Ok(deployment.and_then(|deployment| deployment.rollback))
+    match deployment {
+        Some(Deployment { rollback: Some(rollback), .. }) => Ok(Next::wait(WaitReason::Rollback(rollback))),
+        // A rollback took the traffic, and then did not start.
+        Some(Deployment { split: Some(split), .. }) if split.rollout == rollout.id && split.trial().is_none() => {
+            Ok(Next::act(RolloutAction::BeginRound { rollout: rollout.id, after: split.rounds }))
+        }
+        _ => forward::next(tables, rollout, seen),
+    }
 }
 
 /// Whether planning waits for members that are neither connected nor lost. A leader that has led for less than [`TARGET_GRACE`] does not
@@ -144,14 +147,14 @@ pub fn awaits_members<T: ReadTables>(
 }
 
 /// Plans a rollout that nothing else blocks, and returns the action that begins it, or refuses it where no plan can be made. Takes a
-/// quarter of a second for 50,000 targets.
+/// quarter of a second for 50,000 targets. `secret` is random, and becomes that of the split.
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
-pub fn start_or_reject<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<RolloutAction, TablesError> {
+pub fn start_or_reject<T: ReadTables>(tables: &T, rollout: &RolloutHead, secret: Digest) -> Result<RolloutAction, TablesError> {
     let id = rollout.id;
     match planned(tables, &rollout.environment, &rollout.release, rollout.purpose) {
-        Ok(planned) => Ok(RolloutAction::Start { rollout: id, plan: Box::new(planned.plan), basis: planned.basis }),
+        Ok(planned) => Ok(RolloutAction::Start { rollout: id, plan: Box::new(planned.plan), basis: planned.basis, secret }),
         Err(RuleError::Rejected(rejection)) => Ok(RolloutAction::Reject { rollout: id, rejection: Box::new(rejection) }),
         Err(RuleError::Tables(error)) => Err(error),
     }

@@ -6,7 +6,7 @@ use crate::rollout::plan::Plan;
 use crate::{
     ids::ReleaseId,
     pipeline_file::{Deploy, PipelineFile, Strategy},
-    rollout::Settings,
+    rollout::{Gate, Settings},
     units::{Amount, ByteSize, Millis},
 };
 
@@ -27,7 +27,7 @@ pub fn delivery_time(size: ByteSize, plan: &Plan, batched: bool) -> Millis {
 /// Settings that determine the duration of a rollout: of the slowest service, and of the `[deploy]` section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// How long each wave but the last is watched.
+    /// How long each bake lasts.
     pub bake: Millis,
     /// How long a service must be healthy to count as such.
     pub min_healthy: Millis,
@@ -94,11 +94,11 @@ pub fn batches(targets: &RoaringBitmap, max_unavailable: u32, zones: &[RoaringBi
     zones.iter().map(|zone| zone.intersection_len(targets).div_ceil(size)).sum()
 }
 
-/// Least time from the first change to the end of the rollout: the drain and `min_healthy` of every batch, and the bake of each wave but
-/// the last. Fetching and starting come on top.
+/// Least time from the first change to the end of the rollout: the drain and `min_healthy` of every batch, and every bake.
+/// Fetching and starting come on top.
 pub fn least_duration(plan: &Plan, timing: &Timing) -> Millis {
     let batches: u64 = plan.waves.iter().map(|wave| timing.batches_of(plan, &wave.targets)).sum();
-    let bakes = plan.waves.len().saturating_sub(1) as u64;
+    let bakes = plan.waves.iter().flat_map(|wave| &wave.steps).filter(|step| step.gate == Gate::Bake).count() as u64;
     Millis(batches.saturating_mul(timing.change_ms()).saturating_add(bakes.saturating_mul(timing.bake.0)))
 }
 

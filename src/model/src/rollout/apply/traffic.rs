@@ -1,0 +1,205 @@
+//! Moves traffic: every change of a deployment's [`Split`], each in the command that causes it.
+
+use swell_analysis::Weight;
+
+use crate::{
+    apply::context::Context,
+    digest::Digest,
+    event::{DataKey, EventKind, Subject},
+    fleet::{ObservedSets, lost_of, members},
+    health::FailingRequests,
+    ids::{EnvironmentName, PipelineName, RolloutId},
+    pipeline_file::AnalysisMode,
+    rejection::{RefusedStep, RuleError},
+    release::Release,
+    rollout::{
+        Deployment, Gate, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase, Trial,
+        apply::steps::{illegal, open},
+        split::splittable,
+    },
+    tables::Tables,
+    units::Millis,
+};
+
+/// The part of a bake, as its divisor, in which latency is not judged, since caches are cold.
+const WARM_UP_SHARE: u64 = 5;
+const WARM_UP_MAX: Millis = Millis::from_secs(60);
+
+/// Share of the serving targets, in percent, on which the warm release must answer for a rollback to move all traffic at once.
+const WARM_ENOUGH_PERCENT: u64 = 75;
+
+/// Sets the split for a rollout that starts. A deploy begins at weight 0, and ends the warm time of the release before the stable one.
+pub(super) fn start<T: Tables>(
+    context: &Context<'_, T>,
+    deployment: &mut Deployment,
+    rollout: &RolloutHead,
+    release: &Release,
+    secret: Digest,
+) -> Result<(), RuleError> {
+    let before = deployment.split.take();
+    if rollout.purpose == Purpose::Rollback {
+        deployment.split = before.filter(|split| split.phase == SplitPhase::Withdrawn && split.new != rollout.release);
+    }
+    let Some(old) = rollout.stable.as_ref().filter(|_| rollout.settings.unsplit.is_none()) else { return Ok(()) };
+    let settings = &rollout.settings;
+    deployment.split = Some(Split {
+        rollout: rollout.id,
+        old: old.clone(),
+        new: rollout.release.clone(),
+        services: splittable(&context.release(old)?.file, &release.file).unwrap_or_default(),
+        secret,
+        sticky: release.file.deploy_to(&rollout.environment).sticky,
+        is_irreversible: settings.irreversible,
+        has_fuse: !settings.irreversible && settings.analysis.mode == AnalysisMode::Enforce,
+        rounds: 0,
+        phase: SplitPhase::Trial(Trial::default()),
+    });
+    Ok(())
+}
+
+/// Gives the new release the traffic of the rollout's present step, and begins a round if that step is judged. A suspect release gets none.
+pub(super) fn shift<T: Tables>(context: &mut Context<'_, T>, rollout: &Rollout) -> Result<(), RuleError> {
+    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    // A rollback that waits for its plan has taken the traffic already.
+    let is_held = deployment.rollback.is_some();
+    let Some(split) = deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held) else { return Ok(()) };
+    let mut trial = Trial::default();
+    if !matches!(rollout.paused.as_ref().map(|pause| &pause.reason), Some(PauseReason::Suspect(_))) {
+        let members = members(context.tables, &rollout.environment)?;
+        trial = Trial::of(rollout, &(&members - lost_of(context.tables, &members)?));
+        if rollout.pending.contains(&Gate::Analysis) {
+            split.rounds += 1;
+            trial.round = Some(Round {
+                first: split.rounds,
+                region: rollout.plan.waves.get(rollout.wave as usize).and_then(|wave| wave.region.clone()),
+                limits: rollout.settings.analysis.limits(),
+                warm_up: Millis(rollout.settings.bake.0 / WARM_UP_SHARE).min(WARM_UP_MAX),
+            });
+        }
+    }
+    enter(context, split, rollout.id, SplitPhase::Trial(trial));
+    context.put_deployment(&mut deployment)
+}
+
+/// Begins the round after `after`, whose marks have reached their bound. Gives a rollout its traffic back where a rollback took it and then
+/// did not start.
+pub(super) fn next_round<T: Tables>(context: &mut Context<'_, T>, id: RolloutId, after: u32) -> Result<Subject, RuleError> {
+    let rollout = open(context, id, RefusedStep::Judge)?;
+    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    let is_present = |split: &&mut Split| split.rollout == id && split.rounds == after && rollout.state.is_forward();
+    let Some(split) = deployment.split.as_mut().filter(is_present) else {
+        return Err(illegal(&rollout, RefusedStep::JudgeAnotherGate));
+    };
+    if split.trial().is_some() {
+        split.rounds += 1;
+        context.put_deployment(&mut deployment)?;
+    } else {
+        shift(context, &rollout)?;
+    }
+    Ok(Subject::Rollout(id))
+}
+
+/// Gives the release of a rollout that was deployed all traffic, and keeps the old one warm.
+pub(super) fn complete<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollout: &RolloutHead,
+) -> Result<(), RuleError> {
+    let is_held = deployment.rollback.is_some();
+    let Some(split) = deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held) else { return Ok(()) };
+    let keep_warm = context.release(&rollout.release)?.file.deploy_to(&rollout.environment).keep_warm;
+    enter(context, split, rollout.id, SplitPhase::Complete { until: context.at.plus(keep_warm) });
+    deployment.split.take_if(|_| keep_warm == Millis(0));
+    Ok(())
+}
+
+/// Takes all traffic from the release of a rollout that turns back or is canceled.
+pub(super) fn withdraw<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment, rollout: &RolloutHead) {
+    if let Some(split) = deployment.split.as_mut().filter(|split| split.rollout == rollout.id) {
+        enter(context, split, rollout.id, SplitPhase::Withdrawn);
+    }
+    // A rollback that took the traffic from the stable release gives it back, unless another rollback wants the same.
+    let is_only_rollback = rollout.purpose == Purpose::Rollback
+        && deployment.rollback.is_none_or(|waiting| waiting == rollout.id)
+        && deployment.rollout.is_none_or(|running| running == rollout.id);
+    let stable = deployment.stable.as_ref();
+    deployment.split.take_if(|split| is_only_rollback && split.phase == SplitPhase::Withdrawn && Some(&split.new) == stable);
+}
+
+/// Moves the traffic for a rollback that is being created: away from a release on trial, or back to the warm release if enough of its
+/// instances answer. Only the second case reads targets, a record for each 1,024.
+pub(super) fn roll_back<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollback: &RolloutHead,
+) -> Result<(), RuleError> {
+    let Some(split) = &mut deployment.split else { return Ok(()) };
+    if split.warm_until().is_some() {
+        if split.old != rollback.release {
+            return Ok(());
+        }
+        let members = members(context.tables, &rollback.environment)?;
+        let present = &members - lost_of(context.tables, &members)?;
+        let observed = ObservedSets::of(context.tables, &rollback.pipeline, &present)?;
+        let ready = (observed.settled_on(Some(&split.old)) | &observed.warm).len();
+        if ready == 0 || ready * 100 < observed.serving.len() * WARM_ENOUGH_PERCENT {
+            return Ok(());
+        }
+    }
+    enter(context, split, rollback.id, SplitPhase::Withdrawn);
+    Ok(())
+}
+
+/// Stops the warm release of `deployment`, if there is one.
+pub(super) fn end_warm_time<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) {
+    if let Some(split) = deployment.split.take_if(|split| split.warm_until().is_some()) {
+        let event = context.event(Subject::Environment(deployment.environment.clone()), EventKind::EnvironmentWarmTimeEnded);
+        event.data(DataKey::Pipeline, &deployment.pipeline).data(DataKey::Release, &split.old);
+    }
+}
+
+/// Stops the warm release that `rollout` left. Changes nothing if the split is another one by now.
+pub(crate) fn stop_warm_release<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    rollout: RolloutId,
+) -> Result<Subject, RuleError> {
+    let mut deployment = context.deployment(name, pipeline)?;
+    if deployment.split.as_ref().is_some_and(|split| split.rollout == rollout) {
+        end_warm_time(context, &mut deployment);
+        context.put_deployment(&mut deployment)?;
+    }
+    Ok(Subject::Environment(name.clone()))
+}
+
+/// Records that a deployment has begun or ceased to fail its users' requests.
+pub(crate) fn record_failing_requests<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    failing: Option<FailingRequests>,
+) -> Result<Subject, RuleError> {
+    let (mut deployment, subject) = (context.deployment(name, pipeline)?, Subject::Environment(name.clone()));
+    if !deployment.is_in_use() && failing.is_some() || deployment.failing.is_some() == failing.is_some() {
+        return Ok(subject);
+    }
+    let kind = if failing.is_some() { EventKind::EnvironmentRequestsFailing } else { EventKind::EnvironmentRequestsRecovered };
+    let event = context.event(subject.clone(), kind).data(DataKey::Pipeline, pipeline);
+    if let Some(FailingRequests { requests, errors }) = failing {
+        event.data(DataKey::Requests, requests).data(DataKey::Failed, errors);
+    }
+    deployment.failing = failing;
+    context.put_deployment(&mut deployment)?;
+    Ok(subject)
+}
+
+/// Changes the phase, with an event of the rollout `by` if that moves traffic.
+fn enter<T: Tables>(context: &mut Context<'_, T>, split: &mut Split, by: RolloutId, phase: SplitPhase) {
+    let before: Weight = split.weight();
+    split.phase = phase;
+    if split.weight() != before {
+        let event = context.event(Subject::Rollout(by), EventKind::RolloutTrafficShifted);
+        event.data(DataKey::Release, &split.new).data(DataKey::Traffic, split.weight());
+    }
+}

@@ -1,0 +1,139 @@
+//! The verdicts of HTTP and Prometheus gates, and when the leader makes their requests. Knows nothing of how requests travel.
+
+use swell_analysis::kayenta::{self, Comparison, Direction};
+
+use super::{Conclusion, OVERTIME};
+use crate::{
+    interfaces::QueryError,
+    pipeline_file::{Compare, Gate, OnFailure},
+    rollout::{Evidence, QueryResult, RolloutHead, Verdict, reason::bounded},
+    units::{BasisPoints, Millis},
+};
+
+/// Requests that an HTTP gate sends each second, to all instances together.
+pub const HTTP_REQUESTS_PER_SECOND: u64 = 10;
+
+/// The fewest requests with which an HTTP gate passes.
+const HTTP_REQUESTS_MIN: u64 = 20;
+
+/// Consecutive values out of bounds that fail a Prometheus gate.
+const VIOLATIONS_MAX: u32 = 3;
+
+/// What the leader has measured for one gate of the pipeline file.
+#[derive(Debug, Clone, PartialEq)]
+pub enum GateReading {
+    Http(HttpReading),
+    /// Of a Prometheus gate with a bound.
+    Query(QueryReading),
+    /// Of a Prometheus gate with `compare`: the values of the new release and of the old one, at [`comparison_times`].
+    Series(Result<(Vec<f64>, Vec<f64>), QueryError>),
+}
+
+/// The requests of an HTTP gate so far.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct HttpReading {
+    requests: u64,
+    failed: u64,
+    last_failure: Option<String>,
+}
+
+impl HttpReading {
+    /// Counts one request.
+    pub fn record(&mut self, result: Result<(), String>) {
+        self.requests += 1;
+        if let Err(failure) = result {
+            self.failed += 1;
+            self.last_failure = Some(bounded(&failure));
+        }
+    }
+}
+
+/// The last answer to the query of a Prometheus gate.
+#[derive(Debug, Clone, PartialEq)]
+pub struct QueryReading {
+    last: Result<f64, QueryError>,
+    violations: u32,
+}
+
+impl Default for QueryReading {
+    fn default() -> Self {
+        Self { last: Err(QueryError::NoData), violations: 0 }
+    }
+}
+
+impl QueryReading {
+    /// Takes the next answer to the query of `gate`.
+    pub fn record(&mut self, gate: &Gate, answer: Result<f64, QueryError>) {
+        if let Ok(value) = answer {
+            self.violations = if gate.allows(value) { 0 } else { self.violations + 1 };
+        }
+        self.last = answer;
+    }
+}
+
+/// Time between two queries of a gate with a bound, in a step of this `duration`.
+pub fn query_interval(duration: Millis) -> Millis {
+    Millis(duration.0 / 10).clamp(Millis::from_secs(1), Millis::from_secs(15))
+}
+
+/// How long before the end of `bake` each value of a comparison is read. The windows of the values fill the bake and do not overlap.
+pub fn comparison_times(gate: &Gate, bake: Millis) -> Vec<Millis> {
+    let window = gate.window(bake);
+    (0..bake.0 / window.0).map(|place| Millis(place * window.0)).collect()
+}
+
+/// The verdict of `gate`, if it is due. A gate that has no data at the end of its overtime pauses the rollout.
+pub(super) fn conclude(rollout: &RolloutHead, gate: &Gate, elapsed: Millis, reading: &GateReading) -> Option<Conclusion> {
+    let duration = rollout.step_duration();
+    let (is_over, is_late) = (elapsed >= duration, elapsed.0 >= duration.0 + OVERTIME.0);
+    let failure = if gate.on_failure() == OnFailure::Pause { Verdict::Suspect } else { Verdict::Fail };
+    let of_query = |verdict, result| (verdict, Evidence::Query { query: gate.query(&rollout.release, &rollout.environment), result });
+    let unanswered = |error: &QueryError| {
+        let is_final = is_late || *error == QueryError::NotConfigured;
+        is_final.then(|| of_query(Verdict::Inconclusive, QueryResult::Unanswered(error.clone())))
+    };
+    match reading {
+        GateReading::Http(HttpReading { requests, failed, last_failure }) => {
+            let success = gate.success.unwrap_or(BasisPoints::ALL);
+            let exceeds = |of: u64| failed * u64::from(BasisPoints::ALL.0) > of * u64::from(BasisPoints::ALL.0 - success.0);
+            let expected = (duration.0 * HTTP_REQUESTS_PER_SECOND / 1000).max(HTTP_REQUESTS_MIN).max(*requests);
+            let is_complete = is_over && *requests >= HTTP_REQUESTS_MIN;
+            let verdict = match () {
+                () if exceeds(if is_complete { *requests } else { expected }) => failure,
+                () if is_complete => Verdict::Pass,
+                () if is_late => Verdict::Inconclusive,
+                () => return None,
+            };
+            let (path, last_failure) = (gate.http.clone().unwrap_or_default(), last_failure.clone());
+            Some((verdict, Evidence::Http { path, requests: *requests, failed: *failed, success, last_failure }))
+        }
+        GateReading::Query(QueryReading { last: Ok(value), violations }) => {
+            let verdict = match *violations {
+                0 if is_over => Verdict::Pass,
+                count if count >= VIOLATIONS_MAX || count > 0 && is_late => failure,
+                _ => return None,
+            };
+            Some(of_query(verdict, QueryResult::Value { value: number(*value), below: gate.below, above: gate.above }))
+        }
+        GateReading::Query(QueryReading { last: Err(error), .. }) | GateReading::Series(Err(error)) => unanswered(error),
+        GateReading::Series(Ok((new, old))) => {
+            let compare = gate.compare?;
+            let direction = if compare == Compare::NotHigher { Direction::Increase } else { Direction::Decrease };
+            let verdict = match kayenta::compare(new, old, direction) {
+                _ if new.len().min(old.len()) < kayenta::POINTS_MIN => return unanswered(&QueryError::NoData),
+                Comparison::NoData => return unanswered(&QueryError::NoData),
+                Comparison::Pass => Verdict::Pass,
+                Comparison::Worse => failure,
+            };
+            let mean = |values: &[f64]| number(values.iter().sum::<f64>() / values.len() as f64);
+            let (is_worse, points) = (verdict != Verdict::Pass, new.len() as u32);
+            Some(of_query(verdict, QueryResult::Compared { compare, is_worse, new_mean: mean(new), old_mean: mean(old), points }))
+        }
+    }
+}
+
+/// A value with six significant digits, as text: state holds no floating-point numbers.
+fn number(value: f64) -> String {
+    let rounded: f64 = format!("{value:.5e}").parse().unwrap_or(value);
+    if rounded == 0.0 || (1e-6..1e15).contains(&rounded.abs()) { rounded.to_string() } else { format!("{rounded:e}") }
+}

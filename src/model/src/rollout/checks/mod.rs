@@ -1,0 +1,81 @@
+//! The verdicts of the gates that run side by side during a step: the analysis of traffic, HTTP gates and Prometheus gates. The leader
+//! gathers [`Readings`], and proposes what [`next_check`] concludes from them. Missing data never passes a gate.
+
+mod custom;
+mod traffic;
+
+use std::collections::BTreeMap;
+
+pub use self::{
+    custom::{GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times, query_interval},
+    traffic::{GATEWAY_SILENCE_MAX, GatewaySilence, TrafficReading, assess},
+};
+use crate::{
+    command::RolloutAction,
+    release::{Release, release_key},
+    rollout::{Deployment, Evidence, Gate, PauseReason, RolloutHead, Verdict, deployment_key},
+    tables::{ReadTables, TablesError},
+    units::Millis,
+};
+
+/// The longest time for which a check goes on after the end of its step, while more data may still decide it.
+pub const OVERTIME: Millis = Millis::from_secs(60);
+
+/// What the leader has measured during the present step. A new leader begins with none.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Readings {
+    /// None until gateways were asked, and where traffic is not split.
+    pub traffic: Option<TrafficReading>,
+    /// By the gate's place in the pipeline file.
+    pub gates: BTreeMap<u8, GateReading>,
+}
+
+/// A verdict with its evidence.
+type Conclusion = (Verdict, Evidence);
+
+/// The action that follows from `readings` when the present step has been watched for `elapsed`. None while no check has come to an end.
+/// A paused rollout can still fail, since its release may still have traffic.
+///
+/// # Errors
+/// [`TablesError`] when state cannot be read.
+pub fn next_check<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+    elapsed: Millis,
+    readings: &Readings,
+) -> Result<Option<RolloutAction>, TablesError> {
+    let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+    let Some(deployment) = deployment.filter(|deployment| is_checked(rollout) && deployment.rollback.is_none()) else {
+        return Ok(None);
+    };
+    let mut concluded: Vec<(Gate, Conclusion)> = Vec::new();
+    let mut full_round = None;
+    if let Some((split, reading)) = deployment.split.as_ref().zip(readings.traffic.as_ref())
+        && (reading.key.rollout, reading.key.round) == (split.rollout, split.rounds)
+    {
+        concluded.extend(traffic::conclude(rollout, split, elapsed, reading).map(|conclusion| (Gate::Analysis, conclusion)));
+        full_round = reading.traffic.reports.values().any(|report| report.is_full()).then_some(split.rounds);
+    }
+    let release: Option<Release> = if readings.gates.is_empty() { None } else { tables.get(&release_key(&rollout.release))? };
+    let gates = release.map(|release| release.file.deploy_to(&rollout.environment).gates).unwrap_or_default();
+    for gate in &rollout.pending {
+        let Some((settings, reading)) = gate.place().and_then(|place| gates.get(usize::from(place)).zip(readings.gates.get(&place)))
+        else {
+            continue;
+        };
+        concluded.extend(custom::conclude(rollout, settings, elapsed, reading).map(|conclusion| (*gate, conclusion)));
+    }
+    concluded.retain(|(_, (verdict, _))| rollout.paused.is_none() || *verdict == Verdict::Fail);
+    // A failure comes first: a pause for another gate must not keep it waiting.
+    let first = concluded.into_iter().min_by_key(|(_, (verdict, _))| *verdict != Verdict::Fail);
+    let verdict = first.map(|(gate, (verdict, evidence))| rollout.verdict_of(gate, verdict, evidence));
+    Ok(verdict.or(full_round.map(|after| RolloutAction::BeginRound { rollout: rollout.id, after })))
+}
+
+/// Whether the leader takes readings for `rollout`. Between two bakes it still asks gateways whether a fuse has blown.
+pub fn is_checked(rollout: &RolloutHead) -> bool {
+    let is_decided = |reason: &PauseReason| matches!(reason, PauseReason::Irreversible(_) | PauseReason::Suspect(_));
+    rollout.state.is_forward()
+        && (rollout.settings.unsplit.is_none() || !rollout.pending.is_empty())
+        && !rollout.paused.as_ref().is_some_and(|pause| is_decided(&pause.reason))
+}

@@ -1,0 +1,155 @@
+//! The verdict on users' requests: what the judge's findings mean at this time of the bake. The statistics are in `swell_analysis`.
+
+use std::collections::BTreeMap;
+
+use swell_analysis::{Finding, REQUESTS_MIN, Report, Rules, judge};
+
+use super::{Conclusion, OVERTIME};
+use crate::{
+    fleet::RegisteredGateway,
+    ids::GatewayId,
+    pipeline_file::{AnalysisMode, Inconclusive, Judge},
+    rollout::{Evidence, Gate, RolloutHead, SAMPLE_NAMES_MAX, Split, TrafficEvidence, Verdict},
+    routing::{
+        table::ServiceKey,
+        traffic::{TrialKey, TrialTraffic},
+    },
+    tables::{ReadTables, Scan, TablesError},
+    units::Millis,
+};
+
+/// Time without a fresh report after which a gateway pauses the rollout. Well below the minute after which a silent gateway is forgotten.
+pub const GATEWAY_SILENCE_MAX: Millis = Millis::from_secs(20);
+
+/// What the gateways have reported on one round.
+#[derive(Debug, Clone, PartialEq)]
+pub struct TrafficReading {
+    pub key: TrialKey,
+    pub traffic: TrialTraffic,
+    /// The names of the gateways that owe a report, each with the time for which it has been silent.
+    pub silent: Vec<(String, Millis)>,
+}
+
+/// Measures for how long gateways have been silent, by a monotonic clock of its caller.
+#[derive(Debug, Clone, Default)]
+pub struct GatewaySilence(BTreeMap<GatewayId, Millis>);
+
+impl GatewaySilence {
+    /// Completes `traffic` to a reading at `now`: every registered gateway that serves a service of `split` must be in it.
+    ///
+    /// # Errors
+    /// [`TablesError`] when state cannot be read.
+    pub fn reading<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        split: &Split,
+        (key, traffic): (TrialKey, TrialTraffic),
+        now: Millis,
+    ) -> Result<TrafficReading, TablesError> {
+        let (pipeline, environment) = (&key.pipeline, &key.environment);
+        let service = |service| ServiceKey { pipeline: pipeline.clone(), environment: environment.clone(), service };
+        let services: Vec<ServiceKey> = split.services.iter().cloned().map(service).collect();
+        let (before, mut silent) = (std::mem::take(&mut self.0), Vec::new());
+        tables.for_each(Scan::all(), |gateway: RegisteredGateway| {
+            if !traffic.gateways.contains(&gateway.id) && services.iter().any(|service| gateway.serves.contains(service)) {
+                let since = before.get(&gateway.id).copied().unwrap_or(now);
+                silent.push((gateway.name, Millis(now.0.saturating_sub(since.0))));
+                self.0.insert(gateway.id, since);
+            }
+        })?;
+        Ok(TrafficReading { key, traffic, silent })
+    }
+}
+
+/// Judges each service of `split`, for the gateways of the region that is being changed and for those without a region. The most telling
+/// result comes first. Empty between two bakes.
+pub fn assess(rollout: &RolloutHead, split: &Split, traffic: &TrialTraffic) -> Vec<TrafficEvidence> {
+    let Some(round) = split.trial().and_then(|trial| trial.round.as_ref()) else { return Vec::new() };
+    let regions: Vec<Option<&String>> = round.region.as_ref().map(Some).into_iter().chain([None]).collect();
+    let (analysis, nothing) = (&rollout.settings.analysis, Report::default());
+    let mut results = Vec::new();
+    for (service, region) in split.services.iter().flat_map(|service| regions.iter().map(move |region| (service, *region))) {
+        let shares = split.at_gateway(region.map_or("", String::as_str)).shares;
+        let rules = Rules {
+            shares,
+            limits: round.limits,
+            round: split.rounds,
+            groups: (split.services.len() * regions.len()) as u32,
+            sequential: analysis.judge == Judge::Sequential,
+        };
+        let report = traffic.reports.get(&(service.clone(), region.cloned())).unwrap_or(&nothing);
+        results.push(TrafficEvidence {
+            service: service.clone(),
+            region: region.cloned(),
+            weight: shares.weight,
+            assessment: judge(report, &rules),
+            watched: traffic.watched,
+            is_shadow: analysis.mode == AnalysisMode::Shadow,
+            series: None,
+        });
+    }
+    results.sort_by_key(|result| {
+        let rank = match result.assessment.finding {
+            Finding::Worse(_) => 0,
+            Finding::Suspect(_) => 1,
+            Finding::Leaning => 2,
+            // One idle service does not make a release unjudged.
+            Finding::Fine => 3,
+            Finding::TooFewRequests => 4,
+        };
+        (rank, std::cmp::Reverse(result.assessment.new.requests))
+    });
+    results
+}
+
+/// The verdict of the analysis, if it is due. Partial data may fail a release; a pass needs fresh data from every gateway.
+pub(super) fn conclude(rollout: &RolloutHead, split: &Split, elapsed: Millis, reading: &TrafficReading) -> Option<Conclusion> {
+    if let Some(fuse) = reading.traffic.fuse.as_ref().filter(|_| split.has_fuse) {
+        return Some((Verdict::Fail, Evidence::Fuse(fuse.clone())));
+    }
+    if !rollout.pending.contains(&Gate::Analysis) {
+        return None;
+    }
+    let (analysis, bake) = (&rollout.settings.analysis, rollout.settings.bake);
+    let results = assess(rollout, split, &reading.traffic);
+    let first = results.first()?;
+    let enforced = |verdict| if analysis.mode == AnalysisMode::Shadow { Verdict::Pass } else { verdict };
+    let concluded = |verdict| Some((enforced(verdict), Evidence::Traffic(Box::new(first.clone()))));
+    if matches!(first.assessment.finding, Finding::Worse(_)) {
+        return concluded(Verdict::Fail);
+    }
+    if reading.silent.iter().any(|(_, silence)| *silence >= GATEWAY_SILENCE_MAX) {
+        let names = reading.silent.iter().take(SAMPLE_NAMES_MAX).map(|(name, _)| name.clone()).collect();
+        return Some((enforced(Verdict::Inconclusive), Evidence::GatewaysSilent { names, count: reading.silent.len() as u64 }));
+    }
+    // The bake counts from when gateways applied the weight, if any gateway measures for it.
+    let watched = if reading.traffic.watched > Millis(0) { reading.traffic.watched.min(elapsed) } else { elapsed };
+    if watched < bake || !reading.silent.is_empty() {
+        return None;
+    }
+    let end = Millis(bake.0 + OVERTIME.0);
+    if watched < end && results.iter().any(|result| needs_overtime(result, analysis.judge, watched, end)) {
+        return None;
+    }
+    concluded(match first.assessment.finding {
+        Finding::Suspect(_) if analysis.judge == Judge::Threshold => Verdict::Fail,
+        Finding::Worse(_) | Finding::Suspect(_) => Verdict::Suspect,
+        Finding::TooFewRequests if analysis.inconclusive == Inconclusive::Pause => Verdict::Inconclusive,
+        Finding::TooFewRequests | Finding::Leaning | Finding::Fine => Verdict::Pass,
+    })
+}
+
+/// Whether watching until `end` may change the result: the sequential test may still fire, or enough requests may still come.
+fn needs_overtime(result: &TrafficEvidence, judge: Judge, watched: Millis, end: Millis) -> bool {
+    let (new, old) = (result.assessment.new.requests, result.assessment.old.requests);
+    match result.assessment.finding {
+        Finding::Suspect(_) | Finding::Leaning => judge == Judge::Sequential,
+        Finding::TooFewRequests => {
+            let fewest = if result.assessment.has_control { new.min(old) } else { new };
+            // Two more than were seen, since a small arm may have had none by chance.
+            let expected = fewest.saturating_add(2).saturating_mul(end.0) / watched.0.max(1);
+            new.max(old) > 0 && fewest < REQUESTS_MIN && expected >= REQUESTS_MIN
+        }
+        Finding::Worse(_) | Finding::Fine => false,
+    }
+}

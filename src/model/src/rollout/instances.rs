@@ -1,0 +1,55 @@
+//! The addresses at which instances answer, by their targets' last reports: for HTTP gates and for service discovery. Knows nothing of
+//! routes.
+
+use std::net::SocketAddr;
+
+use crate::{
+    fleet::{
+        Target,
+        observation::{InstanceObserved, InstanceState, Observation, observation_key},
+    },
+    ids::{EnvironmentName, PipelineName, ServiceName},
+    release::Release,
+    rollout::Rollout,
+    tables::{ReadTables, TablesError, key},
+};
+
+/// The most instances that an HTTP gate sends requests to.
+const CHECKED_MAX: usize = 20;
+
+/// The target `index` with those of its instances of `pipeline` in `environment` that pass their probes, warm ones included.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn answering_on<T: ReadTables>(
+    tables: &T,
+    (pipeline, environment): (&PipelineName, &EnvironmentName),
+    index: u32,
+) -> Result<Option<(Target, Vec<InstanceObserved>)>, TablesError> {
+    let Some(Observation { mut report, .. }) = tables.get(&observation_key(pipeline, index))? else { return Ok(None) };
+    let answers = |state| matches!(state, InstanceState::Serving | InstanceState::Warm);
+    report.instances.retain(|instance| instance.environment == *environment && answers(instance.state));
+    Ok(tables.get::<Target>(&key(index))?.map(|target| (target, report.instances)))
+}
+
+/// The new instances of `service` that an HTTP gate checks: some of those of the present wave. `release` is the rollout's.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn checked<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    release: &Release,
+    service: &ServiceName,
+) -> Result<Vec<SocketAddr>, TablesError> {
+    let port = release.file.service.get(service).and_then(|service| service.traffic_port());
+    let healthy = &rollout.sets.healthy;
+    let of_wave = rollout.wave_targets(healthy);
+    let mut addresses = Vec::new();
+    for index in if of_wave.is_empty() { healthy } else { &of_wave }.iter().take(CHECKED_MAX) {
+        let Some((target, instances)) = answering_on(tables, (&rollout.pipeline, &rollout.environment), index)? else { continue };
+        let new = instances.iter().filter(|instance| instance.release == release.id && instance.service == *service);
+        addresses.extend(new.filter_map(|instance| Some(SocketAddr::new(target.info.address, *instance.ports.get(port?)?))));
+    }
+    Ok(addresses)
+}

@@ -1,0 +1,87 @@
+//! The steps of each wave: what must pass, in which order, and how much traffic the new release has meanwhile. Knows nothing of verdicts.
+
+use serde::{Deserialize, Serialize};
+use swell_analysis::Weight;
+
+use super::{Plan, PlanInput, bounds};
+use crate::{
+    pipeline_file::{Deploy, Strategy},
+    rollout::{Gate, Settings, Unsplit},
+    units::Millis,
+};
+
+/// The most traffic of a first step, unless the pipeline file says otherwise: 5 %.
+const FIRST_WEIGHT_MAX: Weight = Weight(50_000);
+
+/// One step of a wave. It ends when its checks have passed, and then its own gate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// The gate that watches the targets throughout the step.
+    pub gate: Gate,
+    /// The gates that run side by side during the step.
+    pub checks: Vec<Gate>,
+    /// The new release's share of the region's traffic. Zero where traffic is not split.
+    pub weight: Weight,
+}
+
+impl Plan {
+    /// Gives each wave its steps. `input` is what the plan was made from; its targets are ignored.
+    ///
+    /// Every wave converges and then bakes. The last wave bakes only if something is judged then: its traffic, or a gate of the file.
+    /// Where a wave of the file adds traffic but no target, as on one or two hosts, it becomes a further bake of the wave before it.
+    pub fn set_steps(&mut self, input: &PlanInput, deploy: &Deploy, settings: &Settings) {
+        let (is_split, bakes) = (settings.unsplit.is_none(), settings.bake > Millis(0));
+        let checks = checks(deploy, settings);
+        let idle_checks: Vec<Gate> = checks.iter().copied().filter(|gate| is_split && matches!(gate, Gate::Http(_))).collect();
+        let mut waves_left = self.waves.len();
+        for waves in self.waves.chunk_by_mut(|one, next| one.region == next.region) {
+            let count: u32 = waves.iter().map(|wave| wave.targets.len() as u32).sum();
+            let mut of_waves: Vec<Vec<Step>> = Vec::new();
+            let (mut changed, mut weight) = (0, Weight::ZERO);
+            for (place, bound) in bounds(input, count).into_iter().enumerate() {
+                let adds_targets = bound > changed;
+                if adds_targets {
+                    (changed, waves_left) = (bound, waves_left.saturating_sub(1));
+                    let converge = Step { gate: Gate::Convergence, checks: Vec::new(), weight };
+                    let check = Step { gate: Gate::Check, checks: idle_checks.clone(), weight };
+                    of_waves.push([converge].into_iter().chain((!idle_checks.is_empty()).then_some(check)).collect());
+                }
+                let before = weight;
+                if is_split {
+                    weight = weight.max(traffic(input, deploy, place, Weight::of(changed.into(), count.into())));
+                }
+                let is_watched = !checks.is_empty() || bakes && waves_left > 0;
+                if let Some(steps) = of_waves.last_mut().filter(|_| is_watched && (adds_targets || bakes && weight > before)) {
+                    steps.push(Step { gate: Gate::Bake, checks: checks.clone(), weight });
+                }
+            }
+            waves.iter_mut().zip(of_waves).for_each(|(wave, steps)| wave.steps = steps);
+        }
+    }
+}
+
+/// The gates that run during every bake.
+fn checks(deploy: &Deploy, settings: &Settings) -> Vec<Gate> {
+    if settings.unsplit == Some(Unsplit::Rollback) {
+        return Vec::new();
+    }
+    let is_split = settings.unsplit.is_none();
+    let of_file = (0..).zip(&deploy.gates).filter(|(_, gate)| is_split || gate.compare.is_none());
+    let of_file = of_file.map(|(place, gate)| if gate.http.is_some() { Gate::Http(place) } else { Gate::Prometheus(place) });
+    (is_split && settings.bake > Millis(0)).then_some(Gate::Analysis).into_iter().chain(of_file).collect()
+}
+
+/// The traffic of the wave at `place` in `input`, after which `changed` of the targets run the new release.
+fn traffic(input: &PlanInput, deploy: &Deploy, place: usize, changed: Weight) -> Weight {
+    if input.strategy == Strategy::BlueGreen {
+        return Weight::ALL;
+    }
+    let in_file = place.checked_sub(input.policy_wave.iter().len()).and_then(|place| deploy.traffic.get(place));
+    // The other half of the changed targets' traffic is the control group.
+    let half = Weight(changed.0.div_ceil(2));
+    match in_file {
+        Some(share) => Weight(share.0 * 100).min(changed),
+        None if place == 0 => half.min(FIRST_WEIGHT_MAX),
+        None => half,
+    }
+}

@@ -1,0 +1,221 @@
+//! The split of a deployment's traffic between two releases. It belongs to the deployment, because it outlives the rollout that made it.
+//! Only `apply` writes it; gateways get a copy with their routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+use swell_analysis::{Limits, Shares, Weight};
+
+use crate::{
+    digest::Digest,
+    ids::{ReleaseId, RolloutId, ServiceName},
+    pipeline_file::{PipelineFile, Sticky},
+    rollout::{Rollout, assignment::Beside},
+    units::{Millis, Timestamp},
+};
+
+/// The request header with which testers reach the new release, whatever its weight.
+pub const PREVIEW_HEADER: &str = "x-swell-preview";
+
+/// How the requests of a deployment are divided between two releases.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Split {
+    /// The rollout that made it.
+    pub rollout: RolloutId,
+    /// The release that was stable when that rollout began. Changed targets keep it running beside the new one.
+    pub old: ReleaseId,
+    pub new: ReleaseId,
+    /// The services whose traffic is split.
+    pub services: BTreeSet<ServiceName>,
+    /// Random bytes, from which the salt and the testers' token are derived. Never shown.
+    pub secret: Digest,
+    /// What identifies a user. None: a cookie that the gateway sets.
+    pub sticky: Option<Sticky>,
+    /// Whether the new release is irreversible. Its users are then never sent to the old release by a gateway's own decision.
+    pub is_irreversible: bool,
+    /// Whether a gateway may take all traffic from a broken canary by itself.
+    pub has_fuse: bool,
+    /// Number of rounds of analysis that have begun.
+    pub rounds: u32,
+    pub phase: SplitPhase,
+}
+
+/// Where the traffic of a split goes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SplitPhase {
+    /// The rollout is running, and both releases may get traffic.
+    Trial(Trial),
+    /// The new release has all traffic. The old one stays warm until this time.
+    Complete { until: Timestamp },
+    /// The old release has all traffic again. This lasts until the next deploy, so that no instance of the new release that a lost target
+    /// still runs gets any.
+    Withdrawn,
+}
+
+/// The shares of traffic during a rollout.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Trial {
+    /// For gateways that are in none of `regions`.
+    pub overall: Shares,
+    /// For the gateways of each region. Empty unless regions are changed one after the other.
+    pub regions: BTreeMap<String, Shares>,
+    /// The analysis that runs now. None between two bakes.
+    pub round: Option<Round>,
+}
+
+/// One round of analysis. Its number is [`Split::rounds`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Round {
+    /// Number of the first round of this bake. Gateways keep their totals, but not their marks, while it stays the same.
+    pub first: u32,
+    /// The region that is judged, if regions are changed one after the other.
+    pub region: Option<String>,
+    pub limits: Limits,
+    /// Time at the start of the bake in which latency is not judged.
+    pub warm_up: Millis,
+}
+
+/// How one gateway applies a split.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GatewayShares<'s> {
+    pub shares: Shares,
+    /// The gateway's region, if that has shares of its own.
+    pub region: Option<&'s str>,
+    /// The round for which the gateway measures. Without one, `shares.paired` means nothing: all old instances are treated alike.
+    pub round: Option<&'s Round>,
+}
+
+impl Split {
+    /// The running trial. None once the rollout has ended or turned back.
+    pub fn trial(&self) -> Option<&Trial> {
+        if let SplitPhase::Trial(trial) = &self.phase { Some(trial) } else { None }
+    }
+
+    /// The shares for a gateway in `region`, which is empty if it names none.
+    pub fn at_gateway(&self, region: &str) -> GatewayShares<'_> {
+        let Some(trial) = self.trial() else {
+            let weight = if self.phase == SplitPhase::Withdrawn { Weight::ZERO } else { Weight::ALL };
+            return GatewayShares { shares: Shares { weight, paired: weight }, region: None, round: None };
+        };
+        match trial.regions.get_key_value(region) {
+            Some((region, shares)) => {
+                let round = trial.round.as_ref().filter(|round| round.region.as_ref() == Some(region));
+                GatewayShares { shares: *shares, region: Some(region), round }
+            }
+            None => GatewayShares { shares: trial.overall, region: None, round: trial.round.as_ref() },
+        }
+    }
+
+    /// The new release's share of the whole environment's traffic.
+    pub fn weight(&self) -> Weight {
+        self.at_gateway("").shares.weight
+    }
+
+    /// The release that runs without traffic after the rollout has ended or turned back.
+    pub fn idle_release(&self) -> Option<&ReleaseId> {
+        match self.phase {
+            SplitPhase::Trial(_) => None,
+            SplitPhase::Complete { .. } => Some(&self.old),
+            SplitPhase::Withdrawn => Some(&self.new),
+        }
+    }
+
+    /// The time at which the old release is stopped. None unless it is being kept warm.
+    pub fn warm_until(&self) -> Option<Timestamp> {
+        if let SplitPhase::Complete { until } = self.phase { Some(until) } else { None }
+    }
+
+    /// Whether the warm instances of `service` in `release` may be routed to.
+    pub fn keeps(&self, service: &ServiceName, release: &ReleaseId) -> bool {
+        self.old == *release && self.services.contains(service)
+    }
+
+    /// What a target that is assigned `release` keeps running beside it.
+    pub fn beside(&self, release: &ReleaseId) -> Option<Beside> {
+        (self.new == *release).then(|| Beside { release: self.old.clone(), services: self.services.clone() })
+    }
+
+    /// The key of the hash that places users, so that nobody can compute which release an id gets.
+    pub fn salt(&self) -> [u8; 16] {
+        self.derived(b"salt")
+    }
+
+    /// The value of [`PREVIEW_HEADER`]. None unless the rollout is running.
+    pub fn preview_token(&self) -> Option<String> {
+        self.trial().map(|_| hex::encode(self.derived(b"preview")))
+    }
+
+    fn derived(&self, purpose: &[u8]) -> [u8; 16] {
+        let digest = Digest::of(&[purpose, &self.secret.0].concat());
+        std::array::from_fn(|byte| digest.0[byte])
+    }
+}
+
+/// Why a rollout splits no traffic, so that its release is not judged by users' requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Unsplit {
+    /// A rollback goes to a release that was judged before.
+    Rollback,
+    /// No release ran before, so there is nothing to compare with.
+    FirstDeploy,
+    /// The stable release is deployed once more.
+    SameRelease,
+    /// The strategy is `rolling`.
+    Rolling,
+    /// No service of the release speaks HTTP.
+    NoHttp,
+    /// Its HTTP services start in place or have fixed ports.
+    InPlace,
+    /// The old release has none of its HTTP services in a form that can keep running beside it.
+    OldRelease,
+}
+
+/// The services whose traffic can be split between the releases with these files.
+///
+/// # Errors
+/// The reason why there is none.
+pub(crate) fn splittable(old: &PipelineFile, new: &PipelineFile) -> Result<BTreeSet<ServiceName>, Unsplit> {
+    let of = |file: &PipelineFile| -> BTreeSet<ServiceName> {
+        file.service.iter().filter(|(_, service)| service.can_be_split()).map(|(name, _)| name.clone()).collect()
+    };
+    let both = &of(old) & &of(new);
+    match () {
+        () if !both.is_empty() => Ok(both),
+        () if !of(new).is_empty() => Err(Unsplit::OldRelease),
+        () if new.service.values().any(|service| service.speaks_http()) => Err(Unsplit::InPlace),
+        () => Err(Unsplit::NoHttp),
+    }
+}
+
+impl Trial {
+    /// The shares of the present step of `rollout`, without a round. `present` are the environment's members that are not lost.
+    ///
+    /// Regions that have passed get all traffic, and later ones none. No weight exceeds the share of targets that are healthy on the new
+    /// release.
+    pub(crate) fn of(rollout: &Rollout, present: &RoaringBitmap) -> Self {
+        let (mut trial, mut first_wave) = (Self::default(), 0);
+        let (mut weighted, mut all_healthy, mut all) = (0, 0, 0);
+        for waves in rollout.plan.waves.chunk_by(|one, next| one.region == next.region) {
+            let planned = match rollout.wave as usize {
+                wave if wave < first_wave => Weight::ZERO,
+                wave if wave >= first_wave + waves.len() => Weight::ALL,
+                _ => rollout.present_step().map_or(Weight::ZERO, |step| step.weight),
+            };
+            first_wave += waves.len();
+            let targets = waves.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
+            let targets = (targets & present) - &rollout.sets.left_out;
+            let healthy = targets.intersection_len(&rollout.sets.healthy);
+            let paired = Weight::of(healthy, targets.len());
+            let shares = Shares { weight: planned.min(paired), paired };
+            trial.regions.extend(waves[0].region.clone().map(|region| (region, shares)));
+            weighted += u64::from(shares.weight.0) * targets.len();
+            (all_healthy, all) = (all_healthy + healthy, all + targets.len());
+        }
+        let paired = Weight::of(all_healthy, all);
+        trial.overall = Shares { weight: Weight::of(weighted, all * u64::from(Weight::ALL.0)).min(paired), paired };
+        trial
+    }
+}
