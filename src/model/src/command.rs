@@ -7,14 +7,13 @@ use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    health::FailingRequests,
-    routing::messages::ServedServices,
     archive::{ArchiveEntry, SealedEntry, SegmentSummary},
     build::{AttemptEnd, Cause, PhaseRecord, Resources, cache::CacheAction, messages::RunnerInfo},
     clock::MonotonicTime,
     digest::Digest,
     event::{EventSeq, Subject},
     fleet::{EnvironmentEdit, PolicyLimits, TargetInfo, observation::TargetReports},
+    health::FailingRequests,
     identity::IdentityAction,
     ids::{
         BuildId, EnvironmentName, Epoch, GatewayId, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName,
@@ -27,6 +26,7 @@ use crate::{
     rejection::Rejection,
     repository::{BundleRange, CommitId, RefUpdate},
     rollout::{Evidence, Gate, Purpose, Verdict, plan::Plan, planning::PlanBasis},
+    routing::messages::ServedServices,
     secret::SecretAction,
     server::ServerAction,
     token::TokenAction,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::EnvironmentAction,
-    routing::traffic::RecentTotals,
     fleet::{
         ObservedTargets,
         chunk::{TargetChunk, chunks_of},
@@ -16,6 +15,7 @@ use crate::{
     },
     ids::ReleaseId,
     rollout::{Deployment, Rollout, assignment::assigned_sets},
+    routing::traffic::RecentTotals,
     tables::{ReadTables, TablesError},
 };
 

@@ -38,7 +38,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Environmen
         }
         EnvironmentAction::AdvanceRestart { name, pipeline, overdue } => restart::advance(context, name, pipeline, overdue),
         EnvironmentAction::CatchUp { name, pipeline, targets, given_up } => catch_up(context, name, pipeline, targets, given_up),
-        EnvironmentAction::StopWarmRelease { name, pipeline, rollout } => traffic::stop_warm_release(context, name, pipeline, *rollout),
+        EnvironmentAction::StopWarmRelease { name, pipeline, rollout } => {
+            traffic::stop_warm_release(context, name, pipeline, *rollout)
+        }
         EnvironmentAction::RecordFailingRequests { name, pipeline, failing } => {
             traffic::record_failing_requests(context, name, pipeline, *failing)
         }

@@ -6,7 +6,6 @@ use std::{collections::BTreeMap, net::IpAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    routing::messages::ServedServices,
     change::Change,
     fleet::{
         chunk::{ChunkRecord, TargetChunk},
@@ -14,6 +13,7 @@ use crate::{
     },
     ids::{EnvironmentName, GatewayId, PipelineName, PortName, ServiceName, TargetName},
     principal::Principal,
+    routing::messages::ServedServices,
     tables::{Key, Record, Table, key},
     units::{Amount, Millis, Timestamp},
 };

@@ -221,7 +221,11 @@ impl Checker<'_> {
         if steps > 0 && deploy.strategy != Strategy::Canary {
             self.contradiction(&at, "only a canary has traffic steps", "remove `traffic`, or write `strategy = \"canary\"`");
         } else if steps > 0 && steps != deploy.waves.len() {
-            self.contradiction(&at, format!("{steps} traffic steps for {} waves", deploy.waves.len()), "write one step for each wave");
+            self.contradiction(
+                &at,
+                format!("{steps} traffic steps for {} waves", deploy.waves.len()),
+                "write one step for each wave",
+            );
         }
         if deploy.analysis.is_some() && deploy.bake == Millis(0) && deploy.strategy != Strategy::Rolling {
             let message = "traffic is judged during the bake, and `bake` is 0s";
@@ -275,7 +279,9 @@ impl Checker<'_> {
         }
         for (name, service) in file.service.iter().filter(|(_, service)| service.speaks_http() && !service.can_be_split()) {
             let (obstacle, help) = match service.ports.iter().find(|(_, port)| **port != Port::Auto) {
-                Some((port, _)) => ("has a fixed port", format!("write `{port} = \"auto\"` in the `ports` of `[service.{name}]`")),
+                Some((port, _)) => {
+                    ("has a fixed port", format!("write `{port} = \"auto\"` in the `ports` of `[service.{name}]`"))
+                }
                 None => ("starts in place", format!("write `start = \"beside\"` in `[service.{name}]`")),
             };
             self.contradiction(&at, format!("{what} needs both releases at once, but `service.{name}` {obstacle}"), help);

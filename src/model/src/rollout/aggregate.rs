@@ -255,7 +255,11 @@ fn united(before: &PreviousAssignments) -> RoaringBitmap {
 }
 
 fn outline(rollout: RolloutId, plan: &Plan) -> RolloutPlan {
-    let wave = |wave: &PlannedWave| RolloutPlanWave { region: wave.region.clone(), max_failures: wave.max_failures, steps: wave.steps.clone() };
+    let wave = |wave: &PlannedWave| RolloutPlanWave {
+        region: wave.region.clone(),
+        max_failures: wave.max_failures,
+        steps: wave.steps.clone(),
+    };
     RolloutPlan {
         rollout,
         waves: plan.waves.iter().map(wave).collect(),

@@ -346,7 +346,9 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                     Entry::Occupied(kept) => kept.into_mut(),
                     Entry::Vacant(new) => {
                         let release = desired_release(self.tables, name, &new.key().1)?;
-                        new.insert(release.map(|release| DesiredRelease { beside: deployment.beside(&release.release), ..release }))
+                        new.insert(
+                            release.map(|release| DesiredRelease { beside: deployment.beside(&release.release), ..release }),
+                        )
                     }
                 };
                 if let Some(release) = release {

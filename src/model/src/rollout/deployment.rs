@@ -10,7 +10,9 @@ use crate::{
     health::FailingRequests,
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     release::Uses,
-    rollout::{PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState, Split, assignment::Beside},
+    rollout::{
+        PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState, Split, assignment::Beside,
+    },
     tables::{Key, ReadTables, Record, Table, TablesError, key},
     units::Timestamp,
 };

@@ -29,8 +29,8 @@ pub use self::{
         deployment_key, rollback_under_way,
     },
     reason::{
-        BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, REASON_TEXT_BYTES_MAX, RollbackReason, SAMPLE_NAMES_MAX,
-        StartReason, TargetSample, TrafficEvidence, WaitReason,
+        BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, REASON_TEXT_BYTES_MAX, RollbackReason,
+        SAMPLE_NAMES_MAX, StartReason, TargetSample, TrafficEvidence, WaitReason,
     },
     record::{
         ChunkSets, OpenRollout, PlacedChunks, RolloutByPipeline, RolloutCounts, RolloutEvidence, RolloutHead, RolloutPlan,

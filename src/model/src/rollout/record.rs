@@ -16,8 +16,8 @@ use crate::{
     principal::Principal,
     release::Uses,
     rollout::{
-        BlockReason, EndReason, Evidence, FailedTarget, Gate, Pause, Purpose, RollbackReason, RolloutState, Settings, StartReason,
-        TargetSets, Verdict, VerdictRecord, plan::Step,
+        BlockReason, EndReason, Evidence, FailedTarget, Gate, Pause, Purpose, RollbackReason, RolloutState, Settings,
+        StartReason, TargetSets, Verdict, VerdictRecord, plan::Step,
     },
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
     units::{Millis, Timestamp},

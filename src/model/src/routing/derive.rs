@@ -21,9 +21,7 @@ use crate::{
     pipeline_file::Service,
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, assignment::StateVersion},
-    routing::table::{
-        Instance, InstanceState as Routed, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing,
-    },
+    routing::table::{Instance, InstanceState as Routed, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 

@@ -90,14 +90,7 @@ impl RouteUpdate {
     /// Splits the update into frames of at most `bytes_max`. A service that is larger has a frame of its own.
     pub fn into_frames(self, bytes_max: usize) -> Vec<RouteUpdate> {
         let (from, to, hash) = (self.from, self.to, self.hash);
-        let empty = || RouteUpdate {
-            from,
-            to,
-            hash,
-            services: BTreeMap::new(),
-            removed: BTreeSet::new(),
-            more: true,
-        };
+        let empty = || RouteUpdate { from, to, hash, services: BTreeMap::new(), removed: BTreeSet::new(), more: true };
         let (mut frames, mut frame, mut bytes) = (Vec::new(), empty(), 0);
         let mut begin_frame_for = |frame: &mut RouteUpdate, size: usize| {
             if bytes > 0 && bytes + size > bytes_max {

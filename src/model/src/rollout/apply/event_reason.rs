@@ -50,11 +50,17 @@ impl EventReason for Evidence {
                     Finding::TooFewRequests => "not-judged",
                     Finding::Leaning | Finding::Fine => "no-worse",
                 };
-                event.data(DataKey::Reason, reason).data(DataKey::Service, &traffic.service).data(DataKey::Traffic, traffic.weight);
+                event
+                    .data(DataKey::Reason, reason)
+                    .data(DataKey::Service, &traffic.service)
+                    .data(DataKey::Traffic, traffic.weight);
                 event.data(DataKey::Requests, new.requests).data(DataKey::Failed, new.errors);
             }
             Evidence::Fuse(fuse) => {
-                event.data(DataKey::Reason, "fuse-blown").data(DataKey::Service, &fuse.service).data(DataKey::Gateway, &fuse.gateway);
+                event
+                    .data(DataKey::Reason, "fuse-blown")
+                    .data(DataKey::Service, &fuse.service)
+                    .data(DataKey::Gateway, &fuse.gateway);
             }
             Evidence::GatewaysSilent { names, .. } => {
                 event.data(DataKey::Reason, "gateways-silent").data(DataKey::Gateway, names.join(", "));

@@ -87,7 +87,8 @@ pub(super) fn conclude(rollout: &RolloutHead, gate: &Gate, elapsed: Millis, read
     let duration = rollout.step_duration();
     let (is_over, is_late) = (elapsed >= duration, elapsed.0 >= duration.0 + OVERTIME.0);
     let failure = if gate.on_failure() == OnFailure::Pause { Verdict::Suspect } else { Verdict::Fail };
-    let of_query = |verdict, result| (verdict, Evidence::Query { query: gate.query(&rollout.release, &rollout.environment), result });
+    let of_query =
+        |verdict, result| (verdict, Evidence::Query { query: gate.query(&rollout.release, &rollout.environment), result });
     let unanswered = |error: &QueryError| {
         let is_final = is_late || *error == QueryError::NotConfigured;
         is_final.then(|| of_query(Verdict::Inconclusive, QueryResult::Unanswered(error.clone())))

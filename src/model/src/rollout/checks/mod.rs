@@ -59,7 +59,8 @@ pub fn next_check<T: ReadTables>(
     let release: Option<Release> = if readings.gates.is_empty() { None } else { tables.get(&release_key(&rollout.release))? };
     let gates = release.map(|release| release.file.deploy_to(&rollout.environment).gates).unwrap_or_default();
     for gate in &rollout.pending {
-        let Some((settings, reading)) = gate.place().and_then(|place| gates.get(usize::from(place)).zip(readings.gates.get(&place)))
+        let Some((settings, reading)) =
+            gate.place().and_then(|place| gates.get(usize::from(place)).zip(readings.gates.get(&place)))
         else {
             continue;
         };
