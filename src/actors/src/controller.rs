@@ -11,6 +11,7 @@ use super::{
     cleanup::CleanupReconciler,
     commit_statuses::StatusReconciler,
     cron::CronReconciler,
+    failing_requests::FailingRequestsTask,
     leader_context::LeaderContext,
     membership::{ChainsTask, MembershipReconciler},
     notifier::NotifierTask,
@@ -41,6 +42,7 @@ pub(super) enum Controller {
     Cleanup,
     Sweep,
     Bundles,
+    FailingRequests,
     /// By its place in [`LeaderContext::receivers`].
     Notifier(usize),
     Pipeline(PipelineName),
@@ -64,6 +66,7 @@ impl Controller {
             | Controller::Cleanup
             | Controller::Sweep
             | Controller::Bundles
+            | Controller::FailingRequests
             | Controller::Notifier(_) => Subject::Cluster,
             Controller::Cron(name) | Controller::Pipeline(name) | Controller::Trigger(name) | Controller::Statuses(name) => {
                 Subject::Pipeline(name.clone())
@@ -90,6 +93,9 @@ impl Controller {
             Controller::Cleanup => reconciler::spawn(CleanupReconciler, context, supervisor).await,
             Controller::Sweep => reconciler::spawn(Periodic::new(SweepTask::default()), context, supervisor).await,
             Controller::Bundles => reconciler::spawn(Periodic::new(BundlesTask::default()), context, supervisor).await,
+            Controller::FailingRequests => {
+                reconciler::spawn(Periodic::new(FailingRequestsTask::default()), context, supervisor).await
+            }
             Controller::Notifier(place) => {
                 let task = NotifierTask::new(Arc::clone(&context.receivers[*place]));
                 reconciler::spawn(Periodic::new(task), context, supervisor).await

@@ -1,7 +1,8 @@
-//! The gateways connected to this server: publishes routes to them, and says which routes the gateways of all servers obey. Knows nothing
-//! of agents.
+//! The gateways connected to this server: publishes routes to them, keeps their measurements, and says which routes the gateways of all
+//! servers obey. Knows nothing of agents.
 
 mod known;
+mod measured;
 mod obeyed;
 
 use std::{
@@ -19,9 +20,13 @@ use tokio::{
 use swell_model::{
     backup::first_routes,
     change::Change,
+    ids::PipelineName,
     interfaces::Link,
     rollout::assignment::StateVersion,
-    routing::messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+    routing::{
+        messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+        traffic::{RecentTotals, TrialKey, TrialTraffic},
+    },
     tables::TablesError,
     units::Millis,
     wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal, SILENCE_MAX},
@@ -31,6 +36,7 @@ use swell_projections::routes::{GatewayRoutes, Routes, Step};
 use swell_raft::{FeedItem, Node, View};
 
 use super::{awake_clock, disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text, supervise::blocking};
+use measured::Measured;
 use obeyed::ObeyedRoutes;
 pub(super) use obeyed::{GATEWAY_GRACE, GatewayStatus};
 
@@ -77,6 +83,7 @@ struct Shared {
     /// State version of `routes`; the default before the first view. Who waits for a change of it is woken only when routes change.
     published: watch::Sender<StateVersion>,
     gateways: Mutex<ObeyedRoutes>,
+    measured: Mutex<Measured>,
     peers: Option<Peers>,
     obeyed: watch::Sender<Option<u64>>,
 }
@@ -86,7 +93,7 @@ impl GatewaySessions {
     pub fn new(grace: Duration, peers: Option<Peers>) -> Self {
         let (published, obeyed) = (watch::Sender::default(), watch::Sender::new(Some(0)));
         let gateways = Mutex::new(ObeyedRoutes::new(grace));
-        Self(Arc::new(Shared { routes: RwLock::default(), published, gateways, peers, obeyed }))
+        Self(Arc::new(Shared { routes: RwLock::default(), published, gateways, measured: Mutex::default(), peers, obeyed }))
     }
 
     /// The sessions of this server, for the others.
@@ -98,6 +105,16 @@ impl GatewaySessions {
     pub fn mirror(&self, server: u64, sessions: Vec<GatewayStatus>) {
         self.0.gateways().mirror(server, sessions, awake_clock::now());
         self.0.publish_obeyed();
+    }
+
+    /// What the gateways of this server have measured in the round `key`.
+    pub fn trial_traffic(&self, key: &TrialKey) -> TrialTraffic {
+        self.0.measured().trial(key, awake_clock::now())
+    }
+
+    /// The requests of the last minute at the gateways of this server: of `pipeline`, or of all pipelines.
+    pub fn recent_traffic(&self, pipeline: Option<&PipelineName>) -> RecentTotals {
+        self.0.measured().recent(pipeline, awake_clock::now())
     }
 
     /// Lets the grace of lost gateways begin anew.
@@ -150,7 +167,9 @@ impl GatewaySessions {
             send(link, ServerToGateway::Refused(Refusal::Version { server: PROTOCOL_VERSION })).await.ok();
             return;
         }
-        if let Err(refusal) = check_text("id", &hello.gateway.0).and(check_text("zone", &hello.zone)) {
+        if let Err(refusal) =
+            check_text("id", &hello.gateway.0).and(check_text("region", &hello.region)).and(check_text("zone", &hello.zone))
+        {
             tracing::warn!(gateway = %hello.name, ?refusal, "gateway refused");
             send(link, ServerToGateway::Refused(refusal)).await.ok();
             return;
@@ -228,6 +247,10 @@ impl Shared {
         self.gateways.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn measured(&self) -> MutexGuard<'_, Measured> {
+        self.measured.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn publish_obeyed(&self) {
         // Held to the end, so that an earlier result cannot replace a later one.
         let mut gateways = self.gateways();
@@ -263,6 +286,7 @@ impl Session {
             }
             number
         };
+        shared.measured().open(number, hello);
         shared.publish_obeyed();
         Some(Self { shared, number })
     }
@@ -369,6 +393,15 @@ impl Session {
                 gateway.start_over();
                 pace.compare_again_after(SNAPSHOT_EVERY);
             }
+            // A gateway has no say about services that it was not sent, such as those of other environments.
+            GatewayToServer::Trials(mut reports) => {
+                reports.retain(|report| gateway.has_service(&report.service));
+                self.shared.measured().record_trials(self.number, reports, awake_clock::now());
+            }
+            GatewayToServer::Recent(mut totals) => {
+                totals.retain(|totals| gateway.has_service(&totals.service));
+                self.shared.measured().record_recent(self.number, totals, awake_clock::now());
+            }
             GatewayToServer::Heartbeat => {}
             GatewayToServer::Hello(_) => return Err(DisconnectReason::SecondHello),
         }
@@ -404,6 +437,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
+        self.shared.measured().close(self.number);
         self.shared.gateways().disconnect(self.number, awake_clock::now());
         self.shared.publish_obeyed();
     }

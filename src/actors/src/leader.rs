@@ -357,6 +357,7 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         Controller::Cleanup,
         Controller::Sweep,
         Controller::Bundles,
+        Controller::FailingRequests,
     ];
     view.for_each(Scan::all(), |pipeline: Pipeline| {
         controllers.extend(pipeline.cron.is_some().then(|| Controller::Cron(pipeline.name.clone())));

@@ -118,7 +118,9 @@ impl LeaderProjections {
             Change::Rollout(rollout) => {
                 affected.rollouts.insert(rollout.id, !rollout.state.is_end());
             }
-            Change::Deployment(deployment) if deployment.is_catching_up() || deployment.open_restart().is_some() => {
+            Change::Deployment(deployment)
+                if deployment.is_catching_up() || deployment.open_restart().is_some() || deployment.warm_until().is_some() =>
+            {
                 affected.pipelines.insert(deployment.pipeline.clone());
             }
             _ => {}

@@ -15,8 +15,9 @@
 //!    ├─ Cleanup              deletes or moves what a removed or renamed resource left
 //!    ├─ Sweep                deletes content that no record names
 //!    ├─ Bundles              merges the bundles of hosted repositories
+//!    ├─ FailingRequests      records which deployments fail their users' requests
 //!    ├─ Notifier × n         delivers notifications to one receiver
-//!    ├─ Pipeline × n         pushes to look at, targets that missed a rollout
+//!    ├─ Pipeline × n         pushes to look at, targets that missed a rollout, the end of a warm time
 //!    ├─ Cron × n             requests the scheduled builds of a pipeline
 //!    ├─ Trigger × n          compares a pipeline with its repository elsewhere
 //!    ├─ Statuses × n         sends a pipeline's commit statuses to its forge
@@ -34,6 +35,7 @@ mod commit_statuses;
 mod controller;
 mod cron;
 mod disconnect_reason;
+mod failing_requests;
 mod fleet_check;
 mod gateway_sessions;
 mod leader;

@@ -1,5 +1,5 @@
-//! One pipeline: considers each push to its repository, and proposes what its stragglers are to do. Which pushes concern it is for
-//! `model::pipeline::push` to say.
+//! One pipeline: considers each push to its repository, proposes what its stragglers are to do, and stops warm releases. Which pushes
+//! concern it is for `model::pipeline::push` to say.
 
 use std::time::Duration;
 
@@ -18,7 +18,9 @@ use swell_model::{
     },
     rejection::Rejection,
     repository::{Ref, Repository},
+    rollout::next_warm_stop,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    units::Timestamp,
 };
 use swell_projections::moved_refs::MovedSince;
 
@@ -148,9 +150,17 @@ impl Reconciler for PipelineReconciler {
         for action in actions {
             context.propose(Self::NAME, action).await?;
         }
+        let mut warm_for = None;
+        if let Some((at, stop)) = next_warm_stop(&context.node.view(), &self.name)? {
+            let left = at.since(Timestamp(swell_system::clock::unix_ms())).as_duration();
+            if left.is_zero() {
+                context.propose(Self::NAME, stop).await?;
+            }
+            warm_for = Some(left);
+        }
         Ok(match considered? {
             _ if is_more_expected => Requeue::After(STRAGGLERS_EVERY),
-            true => Requeue::OnChange,
+            true => warm_for.map_or(Requeue::OnChange, Requeue::After),
             false => Requeue::After(RETRY_AFTER),
         })
     }

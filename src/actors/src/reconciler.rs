@@ -36,6 +36,8 @@ pub(super) enum ReconcileError {
     Tables(#[from] TablesError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
+    #[error("failed to get random bytes from the operating system: {0}")]
+    Random(getrandom::Error),
 }
 
 /// Moves one subject forward.

@@ -1,10 +1,14 @@
 //! One rollout: asks `model::rollout::decide` what to do next, proposes it, and measures how long the present gate has been watched. Sleeps
-//! until a change concerns the rollout, or until its time has come.
+//! until a change concerns the rollout, until its time has come, or until its checks are to be read again.
+
+mod checks;
+mod gates;
 
 use std::time::Duration;
 
 use roaring::RoaringBitmap;
 
+use self::checks::{Checks, READ_EVERY};
 use super::{
     awake_clock,
     leader_context::LeaderContext,
@@ -13,11 +17,13 @@ use super::{
 };
 use swell_model::{
     command::RolloutAction,
+    digest::Digest,
     ids::RolloutId,
     interfaces::ProposeError,
     rejection::Rejection,
     rollout::{
-        BlockReason, Rollout, RolloutHead, StageClock, WaitReason,
+        BlockReason, Rollout, RolloutHead, Stage, StageClock, WaitReason,
+        checks::is_checked,
         decide::{Conditions, Cooldown, awaits_members, next, next_due, start_or_reject},
     },
     tables::{ReadTables, TablesError, key},
@@ -36,6 +42,8 @@ pub(super) struct RolloutReconciler {
     clock: StageClock,
     /// Of the last decision, which was to wait.
     cooldown: Option<Cooldown>,
+    /// None while there is nothing to check.
+    checks: Option<Checks>,
 }
 
 /// What follows from state as it is.
@@ -49,7 +57,20 @@ enum Step {
 
 impl RolloutReconciler {
     pub fn new(id: RolloutId) -> Self {
-        Self { id, clock: StageClock::default(), cooldown: None }
+        Self { id, clock: StageClock::default(), cooldown: None, checks: None }
+    }
+
+    /// The action that follows from the checks of the present step, at `now` of a monotonic clock.
+    async fn check(&mut self, context: &LeaderContext, now: Millis) -> Result<Option<RolloutAction>, TablesError> {
+        let head: Option<RolloutHead> = context.node.view().get(&key(self.id.0))?;
+        let kept = self.checks.take();
+        let Some(head) = head.filter(is_checked) else { return Ok(None) };
+        let elapsed = self.clock.elapsed(&head, now);
+        let checks = match kept.filter(|checks| checks.stage == Stage::of(&head)) {
+            Some(checks) => checks,
+            None => Checks::start(context, &head, elapsed)?,
+        };
+        self.checks.insert(checks).next(context, &head, (elapsed, now)).await
     }
 
     /// Reads the rollout, and its targets where a decision is due. The rest is as for [`RolloutReconciler::step`].
@@ -115,14 +136,23 @@ impl Reconciler for RolloutReconciler {
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         for _ in 0..STEPS_MAX {
+            let now = || Millis(awake_clock::now().as_millis() as u64);
+            if let Some(action) = self.check(context, now()).await? {
+                context.propose(Self::NAME, action).await?;
+                continue;
+            }
             let (presence, view) = context.presence_and_view();
-            let clocks = (Millis(awake_clock::now().as_millis() as u64), context.absence_clock.watched_for());
+            let clocks = (now(), context.absence_clock.watched_for());
             match self.step_unless_cooling(&view, presence, clocks)? {
                 Step::Propose(action) => {
                     context.propose(Self::NAME, action).await?;
                 }
                 Step::Plan(rollout) => {
-                    let Some(action) = blocking(move || start_or_reject(&view, &rollout)).await else { return Ok(Requeue::Done) };
+                    let mut secret = Digest::default();
+                    getrandom::fill(&mut secret.0).map_err(ReconcileError::Random)?;
+                    let Some(action) = blocking(move || start_or_reject(&view, &rollout, secret)).await else {
+                        return Ok(Requeue::Done);
+                    };
                     match context.propose(Self::NAME, action?).await {
                         Ok(_) => {}
                         // A fleet that changes all the time makes plans outdated: no failure, and no reason to plan without a pause.
@@ -130,6 +160,8 @@ impl Reconciler for RolloutReconciler {
                         Err(error) => return Err(error.into()),
                     }
                 }
+                Step::Wait(Requeue::OnChange) if self.checks.is_some() => return Ok(Requeue::After(READ_EVERY)),
+                Step::Wait(Requeue::After(wait)) if self.checks.is_some() => return Ok(Requeue::After(wait.min(READ_EVERY))),
                 Step::Wait(requeue) => return Ok(requeue),
             }
         }

@@ -48,9 +48,12 @@ use shared::Shared;
 use swell_artifacts::store::ContentStore;
 use swell_model::{
     build::messages::{RunnerToServer, ServerToRunner},
-    ids::RunnerName,
+    ids::{PipelineName, RunnerName},
     interfaces::{Link, LogSource, Proposer, SessionSink},
-    routing::messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+    routing::{
+        messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+        traffic::{RecentTotals, TrialKey, TrialTraffic},
+    },
     service_logs::LogRequest,
     tables::TablesError,
     wire::{AgentToServer, ServerToAgent},
@@ -192,6 +195,14 @@ impl SessionSink for Sessions {
 
     fn request_logs(&self, target: u32, request: LogRequest) -> bool {
         self.agents.sessions.outbox(target).is_some_and(|outbox| outbox.request_logs(request))
+    }
+
+    fn recent_traffic(&self, pipeline: Option<PipelineName>) -> BoxFuture<'_, RecentTotals> {
+        Box::pin(self.agents.others.recent_traffic(pipeline))
+    }
+
+    fn trial_traffic(&self, key: TrialKey) -> BoxFuture<'_, TrialTraffic> {
+        Box::pin(self.agents.others.trial_traffic(key))
     }
 
     fn runner<'s>(&'s self, name: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {

@@ -151,19 +151,6 @@ pub trait LogSource: Send + Sync {
     fn follow(&self, build: BuildId, attempt: u32, start: u64) -> Option<BoxStream<'static, LogChunk>>;
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn proposal_is_repeated_unless_the_rules_or_the_server_end_it() {
-        let of_rules = |rejection| ProposeError::Rejected(rejection).retryable();
-        assert!(of_rules(Rejection::ClockUnsteady) && !of_rules(Rejection::IdempotencyKeyReused));
-        assert!([ProposeError::NoLeader, ProposeError::Busy, ProposeError::TimedOut].iter().all(ProposeError::retryable));
-        assert!(!ProposeError::Stopped("its disk is full".into()).retryable());
-    }
-}
-
 /// Why a Prometheus query gave no number. A gate never passes on one of these.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -27,14 +27,16 @@ pub async fn admit(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectR
     if is_registered(&view, hello)? { Ok(Cluster::load(&view).map_err(failed)?.revision) } else { register(node, hello).await }
 }
 
-/// Whether state has the gateway of `hello`.
+/// Whether state has the gateway of `hello`, with the services that it serves now.
 pub fn is_registered(view: &View, hello: &GatewayHello) -> Result<bool, DisconnectReason> {
-    Ok(view.get::<RegisteredGateway>(&key(hello.gateway.0.as_str())).map_err(failed)?.is_some())
+    let registered = view.get::<RegisteredGateway>(&key(hello.gateway.0.as_str())).map_err(failed)?;
+    Ok(registered.is_some_and(|gateway| gateway.serves == hello.serves))
 }
 
 /// Has every server wait for a gateway, with a new grace. Returns the log index from which they do.
 pub async fn register(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectReason> {
-    let action = FleetAction::RegisterGateway { id: hello.gateway.clone(), name: hello.name.clone() };
+    let action =
+        FleetAction::RegisterGateway { id: hello.gateway.clone(), name: hello.name.clone(), serves: hello.serves.clone() };
     Ok(node.propose(Proposal::new(action, Principal::new(Role::Gateway, hello.name.as_str()))).await.map_err(failed)?.index)
 }
 

@@ -11,7 +11,10 @@ use std::{
 
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use super::table::SessionTable;
 use crate::{
@@ -20,11 +23,17 @@ use crate::{
     mesh::{Mesh, for_each_member},
     runner_liveness::{RelayedHeartbeat, RunnerLiveness},
 };
-use swell_model::ids::{AgentId, RunnerName};
+use swell_model::{
+    ids::{AgentId, PipelineName, RunnerName},
+    routing::traffic::{RecentTotals, TrialKey, TrialTraffic},
+};
 use swell_peers::Peers;
 
 /// Between two questions for a server's status: the most that another server adds to a departure.
 const STATUS_EVERY: Duration = Duration::from_millis(200);
+
+/// Time for a server to hand over its measurements. A verdict and a status are made without those of a slower one.
+const TRAFFIC_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
 enum Question {
@@ -34,12 +43,17 @@ enum Question {
         target: u32,
         agent: AgentId,
     },
+    TrialTraffic(TrialKey),
+    /// Asks for the last minute of this pipeline, or of all.
+    RecentTraffic(Option<PipelineName>),
 }
 
 #[derive(Serialize, Deserialize)]
 enum Answer {
     Status(ServerStatus),
     OtherAgent(Option<IpAddr>),
+    TrialTraffic(TrialTraffic),
+    RecentTraffic(RecentTotals),
     LeaseExpired,
 }
 
@@ -88,11 +102,41 @@ impl OtherServers {
         })
     }
 
+    /// What the gateways of this server and of those that answer have measured in the round `key`.
+    pub async fn trial_traffic(&self, key: TrialKey) -> TrialTraffic {
+        let mut traffic = self.gateways.trial_traffic(&key);
+        for answer in self.ask_all(&Question::TrialTraffic(key)).await {
+            if let Answer::TrialTraffic(other) = answer {
+                traffic.merge(other);
+            }
+        }
+        traffic
+    }
+
+    /// The requests of the last minute at the gateways of this server and of those that answer.
+    pub async fn recent_traffic(&self, pipeline: Option<PipelineName>) -> RecentTotals {
+        let mut totals = self.gateways.recent_traffic(pipeline.as_ref());
+        for answer in self.ask_all(&Question::RecentTraffic(pipeline)).await {
+            if let Answer::RecentTraffic(other) = answer {
+                totals.merge(other);
+            }
+        }
+        totals
+    }
+
+    async fn ask_all(&self, question: &Question) -> Vec<Answer> {
+        let servers = self.answering().clone();
+        let asking: Vec<_> = servers.into_iter().map(|server| timeout(TRAFFIC_WITHIN, self.mesh.ask(server, question))).collect();
+        join_all(asking).await.into_iter().flatten().flatten().collect()
+    }
+
     fn answer(&self, question: Question) -> Answer {
         match question {
             _ if *self.lease.borrow() == Lease::Expired => Answer::LeaseExpired,
             Question::Status => Answer::Status(ServerStatus { gateways: self.gateways.status(), runners: self.runners.status() }),
             Question::OtherAgent { target, agent } => Answer::OtherAgent(self.agents.other_agent(target, &agent)),
+            Question::TrialTraffic(key) => Answer::TrialTraffic(self.gateways.trial_traffic(&key)),
+            Question::RecentTraffic(pipeline) => Answer::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref())),
         }
     }
 

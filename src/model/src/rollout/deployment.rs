@@ -176,6 +176,11 @@ impl Deployment {
         self.split.as_ref()?.beside(release)
     }
 
+    /// The time at which the release before the stable one is stopped. None unless it is being kept warm.
+    pub fn warm_until(&self) -> Option<Timestamp> {
+        self.split.as_ref()?.warm_until()
+    }
+
     /// Whether it assigns a release to targets.
     pub fn is_in_use(&self) -> bool {
         self.stable.is_some() || self.rollout.is_some()

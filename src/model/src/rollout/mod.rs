@@ -24,6 +24,7 @@ mod tally;
 
 pub use self::{
     aggregate::Rollout,
+    deployed::next_warm_stop,
     deployment::{
         Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, HISTORY_MAX, PastRollout, Quarantined, default_goal,
         deployment_key, rollback_under_way,

@@ -195,7 +195,7 @@ pub struct TrafficEvidence {
     pub watched: Millis,
     /// Whether the verdict was only recorded, as `mode = "shadow"` asks.
     pub is_shadow: bool,
-    /// The assessments over time, as JSON in the content store. None if they could not be stored.
+    /// The assessments over time, as JSON in the content store. They are stored just after the verdict, and may be missing.
     pub series: Option<Digest>,
 }
 

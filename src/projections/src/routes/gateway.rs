@@ -6,9 +6,11 @@ use std::{
     sync::Arc,
 };
 
+use roaring::RoaringBitmap;
+
 use swell_model::{
     digest::Digest,
-    rollout::assignment::StateVersion,
+    rollout::{Split, assignment::StateVersion},
     routing::{
         messages::{GatewayHello, ServedServices},
         table::{InstanceState, RoutesHash, ServiceHash, ServiceKey, ServiceRoute},
@@ -19,7 +21,7 @@ use swell_model::{
 use super::projection::{Candidate, Routes};
 
 /// The most instances of a service that one gateway is sent, of all releases together: so a wave gets the share of the requests that it
-/// has of the targets. Each gateway gets others.
+/// has of the targets. Each gateway gets others. While traffic is split, the bound holds for each arm.
 pub const INSTANCES_MAX: usize = 200;
 
 /// Of these, how many of other zones than the gateway's there are at most while its own has enough: they take over when it fails.
@@ -63,7 +65,7 @@ impl GatewayRoutes {
     pub fn new(hello: &GatewayHello) -> Self {
         Self {
             serves: hello.serves.clone(),
-            subset: Subset::new(&hello.gateway.0, hello.zone.clone()),
+            subset: Subset::new(hello),
             claimed: Some((hello.state_version, hello.hash)),
             services: BTreeMap::new(),
             hash: RoutesHash::default(),
@@ -132,6 +134,11 @@ impl GatewayRoutes {
         self.sent
     }
 
+    /// Whether the gateway was sent a route to `service`.
+    pub fn has_service(&self, service: &ServiceKey) -> bool {
+        self.services.contains_key(service)
+    }
+
     /// Whether the gateway owes an acknowledgement.
     pub fn is_unacknowledged(&self) -> bool {
         !self.is_acknowledged
@@ -172,15 +179,7 @@ impl GatewayRoutes {
         if self.hash == claimed && state_version.cluster == now.cluster {
             return Step::Wait;
         }
-        self.send(RouteUpdate {
-            from: None,
-            to: now,
-            hash: self.hash,
-            services,
-            removed: BTreeSet::new(),
-            weights: BTreeMap::new(),
-            more: false,
-        })
+        self.send(RouteUpdate { from: None, to: now, hash: self.hash, services, removed: BTreeSet::new(), more: false })
     }
 
     /// Finds what changed since the last comparison.
@@ -197,7 +196,6 @@ impl GatewayRoutes {
             hash: self.hash,
             services: BTreeMap::new(),
             removed: BTreeSet::new(),
-            weights: BTreeMap::new(),
             more: false,
         };
         for key in changed.into_iter().filter(|key| self.serves.contains(key)) {
@@ -214,13 +212,9 @@ impl GatewayRoutes {
                 continue;
             };
             self.services.insert(key.clone(), hash);
-            if before.is_some_and(|before| before.instances == hash.instances) {
-                update.weights.insert(key, route.weights);
-            } else {
-                update.services.insert(key, Arc::new(route));
-            }
+            update.services.insert(key, Arc::new(route));
         }
-        let is_unchanged = update.services.is_empty() && update.removed.is_empty() && update.weights.is_empty();
+        let is_unchanged = update.services.is_empty() && update.removed.is_empty();
         if is_unchanged && now.cluster == self.sent.cluster {
             return Step::Wait;
         }
@@ -239,17 +233,45 @@ impl GatewayRoutes {
 #[derive(Debug)]
 struct Subset {
     seed: u64,
+    region: String,
     zone: String,
 }
 
 impl Subset {
-    fn new(gateway: &str, zone: String) -> Self {
-        let digest = Digest::of(gateway.as_bytes()).0;
-        Self { seed: u64::from_le_bytes(std::array::from_fn(|byte| digest[byte])), zone }
+    fn new(hello: &GatewayHello) -> Self {
+        let (digest, region, zone) = (Digest::of(hello.gateway.0.as_bytes()).0, hello.region.clone(), hello.zone.clone());
+        Self { seed: u64::from_le_bytes(std::array::from_fn(|byte| digest[byte])), region, zone }
     }
 
     fn route(&self, routes: &Routes, service: &ServiceKey) -> Option<ServiceRoute> {
-        routes.route(service, |instances| self.choose(instances))
+        routes.route(service, |instances, split| match split {
+            Some(split) if instances.len() > INSTANCES_MAX => self.choose_for_each_arm(instances, split),
+            _ => self.choose(instances),
+        })
+    }
+
+    /// Chooses among the new instances, and among the old ones on unchanged targets. Of the other old ones it takes those that run beside a
+    /// chosen new instance, so that the gateway has a control group on the same hosts.
+    fn choose_for_each_arm(&self, instances: &mut Vec<Candidate<'_>>, split: &Split) {
+        let serving = instances.drain(..).filter(|instance| instance.state == InstanceState::Serving);
+        let (mut new, old): (Vec<_>, Vec<_>) = serving.partition(|instance| *instance.release == split.new);
+        let targets = |instances: &[Candidate<'_>]| RoaringBitmap::from_iter(instances.iter().map(|instance| instance.target));
+        let changed = targets(&new);
+        let (mut paired, mut rest): (Vec<_>, Vec<_>) = old.into_iter().partition(|instance| changed.contains(instance.target));
+        self.choose(&mut new);
+        self.choose(&mut rest);
+        let chosen = targets(&new);
+        paired.retain(|instance| chosen.contains(instance.target));
+        instances.extend(new.into_iter().chain(paired).chain(rest));
+        instances.sort_by_key(|instance| (instance.release, instance.target));
+    }
+
+    /// Whether `instance` is in the gateway's zone and region, as far as the gateway names them.
+    fn is_near(&self, instance: &Candidate<'_>) -> bool {
+        let fits = |own: &str, other: &str| own.is_empty() || own == other;
+        !(self.zone.is_empty() && self.region.is_empty())
+            && fits(&self.zone, instance.zone())
+            && fits(&self.region, instance.region())
     }
 
     fn choose(&self, instances: &mut Vec<Candidate<'_>>) {
@@ -257,8 +279,7 @@ impl Subset {
             return;
         }
         instances.retain(|instance| instance.state == InstanceState::Serving);
-        let is_near = |instance: &Candidate<'_>| !self.zone.is_empty() && instance.zone() == self.zone;
-        let (mut near, mut far): (Vec<_>, Vec<_>) = instances.drain(..).partition(is_near);
+        let (mut near, mut far): (Vec<_>, Vec<_>) = instances.drain(..).partition(|instance| self.is_near(instance));
         let far_count = far.len().min(OTHER_ZONES_MAX.max(INSTANCES_MAX.saturating_sub(near.len())));
         self.keep_first(&mut near, INSTANCES_MAX - far_count);
         self.keep_first(&mut far, far_count);

@@ -19,6 +19,8 @@ pub struct Observed {
     /// Shared with the next target that has the same, as most have: a fleet has as many instances as targets times pipelines.
     reached: Arc<Reached>,
     pub state: InstanceState,
+    /// Whether it is kept beside the assigned release, and so routed to only while a split names its release.
+    pub is_warm: bool,
 }
 
 /// Where an instance is reached.
@@ -61,14 +63,14 @@ impl PipelineInstances {
         let mut reported: BTreeMap<&ServiceName, BTreeMap<&ReleaseId, Vec<Observed>>> = BTreeMap::new();
         for instance in instances {
             let state = match instance.state {
-                Reported::Serving => InstanceState::Serving,
+                Reported::Serving | Reported::Warm => InstanceState::Serving,
                 Reported::Draining => InstanceState::Draining,
                 Reported::Starting | Reported::Unhealthy => continue,
             };
             let ports = instance.ports.iter().map(|(name, port)| (name.clone(), *port)).collect();
             let of_release = reported.entry(&instance.service).or_default().entry(&instance.release).or_default();
             let reached = Arc::new(Reached { environment: instance.environment.clone(), ports });
-            of_release.push(Observed { reached, state });
+            of_release.push(Observed { reached, state, is_warm: instance.state == Reported::Warm });
         }
         let mut changed = BTreeSet::new();
         for (name, service) in self.0.iter_mut().filter(|(_, service)| service.targets.contains(target)) {

@@ -21,8 +21,8 @@ use swell_model::{
     },
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
     release::{Release, release_key},
-    rollout::{Deployment, OpenRollout, RolloutHead, assignment::StateVersion},
-    routing::table::{Instance, InstanceState, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing, Weights},
+    rollout::{Deployment, OpenRollout, RolloutHead, Split, assignment::StateVersion},
+    routing::table::{Instance, InstanceState, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing},
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
 
@@ -55,6 +55,7 @@ type TrafficPorts = BTreeMap<ServiceName, Option<PortName>>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct TargetAddress {
     name: TargetName,
+    region: String,
     zone: String,
     address: IpAddr,
     is_cordoned: bool,
@@ -73,15 +74,21 @@ pub struct Candidate<'r> {
 }
 
 impl<'r> Candidate<'r> {
+    /// Region of its target.
+    pub fn region(&self) -> &'r str {
+        &self.place.region
+    }
+
     /// Zone of its target.
     pub fn zone(&self) -> &'r str {
         &self.place.zone
     }
 
     fn instance(&self) -> Instance {
-        let TargetAddress { name, zone, .. } = self.place;
+        let TargetAddress { name, region, zone, .. } = self.place;
         Instance {
             target: name.clone(),
+            region: region.clone(),
             zone: zone.clone(),
             address: self.address,
             state: self.state,
@@ -102,6 +109,7 @@ struct KnownRollout {
 struct Deployed {
     stable: Option<ReleaseId>,
     rollout: Option<RolloutId>,
+    split: Option<Arc<Split>>,
     /// Services that are routed.
     services: BTreeSet<ServiceName>,
 }
@@ -211,10 +219,13 @@ impl Routes {
     }
 
     /// The route of a service with those of its instances that `choose` keeps; `None` when it is not routed. `choose` is given the
-    /// instances by release and target, and leaves them in that order.
-    pub fn route(&self, service: &ServiceKey, choose: impl Fn(&mut Vec<Candidate<'_>>)) -> Option<ServiceRoute> {
+    /// instances by release and target with the service's split, and leaves them in that order.
+    pub fn route(&self, service: &ServiceKey, choose: impl Fn(&mut Vec<Candidate<'_>>, Option<&Split>)) -> Option<ServiceRoute> {
         let version = *self.versions.get(service)?;
-        let mut route = ServiceRoute { version, weights: Weights { version, ..Weights::default() }, ..ServiceRoute::default() };
+        let deployed = self.deployments.get(&service.pipeline).and_then(|known| known.get(&service.environment));
+        let split =
+            deployed.and_then(|deployed| deployed.split.clone()).filter(|split| split.services.contains(&service.service));
+        let mut route = ServiceRoute { version, releases: BTreeMap::new(), split: split.clone() };
         let (Some(members), Some(instances)) = (self.members.get(&service.environment), self.instances.get(&service.pipeline))
         else {
             return Some(route);
@@ -228,13 +239,16 @@ impl Routes {
                 let standing = Standing::of(place.is_cordoned, self.lost.contains(target));
                 Some(Candidate { target, release, place, address, state: observed.state, standing })
             };
-            let is_own = |(_, observed): &(u32, &Observed)| *observed.environment() == service.environment;
-            list.extend(by_target.filter(is_own).filter_map(candidate));
+            let is_kept = split.as_ref().is_some_and(|split| split.keeps(&service.service, release));
+            let is_routed = |(_, observed): &(u32, &Observed)| {
+                *observed.environment() == service.environment && (is_kept || !observed.is_warm)
+            };
+            list.extend(by_target.filter(is_routed).filter_map(candidate));
         }
         let serving = list.iter().filter(|candidate| candidate.state == InstanceState::Serving);
         let routed = RoutedStandings::of(serving.map(|candidate| candidate.standing));
         list.retain(|candidate| routed.contains(candidate.standing));
-        choose(&mut list);
+        choose(&mut list, split.as_deref());
         for of_release in list.chunk_by(|one, next| one.release == next.release) {
             route.releases.insert(of_release[0].release.clone(), of_release.iter().map(Candidate::instance).collect());
         }
@@ -243,7 +257,7 @@ impl Routes {
 
     /// The whole table.
     pub fn table(&self) -> RouteTable {
-        let route = |service: &ServiceKey| Some((service.clone(), Arc::new(self.route(service, |_| {})?)));
+        let route = |service: &ServiceKey| Some((service.clone(), Arc::new(self.route(service, |_, _| {})?)));
         RouteTable::new(self.state_version, self.services().filter_map(route))
     }
 
@@ -271,6 +285,7 @@ impl Routes {
         let info = &target.info;
         let address = TargetAddress {
             name: info.name.clone(),
+            region: info.region.clone(),
             zone: info.zone.clone(),
             address: info.address,
             is_cordoned: target.cordoned.is_some(),
@@ -351,6 +366,11 @@ impl Routes {
         let deployed = environments.entry(deployment.environment.clone()).or_default();
         touched.rollouts.extend(deployed.rollout);
         (deployed.stable, deployed.rollout) = (deployment.stable.clone(), deployment.rollout);
+        if deployed.split.as_deref() != deployment.split.as_ref() {
+            let before = std::mem::replace(&mut deployed.split, deployment.split.clone().map(Arc::new));
+            let services = before.iter().chain(&deployed.split).flat_map(|split| &split.services);
+            touched.services.extend(services.map(|service| service_key(&deployment.pipeline, &deployment.environment, service)));
+        }
         touched.deployments.insert((deployment.pipeline.clone(), deployment.environment.clone()));
         deployment.stable.iter().for_each(|stable| self.note_release(stable, touched));
     }

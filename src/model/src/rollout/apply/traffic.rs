@@ -23,7 +23,7 @@ use crate::{
 
 /// The part of a bake, as its divisor, in which latency is not judged, since caches are cold.
 const WARM_UP_SHARE: u64 = 5;
-const WARM_UP_MAX: Millis = Millis::from_secs(60);
+const WARM_UP_MAX: Millis = Millis::from_secs(30);
 
 /// Share of the serving targets, in percent, on which the warm release must answer for a rollback to move all traffic at once.
 const WARM_ENOUGH_PERCENT: u64 = 75;

@@ -1,0 +1,99 @@
+//! The last measurements of the gateways that are connected to this server. Each report replaces the one before it, and counts only while
+//! it is fresh. Times are those of `awake_clock`. Knows nothing of verdicts.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use swell_model::{
+    ids::{PipelineName, ReleaseId},
+    routing::{
+        messages::{GatewayHello, GatewayId},
+        table::ServiceKey,
+        traffic::{RecentTotals, RecentTraffic, TrialKey, TrialReport, TrialTraffic},
+    },
+};
+
+/// Age at which a report on a trial no longer counts. Gateways send one each second.
+const TRIAL_FRESH_FOR: Duration = Duration::from_secs(3);
+
+/// Age at which the totals of a gateway's last minute no longer count. It sends none once the minute had no request.
+const RECENT_FRESH_FOR: Duration = Duration::from_secs(6);
+
+/// The most reports that are kept for one gateway. Further ones are dropped.
+const TRIALS_MAX: usize = 2048;
+const RECENT_MAX: usize = 32_768;
+
+/// The measurements of all sessions, by their numbers.
+#[derive(Debug, Default)]
+pub struct Measured(BTreeMap<u64, OfGateway>);
+
+/// Reports with the times at which they arrived.
+#[derive(Debug)]
+struct OfGateway {
+    id: GatewayId,
+    name: String,
+    trials: BTreeMap<ServiceKey, (Duration, TrialReport)>,
+    recent: BTreeMap<(ServiceKey, ReleaseId), (Duration, RecentTraffic)>,
+}
+
+impl Measured {
+    /// Begins to keep the reports of a session.
+    pub fn open(&mut self, session: u64, hello: &GatewayHello) {
+        let (id, name) = (hello.gateway.clone(), hello.name.clone());
+        self.0.insert(session, OfGateway { id, name, trials: BTreeMap::new(), recent: BTreeMap::new() });
+    }
+
+    /// Forgets the reports of a session. The gateway repeats them in its next one.
+    pub fn close(&mut self, session: u64) {
+        self.0.remove(&session);
+    }
+
+    /// Takes reports on trials that arrived at `now`.
+    pub fn record_trials(&mut self, session: u64, reports: Vec<TrialReport>, now: Duration) {
+        let Some(OfGateway { trials, .. }) = self.0.get_mut(&session) else { return };
+        let reports = reports.into_iter().map(|report| (report.service.clone(), report));
+        replace(trials, reports, now, (TRIAL_FRESH_FOR, TRIALS_MAX));
+    }
+
+    /// Takes totals of the last minute that arrived at `now`.
+    pub fn record_recent(&mut self, session: u64, totals: Vec<RecentTraffic>, now: Duration) {
+        let Some(OfGateway { recent, .. }) = self.0.get_mut(&session) else { return };
+        let totals = totals.into_iter().map(|totals| ((totals.service.clone(), totals.release.clone()), totals));
+        replace(recent, totals, now, (RECENT_FRESH_FOR, RECENT_MAX));
+    }
+
+    /// Adds up the fresh reports on the round `key`.
+    pub fn trial(&self, key: &TrialKey, now: Duration) -> TrialTraffic {
+        let mut traffic = TrialTraffic::default();
+        for gateway in self.0.values() {
+            fresh(&gateway.trials, now, TRIAL_FRESH_FOR).for_each(|trial| traffic.add(key, (&gateway.id, &gateway.name), trial));
+        }
+        traffic
+    }
+
+    /// Adds up the fresh totals of `pipeline`, or of all pipelines.
+    pub fn recent(&self, pipeline: Option<&PipelineName>, now: Duration) -> RecentTotals {
+        let mut sum = RecentTotals::default();
+        let all = self.0.values().flat_map(|gateway| fresh(&gateway.recent, now, RECENT_FRESH_FOR));
+        all.filter(|recent| pipeline.is_none_or(|name| recent.service.pipeline == *name)).for_each(|recent| sum.add(recent));
+        sum
+    }
+}
+
+fn fresh<K, R>(kept: &BTreeMap<K, (Duration, R)>, now: Duration, fresh_for: Duration) -> impl Iterator<Item = &R> {
+    kept.values().filter(move |(at, _)| now.saturating_sub(*at) < fresh_for).map(|(_, report)| report)
+}
+
+/// Drops stale reports from `kept`, and puts `reports` into it as long as it has fewer than `most`.
+fn replace<K: Ord, R>(
+    kept: &mut BTreeMap<K, (Duration, R)>,
+    reports: impl Iterator<Item = (K, R)>,
+    now: Duration,
+    (fresh_for, most): (Duration, usize),
+) {
+    kept.retain(|_, (at, _)| now.saturating_sub(*at) < fresh_for);
+    for (key, report) in reports {
+        if kept.len() < most || kept.contains_key(&key) {
+            kept.insert(key, (now, report));
+        }
+    }
+}
