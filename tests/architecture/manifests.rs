@@ -10,9 +10,9 @@ use crate::{
 
 /// Who may import whom, in product code and in tests. A folder of `src/` that is not listed here has no place yet.
 pub const MAY_IMPORT: &[(&str, &[&str])] = &[
-    ("model", &[]),
+    ("model", &["analysis"]),
     ("system", &[]),
-    ("analysis", &["model"]),
+    ("analysis", &[]),
     ("storage", &["model", "system"]),
     ("security", &["model", "system"]),
     ("session", &["model", "security", "system"]),
@@ -26,7 +26,7 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("repositories", &["model", "security", "git", "artifacts", "raft", "system"]),
     ("runner", &["model", "security", "session", "artifacts", "git", "sandbox", "system"]),
     ("agent", &["model", "security", "session", "artifacts", "sandbox", "system"]),
-    ("gateway", &["model", "security", "session", "artifacts", "system"]),
+    ("gateway", &["model", "analysis", "security", "session", "artifacts", "system"]),
     ("actors", &["model", "analysis", "peers", "raft", "projections", "artifacts", "git", "repositories", "security", "system"]),
     (
         "http",

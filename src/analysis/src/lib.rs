@@ -1,0 +1,41 @@
+//! Splits users between two releases and judges whether the new one is worse. Pure: no I/O, no clock, no randomness.
+//!
+//! A gateway asks [`Shares::arm`] which release serves a user, and gives each outcome to a [`Recorder`]. The leader merges the
+//! [`Report`]s of all gateways and calls [`judge()`] every second.
+//!
+//! - `split`: weights, users and arms
+//! - `totals`, `histogram`, `recent`: counts and latencies of requests
+//! - `recorder`, `report`, `bounded`: what a gateway measures during a bake
+//! - `judge`, `limits`: the finding, from the tests in `sequential`, `plain` and `wide`
+//! - `fuse`, `failing`: simple rules that need no judge
+//! - `detectable`: what the judge can find with a given amount of traffic
+//! - `kayenta`: comparing two series of a metric
+
+mod bounded;
+mod detectable;
+mod failing;
+mod fuse;
+mod histogram;
+mod judge;
+pub mod kayenta;
+mod limits;
+mod plain;
+mod recent;
+mod recorder;
+mod report;
+mod sequential;
+mod split;
+mod statistics;
+mod totals;
+mod wide;
+
+pub use detectable::detectable_error_rate;
+pub use failing::is_failing;
+pub use fuse::Fuse;
+pub use judge::{Assessment, Finding, Symptom, judge};
+pub use limits::{Limits, REQUESTS_MIN, Rules};
+pub use recent::Recent;
+pub use recorder::Recorder;
+pub use report::Report;
+pub use split::{Arm, Shares, User, Weight};
+pub use totals::{Figures, Outcome, Totals};

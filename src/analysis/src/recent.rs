@@ -1,0 +1,81 @@
+//! The totals of the last five minutes. The caller says what time it is.
+
+use std::collections::VecDeque;
+
+use crate::totals::{Outcome, Totals};
+
+const SLOT_SECONDS: u64 = 5;
+
+/// Full slots that are kept beside the current one.
+const SLOTS: u64 = 60;
+
+/// Totals in slots of five seconds. A slot without requests takes no memory.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Recent {
+    /// By the number of the slot, oldest first.
+    slots: VecDeque<(u64, Totals)>,
+}
+
+impl Recent {
+    /// Counts a request that ended in `second`. If the clock has jumped back, the history moves back with it.
+    pub fn record(&mut self, second: u64, outcome: Outcome) {
+        let slot = second / SLOT_SECONDS;
+        let newest = self.slots.back().map(|(newest, _)| *newest);
+        match newest {
+            // Threads read the clock in any order, so one slot back is no jump.
+            Some(newest) if newest > slot + 1 => self.move_back(newest - slot),
+            Some(newest) if newest >= slot => {}
+            _ => {
+                self.slots.retain(|(kept, _)| kept + SLOTS >= slot);
+                self.slots.push_back((slot, Totals::default()));
+            }
+        }
+        if let Some((_, totals)) = self.slots.back_mut() {
+            totals.record(outcome);
+        }
+    }
+
+    /// The totals of the last `seconds`, five minutes at most. Up to four earlier seconds may be included.
+    pub fn totals(&self, now_second: u64, seconds: u64) -> Totals {
+        let first = now_second.saturating_add(1).saturating_sub(seconds.min(SLOTS * SLOT_SECONDS)) / SLOT_SECONDS;
+        let wanted = first..=now_second / SLOT_SECONDS + 1;
+        let mut sum = Totals::default();
+        self.slots.iter().filter(|(slot, _)| wanted.contains(slot)).for_each(|(_, totals)| sum.add(totals));
+        sum
+    }
+
+    fn move_back(&mut self, slots: u64) {
+        self.slots.retain(|(slot, _)| *slot >= slots);
+        self.slots.iter_mut().for_each(|(slot, _)| *slot -= slots);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn one_each_second(seconds: std::ops::Range<u64>) -> Recent {
+        let mut recent = Recent::default();
+        seconds.for_each(|second| recent.record(second, Outcome::default()));
+        recent
+    }
+
+    #[test]
+    fn only_the_last_five_minutes_are_kept() {
+        let recent = one_each_second(0..1000);
+        assert_eq!([60, 300, u64::MAX].map(|seconds| recent.totals(999, seconds).requests), [60, 300, 300]);
+        assert_eq!(recent.totals(2000, 300).requests, 0);
+        assert!(recent.slots.len() <= 61);
+    }
+
+    #[test]
+    fn clock_that_jumps_back_keeps_the_history() {
+        let mut recent = one_each_second(9000..10_000);
+        recent.record(4999, Outcome::default());
+        assert_eq!(recent.totals(4999, 60).requests, 61);
+        for second in [u64::MAX, 0] {
+            recent.record(second, Outcome::default());
+        }
+        assert_eq!(recent.totals(0, 60).requests, 2);
+    }
+}

@@ -1,0 +1,197 @@
+//! What gateways have measured of one service at one weight. Knows nothing of how it is judged.
+
+use std::cmp::Reverse;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    bounded::{Bounded, Merge},
+    histogram::latency_of,
+    split::{Arm, Shares, User},
+    totals::{Figures, Totals},
+};
+
+const MARKS_MAX: usize = 4096;
+const DRAWS_MAX: usize = 1024;
+const SECONDS_MAX: usize = 360;
+
+/// Users on each side whose latencies are kept.
+const SAMPLE_MAX: usize = 128;
+
+/// A round lasts at least this long. Heavy traffic fills the marks at once, and the judge needs several seconds of them.
+const ROUND_SECONDS_MIN: u32 = 10;
+
+/// Declares a struct that is written as a list. A report holds thousands of them, and names would triple its size.
+macro_rules! compact {
+    ($(#[$meta:meta])* struct $name:ident { $($(#[$field_meta:meta])* $field:ident: $type:ty,)* }) => {
+        $(#[$meta])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) struct $name { $($(#[$field_meta])* pub(crate) $field: $type,)* }
+
+        impl Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                ($(self.$field,)*).serialize(serializer)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let ($($field,)*) = Deserialize::deserialize(deserializer)?;
+                Ok(Self { $($field,)* })
+            }
+        }
+    };
+}
+
+compact! {
+    /// The failures of one user in this round.
+    struct Mark {
+        /// The Unix second of the first failure.
+        first: u32,
+        /// Seconds from the first failure to the last.
+        span: u32,
+    }
+}
+
+impl Mark {
+    fn last(self) -> u32 {
+        self.first.saturating_add(self.span)
+    }
+}
+
+impl Merge for Mark {
+    fn merge(&mut self, other: Self) {
+        let first = self.first.min(other.first);
+        *self = Self { first, span: self.last().max(other.last()) - first };
+    }
+}
+
+compact! {
+    /// The one user who stands for all very slow requests of a second. The lowest ticket wins, also across gateways.
+    struct Draw {
+        ticket: u32,
+        user: User,
+    }
+}
+
+impl Merge for Draw {
+    fn merge(&mut self, other: Self) {
+        if (other.ticket, other.user) < (self.ticket, self.user) {
+            *self = other;
+        }
+    }
+}
+
+compact! {
+    /// The geometric mean of some latencies, which a few outliers hardly move.
+    #[derive(Default)]
+    struct Typical {
+        count: u64,
+        bucket_sum: u64,
+    }
+}
+
+impl Typical {
+    /// In microseconds; NaN without any latency.
+    pub(crate) fn latency_us(self) -> f64 {
+        latency_of(self.bucket_sum as f64 / self.count as f64)
+    }
+}
+
+impl Merge for Typical {
+    fn merge(&mut self, other: Self) {
+        self.count = self.count.saturating_add(other.count);
+        self.bucket_sum = self.bucket_sum.saturating_add(other.bucket_sum);
+    }
+}
+
+compact! {
+    /// What happened in one second.
+    #[derive(Default)]
+    struct Second {
+        /// Requests of the new arm.
+        requests: u64,
+        /// Errors of the new arm.
+        errors: u64,
+        /// Latencies of two groups of equal size. Without a control, `new` has those of all users.
+        new: Typical,
+        control: Typical,
+    }
+}
+
+impl Merge for Second {
+    fn merge(&mut self, other: Self) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.errors = self.errors.saturating_add(other.errors);
+        self.new.merge(other.new);
+        self.control.merge(other.control);
+    }
+}
+
+/// Everything that the judge needs, from one gateway or merged from several. Its size is bounded, also when it is deserialized.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    pub(crate) new: Totals,
+    pub(crate) paired: Totals,
+    pub(crate) rest: Totals,
+    /// The old release's last minutes before this weight.
+    pub(crate) baseline: Totals,
+    /// Users of the new arm and of the control who had a failure in this round.
+    pub(crate) marks: Bounded<User, Mark, MARKS_MAX>,
+    /// By Unix second, for this round.
+    pub(crate) draws: Bounded<u32, Draw, DRAWS_MAX>,
+    /// The latest seconds that had requests, newest first.
+    pub(crate) seconds: Bounded<Reverse<u32>, Second, SECONDS_MAX>,
+    pub(crate) new_users: Bounded<User, Typical, SAMPLE_MAX>,
+    pub(crate) control_users: Bounded<User, Typical, SAMPLE_MAX>,
+}
+
+impl Report {
+    /// Adds the report of another gateway. The order does not matter, but a report that is merged twice counts twice.
+    pub fn merge(&mut self, other: &Self) {
+        self.new.add(&other.new);
+        self.paired.add(&other.paired);
+        self.rest.add(&other.rest);
+        self.baseline.add(&other.baseline);
+        self.marks.merge(&other.marks);
+        self.draws.merge(&other.draws);
+        self.seconds.merge(&other.seconds);
+        self.new_users.merge(&other.new_users);
+        self.control_users.merge(&other.control_users);
+    }
+
+    /// Whether the round must end because no more marks fit. Until it ends, the report keeps a fair sample of them.
+    pub fn is_full(&self) -> bool {
+        let seconds = || {
+            let first = self.marks.values().map(|mark| mark.first).min().unwrap_or(0);
+            self.marks.values().map(Mark::last).max().unwrap_or(0) - first
+        };
+        self.draws.is_full() || (self.marks.is_full() && seconds() >= ROUND_SECONDS_MIN)
+    }
+
+    /// The figures of the new release, and those of the control. At [`crate::Weight::ALL`] the baseline takes the control's place.
+    pub fn figures(&self, shares: Shares) -> (Figures, Figures) {
+        (self.new.figures(), self.old(shares).figures())
+    }
+
+    /// The totals that the new release is compared with.
+    pub(crate) fn old(&self, shares: Shares) -> Totals {
+        if !shares.has_control() {
+            return self.baseline.clone();
+        }
+        let mut control = self.paired.clone();
+        if shares.control_includes_rest() {
+            control.add(&self.rest);
+        }
+        control
+    }
+
+    pub(crate) fn totals_mut(&mut self, arm: Arm) -> &mut Totals {
+        match arm {
+            Arm::New => &mut self.new,
+            Arm::Paired => &mut self.paired,
+            Arm::Rest => &mut self.rest,
+        }
+    }
+}
