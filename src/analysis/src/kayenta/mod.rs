@@ -115,10 +115,21 @@ pub enum Class {
     RequiredDataMissing,
 }
 
+/// What a person should be told about a class.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    MissingData,
+    /// Both series have the same points, which often means that both queries select the same instances.
+    IdenticalData,
+    Shifted,
+}
+
 /// The result of [`classify`].
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Classification {
     pub class: Class,
+    /// `None` for an ordinary pass.
+    pub reason: Option<Reason>,
     /// Whether this metric alone should fail the release.
     pub is_critical: bool,
     /// The ratio of the means. It is NaN if a mean is 0, and 1 if there was nothing to compare.
@@ -128,7 +139,10 @@ pub struct Classification {
 /// Classifies one metric as Kayenta does. A point that is not a finite number counts as missing.
 pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classification {
     let [experiment, control] = [experiment, control].map(|series| cleaned(series, config.replaces_missing));
-    let untested = |class, is_critical| Classification { class, is_critical, deviation: 1.0 };
+    let untested = |class, is_critical| {
+        let reason = (class != Class::Pass).then_some(Reason::MissingData);
+        Classification { class, reason, is_critical, deviation: 1.0 }
+    };
     if experiment.is_empty() || control.is_empty() {
         return match config {
             Config { replaces_missing: true, .. } => untested(Class::Pass, false),
@@ -136,7 +150,10 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
             Config { is_critical, .. } => untested(Class::NoData, *is_critical),
         };
     }
-    if experiment == control || experiment.iter().chain(&control).all(|value| *value == control[0]) {
+    if experiment == control {
+        return Classification { reason: Some(Reason::IdenticalData), ..untested(Class::Pass, false) };
+    }
+    if experiment.iter().chain(&control).all(|value| *value == control[0]) {
         return untested(Class::Pass, false);
     }
     let (is_higher, is_lower, effect) = match config.algorithm {
@@ -157,7 +174,12 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
     } else {
         (Class::Pass, false)
     };
-    Classification { class, is_critical: config.is_critical && is_large, deviation: Measure::MeanRatio.of(&experiment, &control) }
+    Classification {
+        class,
+        reason: (class != Class::Pass).then_some(Reason::Shifted),
+        is_critical: config.is_critical && is_large,
+        deviation: Measure::MeanRatio.of(&experiment, &control),
+    }
 }
 
 /// The finite points, sorted.

@@ -100,8 +100,7 @@ fn is_met(case: &Value) -> Option<bool> {
                 "classification" => *value == name,
                 "critical" => *value == found.is_critical,
                 "deviation" => is_close(found.deviation, value, tolerance(key)),
-                // Our reasons are typed: every class but `Pass` is one.
-                "reason_non_empty" => *value == (found.class != Class::Pass),
+                "reason_non_empty" => *value == found.reason.is_some(),
                 other => panic!("unknown expectation {other}"),
             })
         }
