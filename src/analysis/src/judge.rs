@@ -110,7 +110,7 @@ fn worse(report: &Report, rules: &Rules, tests: &[Test]) -> Option<Symptom> {
 fn suspect(report: &Report, rules: &Rules, old: &Totals) -> Option<Symptom> {
     if report.new.requests.min(old.requests) < REQUESTS_MIN {
         None
-    } else if plain::has_more_errors(report, old, rules.limits) {
+    } else if plain::has_more_errors(report, old, rules) {
         Some(Symptom::Errors)
     } else {
         plain::is_slower(report, old, rules.limits).then_some(Symptom::Latency)

@@ -6,7 +6,7 @@
 //! - `split`: weights, users and arms
 //! - `totals`, `histogram`, `recent`: counts and latencies of requests
 //! - `recorder`, `report`, `bounded`: what a gateway measures during a bake
-//! - `judge`, `limits`: the finding, from the tests in `sequential`, `plain` and `wide`
+//! - `judge`, `limits`: the finding, from the tests in `sequential`, `plain` and `wide`, which share `statistics`
 //! - `fuse`, `failing`: simple rules that need no judge
 //! - `detectable`: what the judge can find with a given amount of traffic
 //! - `kayenta`: comparing two series of a metric

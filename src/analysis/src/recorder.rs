@@ -8,7 +8,7 @@ use crate::{
     bounded::{Bounded, Merge},
     histogram::bucket_of,
     limits::Limits,
-    report::{Draw, Mark, Report, Second, Typical},
+    report::{Draw, Failures, Report, Second, Typical},
     split::{Arm, Shares, Side, User},
     totals::{Outcome, Totals},
 };
@@ -32,9 +32,11 @@ pub struct Recorder {
     skew_ms: u64,
     /// The latest second, which enters the report when the next one begins.
     current: Second,
-    /// A request that takes longer enters the draw of its second.
+    /// Follows from the old release's p90, which a stall of the old release does not move.
+    slow_us: u64,
+    /// Follows from its p99. A request that takes longer enters the draw of its second.
     very_slow_us: u64,
-    is_very_slow_settled: bool,
+    are_thresholds_settled: bool,
 }
 
 impl Recorder {
@@ -50,10 +52,11 @@ impl Recorder {
             latest_ms: now_ms,
             skew_ms: 0,
             current: Second::default(),
+            slow_us: u64::MAX,
             very_slow_us: u64::MAX,
-            is_very_slow_settled: false,
+            are_thresholds_settled: false,
         };
-        recorder.estimate_very_slow();
+        recorder.estimate_thresholds();
         recorder
     }
 
@@ -68,6 +71,7 @@ impl Recorder {
             self.record_failure(user);
         }
         if let Some(latency_us) = latency_us {
+            self.current.slow += u64::from(arm == Arm::New && latency_us > self.slow_us);
             self.record_latency(user, latency_us);
         }
     }
@@ -109,20 +113,21 @@ impl Recorder {
             if self.current != Second::default() {
                 self.report.seconds.add(Reverse(before), std::mem::take(&mut self.current));
             }
-            self.estimate_very_slow();
+            self.estimate_thresholds();
         }
     }
 
-    fn estimate_very_slow(&mut self) {
-        if self.is_very_slow_settled {
+    fn estimate_thresholds(&mut self) {
+        if self.are_thresholds_settled {
             return;
         }
         let mut old = self.report.baseline.latencies.clone();
         old.add(&self.report.paired.latencies);
         old.add(&self.report.rest.latencies);
-        if let Some(p99_us) = old.quantile(0.99).filter(|_| old.count() >= ESTIMATE_LATENCIES) {
-            self.very_slow_us = self.limits.slow_us(p99_us) as u64;
-            self.is_very_slow_settled = old.count() >= SETTLED_LATENCIES;
+        if old.count() >= ESTIMATE_LATENCIES {
+            let above = |quantile| old.quantile(quantile).map_or(u64::MAX, |old_us| self.limits.slow_us(old_us) as u64);
+            (self.slow_us, self.very_slow_us) = (above(0.9), above(0.99));
+            self.are_thresholds_settled = old.count() >= SETTLED_LATENCIES;
         }
     }
 
@@ -131,7 +136,7 @@ impl Recorder {
         self.report.totals_mut(arm).errors += 1;
         self.current.errors += u64::from(arm == Arm::New);
         if self.shares.side(user).is_some() {
-            self.report.marks.add(user, Mark { first: self.second(), span: 0 });
+            self.report.marks.add(user, Failures { first: self.second(), span: 0, count: 1 });
         }
     }
 
@@ -155,5 +160,88 @@ impl Recorder {
             let ticket = SipHasher13::new_with_keys(second.into(), 0).hash(&user.0.to_le_bytes()) as u32;
             self.report.draws.add(second, Draw { ticket, user });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::split::Weight;
+
+    const START_MS: u64 = 1_800_000_000_000;
+    const SHARES: Shares = Shares { weight: Weight(250_000), paired: Weight::ALL };
+    const FAILED: Outcome = Outcome { failed: true, latency_us: Some(1000) };
+
+    fn recorder(warm_up_ms: u64) -> Recorder {
+        Recorder::new(SHARES, Limits::default(), warm_up_ms, Totals::default(), START_MS)
+    }
+
+    /// 10,000 failures of different users, evenly spread over the time.
+    fn flooded(seed: u64, seconds: u64) -> Recorder {
+        let (mut recorder, mut random) = (recorder(0), fastrand::Rng::with_seed(seed));
+        for n in 0..10_000 {
+            let latency_us = Some(if random.u8(..200) == 0 { 900_000 } else { 1000 });
+            recorder.record(User(random.u64(..)), Outcome { failed: true, latency_us }, START_MS + n * seconds / 10);
+        }
+        recorder
+    }
+
+    #[test]
+    fn warm_up_leaves_out_latencies_but_not_errors() {
+        let mut recorder = recorder(5000);
+        recorder.record(User(1), FAILED, START_MS + 4999);
+        let (new, _) = recorder.report().figures(SHARES);
+        assert_eq!((new.requests, new.errors, new.p50_us), (1, 1, None));
+        recorder.record(User(1), FAILED, START_MS + 5000);
+        assert!(recorder.report().figures(SHARES).0.p50_us.is_some());
+    }
+
+    #[test]
+    fn broken_body_is_an_error_but_no_further_request() {
+        let mut recorder = recorder(0);
+        recorder.record(User(1), Outcome::default(), START_MS);
+        recorder.record_broken(User(1), START_MS);
+        let report = recorder.report();
+        assert_eq!((report.new.requests, report.new.errors, report.marks.iter().count()), (1, 1, 1));
+    }
+
+    #[test]
+    fn seconds_go_on_after_the_clock_jumps_back() {
+        let mut recorder = recorder(0);
+        (0..5).for_each(|second| recorder.record(User(1), FAILED, START_MS - 3_600_000 + second * 1000));
+        assert_eq!(recorder.report().seconds.iter().count(), 5);
+    }
+
+    #[test]
+    fn round_is_full_only_after_several_seconds_and_the_next_keeps_the_totals() {
+        assert!(!flooded(1, 2).report().is_full());
+        let mut recorder = flooded(1, 20);
+        let before = recorder.report();
+        recorder.next_round();
+        assert!(before.is_full() && !recorder.report().is_full());
+        assert_eq!(recorder.report().figures(SHARES), before.figures(SHARES));
+    }
+
+    #[test]
+    fn reports_merge_in_any_order_and_keep_a_fair_sample_of_marks() {
+        let reports = [1, 2, 3].map(|seed| flooded(seed, 300 * seed).report());
+        let merged = |order: [usize; 3]| {
+            let mut sum = Report::default();
+            order.into_iter().for_each(|at| sum.merge(&reports[at]));
+            sum
+        };
+        let sum = merged([0, 1, 2]);
+        assert_eq!(sum, merged([2, 0, 1]));
+        let new = sum.marks.iter().filter(|(user, _)| SHARES.arm(*user) == Arm::New).count();
+        assert!(sum.marks.iter().count() == 4096 && new.abs_diff(1024) < 100, "{new}");
+    }
+
+    #[test]
+    fn full_report_survives_both_formats_within_100_kb() {
+        let report = flooded(1, 600).report();
+        let bytes = rmp_serde::to_vec_named(&report).unwrap();
+        assert!(bytes.len() < 100_000, "{}", bytes.len());
+        assert_eq!(rmp_serde::from_slice::<Report>(&bytes).unwrap(), report);
+        assert_eq!(serde_json::from_str::<Report>(&serde_json::to_string(&report).unwrap()).unwrap(), report);
     }
 }

@@ -45,24 +45,25 @@ macro_rules! compact {
 
 compact! {
     /// The failures of one user in this round.
-    struct Mark {
+    struct Failures {
         /// The Unix second of the first failure.
         first: u32,
         /// Seconds from the first failure to the last.
         span: u32,
+        count: u32,
     }
 }
 
-impl Mark {
+impl Failures {
     fn last(self) -> u32 {
         self.first.saturating_add(self.span)
     }
 }
 
-impl Merge for Mark {
+impl Merge for Failures {
     fn merge(&mut self, other: Self) {
         let first = self.first.min(other.first);
-        *self = Self { first, span: self.last().max(other.last()) - first };
+        *self = Self { first, span: self.last().max(other.last()) - first, count: self.count.saturating_add(other.count) };
     }
 }
 
@@ -113,6 +114,8 @@ compact! {
         requests: u64,
         /// Errors of the new arm.
         errors: u64,
+        /// Requests of the new arm that were slow compared with the old release's p90. They show when it stalled.
+        slow: u64,
         /// Latencies of two groups of equal size. Without a control, `new` has those of all users.
         new: Typical,
         control: Typical,
@@ -123,6 +126,7 @@ impl Merge for Second {
     fn merge(&mut self, other: Self) {
         self.requests = self.requests.saturating_add(other.requests);
         self.errors = self.errors.saturating_add(other.errors);
+        self.slow = self.slow.saturating_add(other.slow);
         self.new.merge(other.new);
         self.control.merge(other.control);
     }
@@ -138,7 +142,7 @@ pub struct Report {
     /// The old release's last minutes before this weight.
     pub(crate) baseline: Totals,
     /// Users of the new arm and of the control who had a failure in this round.
-    pub(crate) marks: Bounded<User, Mark, MARKS_MAX>,
+    pub(crate) marks: Bounded<User, Failures, MARKS_MAX>,
     /// By Unix second, for this round.
     pub(crate) draws: Bounded<u32, Draw, DRAWS_MAX>,
     /// The latest seconds that had requests, newest first.
@@ -165,7 +169,7 @@ impl Report {
     pub fn is_full(&self) -> bool {
         let seconds = || {
             let first = self.marks.values().map(|mark| mark.first).min().unwrap_or(0);
-            self.marks.values().map(Mark::last).max().unwrap_or(0) - first
+            self.marks.values().map(Failures::last).max().unwrap_or(0) - first
         };
         self.draws.is_full() || (self.marks.is_full() && seconds() >= ROUND_SECONDS_MIN)
     }
@@ -185,6 +189,11 @@ impl Report {
             control.add(&self.rest);
         }
         control
+    }
+
+    /// One count for each of the latest seconds that had requests, newest first.
+    pub(crate) fn each_second(&self, count: fn(Second) -> u64) -> impl Iterator<Item = (u32, u64)> {
+        self.seconds.iter().map(move |(Reverse(at), second)| (at, count(second)))
     }
 
     pub(crate) fn totals_mut(&mut self, arm: Arm) -> &mut Totals {

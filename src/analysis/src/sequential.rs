@@ -11,7 +11,7 @@ use crate::{
     limits::Limits,
     report::{Report, Typical},
     split::{Shares, Side},
-    statistics::{BURST_SECONDS, burst, share_of_greater_pairs},
+    statistics::{BURST_SECONDS, bursts, share_of_greater_pairs},
 };
 
 /// The share of the error budget for the test of errors.
@@ -81,17 +81,24 @@ pub(crate) fn failed_users(report: &Report, shares: Shares) -> Tally {
 
 /// Evidence that more users of the new release have failures.
 ///
-/// One restart fails many users at once, so the worst burst is left out. A user who fails again later is not part of a burst.
+/// One restart fails many users at once, so bursts are left out. A user who fails again later is not part of a burst,
+/// provided that the arm has as many errors outside bursts.
 pub(crate) fn errors(report: &Report, shares: Shares, limits: Limits) -> f64 {
+    let (bet, mut users) = (Bet::on_errors(shares, limits), failed_users(report, shares));
+    // Leaving out bursts takes time, and can only lower the evidence.
+    if bet.evidence(users) <= 0.0 {
+        return bet.evidence(users);
+    }
     let mut by_second = BTreeMap::<u32, u64>::new();
     for (user, mark) in report.marks.iter() {
         if mark.span < BURST_SECONDS && shares.side(user) == Some(Side::New) {
             *by_second.entry(mark.first).or_default() += 1;
         }
     }
-    let mut users = failed_users(report, shares);
-    users.new -= burst(by_second.into_values()) as u32;
-    Bet::on_errors(shares, limits).evidence(users)
+    users.new -= bursts(by_second.into_iter()) as u32;
+    let lasting_errors = report.new.errors.saturating_sub(bursts(report.each_second(|second| second.errors)));
+    users.new = u64::from(users.new).min(lasting_errors) as u32;
+    bet.evidence(users)
 }
 
 /// Evidence that more users of the new release have very slow requests.

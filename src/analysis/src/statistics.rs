@@ -5,8 +5,31 @@ use libm::{log, sqrt};
 /// A stall or restart of up to two seconds touches at most this many seconds of the clock.
 pub(crate) const BURST_SECONDS: u32 = 3;
 
-/// The part of these counts for each second that one burst explains: what the worst seconds have above the next worst.
-pub(crate) fn burst(counts: impl Iterator<Item = u64>) -> u64 {
+/// A second is compared with so many seconds before and after it.
+const NEARBY_SECONDS: u32 = 5;
+
+/// The events that short bursts explain. Takes the count of each second, sorted by the second in either direction.
+///
+/// A second far above the level around it is cut down to that level. Then the worst seconds that remain are cut down to the next
+/// worst, so events in fewer than four different seconds never count.
+pub(crate) fn bursts(counts: impl Iterator<Item = (u32, u64)>) -> u64 {
+    let counts: Vec<(u32, u64)> = counts.filter(|(_, count)| *count > 0).collect();
+    let flatten = |(at, &(second, count)): (usize, &(u32, u64))| {
+        if count <= 2 {
+            return count;
+        }
+        let reach = NEARBY_SECONDS as usize;
+        let nearby = counts[at.saturating_sub(reach)..].iter().take(2 * reach + 1);
+        let level = level(nearby.filter(|(other, _)| other.abs_diff(second) <= NEARBY_SECONDS).map(|(_, count)| *count));
+        if count > level.saturating_add(1).saturating_mul(2) { level } else { count }
+    };
+    let flattened: Vec<u64> = counts.iter().enumerate().map(flatten).collect();
+    let level = level(flattened.iter().copied());
+    counts.iter().zip(flattened).map(|((_, count), flat)| count - flat.min(level)).fold(0, u64::saturating_add)
+}
+
+/// The highest count that more seconds reach than one burst can touch.
+fn level(counts: impl Iterator<Item = u64>) -> u64 {
     let mut worst = [0; BURST_SECONDS as usize + 1];
     for count in counts {
         if count > worst[0] {
@@ -14,7 +37,7 @@ pub(crate) fn burst(counts: impl Iterator<Item = u64>) -> u64 {
             worst.sort_unstable();
         }
     }
-    worst.iter().map(|count| count - worst[0]).fold(0, u64::saturating_add)
+    worst[0]
 }
 
 /// Events among a number of requests.
@@ -60,10 +83,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn burst_is_what_three_seconds_have_above_the_fourth() {
-        assert_eq!(burst([1, 40, 90, 2, 30, 1].into_iter()), 154);
-        assert_eq!(burst([5, 7].into_iter()), 12);
-        assert_eq!(burst([5; 9].into_iter()), 0);
+    fn bursts_are_short_and_a_lasting_change_is_none() {
+        let of = |parts: &[&[u64]]| bursts((0..).zip(parts.concat()));
+        assert_eq!(of(&[&[1, 1]]), 2);
+        assert_eq!(of(&[&[1; 9], &[40, 90, 30], &[1; 9], &[20, 20], &[1; 9]]), 195);
+        assert_eq!(of(&[&[0; 9], &[50; 4]]), 0);
     }
 
     #[test]

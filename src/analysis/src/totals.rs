@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::histogram::{Histogram, bucket_of};
 
-/// How one request ended.
+/// The result of one request, as the gateway saw it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     pub failed: bool,

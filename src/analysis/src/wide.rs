@@ -6,8 +6,8 @@ use crate::{
     bounded::Merge,
     histogram::latency_of,
     limits::{Limits, REQUESTS_MIN},
-    report::{Report, Typical},
-    statistics::{Rate, burst},
+    report::{Report, Second, Typical},
+    statistics::{Rate, bursts},
 };
 
 /// Errors are counted over so many of the latest seconds. The short windows find a release that breaks late.
@@ -28,13 +28,14 @@ const STRETCH_REQUESTS: u64 = 10;
 const SLOW_STRETCHES: usize = 10;
 const STRETCHES: usize = 12;
 
-/// Whether the error rate is far above the baseline's, even without the worst burst.
+/// Whether the error rate is far above the baseline's, even without short bursts.
 pub(crate) fn has_more_errors(report: &Report, limits: Limits) -> bool {
     let old = Rate::new(report.baseline.errors, report.baseline.requests);
     WINDOWS.into_iter().any(|length| {
-        let errors = || report.seconds.values().take(length).map(|second| second.errors);
-        let requests = report.seconds.values().take(length).map(|second| second.requests).fold(0, u64::saturating_add);
-        let errors = errors().fold(0, u64::saturating_add).saturating_sub(burst(errors()));
+        let window = |count: fn(Second) -> u64| report.each_second(count).take(length);
+        let sum = |count| window(count).map(|(_, count)| count).fold(0, u64::saturating_add);
+        let requests = sum(|second| second.requests);
+        let errors = sum(|second| second.errors).saturating_sub(bursts(window(|second| second.errors)));
         is_far_above(Rate::new(errors, requests), old, limits)
     })
 }

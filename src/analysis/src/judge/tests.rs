@@ -1,7 +1,7 @@
 //! Drives recorders and the judge with seeded traffic.
 
 use super::*;
-use crate::{Arm, Limits, Outcome, Recorder, Shares, User};
+use crate::{Arm, Limits, Outcome, Recorder, Shares, User, detectable_error_rate};
 
 const START_MS: u64 = 1_800_000_000_000;
 const CANARY: Shares = Shares { weight: Weight(50_000), paired: Weight(500_000) };
@@ -106,11 +106,97 @@ fn good_release_is_never_worse_or_suspect() {
 }
 
 #[test]
-fn one_stall_or_restart_is_not_worse() {
+fn one_stall_is_not_suspect_and_two_are_not_worse() {
     for bake in [bake(CANARY, 0), bake(CANARY, 200), bake(SWITCHED, 0)] {
         for seed in 0..10 {
-            let (_, finding) = bake.run(seed, |second| if (seed..seed + 3).contains(&second) { (1.0, 2000.0) } else { GOOD });
-            assert!(!matches!(finding, Finding::Worse(_)), "seed {seed}");
+            let stalls_every = |period: u64| {
+                bake.run(seed, |second| if (seed..seed + 3).contains(&(second % period)) { (1.0, 2000.0) } else { GOOD }).1
+            };
+            assert!(stalls_every(60) >= Finding::Leaning, "seed {seed}");
+            assert!(!matches!(stalls_every(30), Finding::Worse(_)), "seed {seed}");
         }
+    }
+}
+
+#[test]
+fn release_that_breaks_late_is_still_worse() {
+    for bake in [bake(CANARY, 0), bake(SWITCHED, 0)] {
+        let (seconds, finding) = Bake { seconds: 140, ..bake }.run(1, |second| if second < 120 { GOOD } else { (0.5, 50.0) });
+        assert!(seconds > 120 && finding == Finding::Worse(Symptom::Errors), "{finding:?}");
+    }
+}
+
+#[test]
+fn threshold_judge_only_suspects() {
+    let mut bake = bake(CANARY, 0);
+    bake.rules.sequential = false;
+    assert_eq!(bake.run(1, |_| (0.2, 50.0)).1, Finding::Suspect(Symptom::Errors));
+    assert_eq!(bake.run(1, |_| (0.0, 150.0)).1, Finding::Suspect(Symptom::Latency));
+}
+
+#[test]
+fn higher_limits_tolerate_more() {
+    let mut bake = Bake { seconds: 100, ..bake(Shares { weight: Weight(500_000), paired: Weight::ALL }, 0) };
+    assert_eq!(bake.run(1, |_| (0.01, 50.0)).1, Finding::Worse(Symptom::Errors));
+    assert_eq!(bake.run(1, |_| (0.0, 100.0)).1, Finding::Worse(Symptom::Latency));
+    bake.rules.limits = Limits { error_rate: 20_000, p99: 3000 };
+    assert!(bake.run(1, |_| (0.01, 100.0)).1 >= Finding::Leaning);
+}
+
+#[test]
+fn few_requests_are_not_judged() {
+    assert_eq!(Bake { seconds: 5, ..bake(CANARY, 0) }.run(1, |_| GOOD).1, Finding::TooFewRequests);
+    assert_eq!(judge(&Report::default(), &bake(SWITCHED, 0).rules).finding, Finding::TooFewRequests);
+}
+
+#[test]
+fn detectable_error_rate_is_found_in_most_bakes() {
+    let rate = detectable_error_rate(6000, GOOD.0, CANARY, Limits::default()).unwrap();
+    let found = |rate| (0..40).filter(|seed| matches!(bake(CANARY, 0).run(*seed, |_| (rate, 50.0)).1, Finding::Worse(_))).count();
+    let (at_rate, at_a_third) = (found(rate), found(rate / 3.0));
+    assert!(at_rate >= 33 && at_a_third <= 20, "{rate}: {at_rate}, {at_a_third}");
+}
+
+/// A minute in which only one busy user of the new arm fails.
+fn finding_with_one_failing_user(baseline_errors: u64) -> Finding {
+    let baseline = Totals { requests: 1000, errors: baseline_errors, ..Totals::default() };
+    let mut recorder = Recorder::new(CANARY, Limits::default(), 0, baseline, START_MS);
+    let mut random = fastrand::Rng::with_seed(1);
+    for n in 0..6000 {
+        let failed = n % 100 == 0;
+        recorder.record(User(if failed { 0 } else { random.u64(..) }), Outcome { failed, latency_us: None }, START_MS + n * 10);
+    }
+    judge(&recorder.report(), &bake(CANARY, 0).rules).finding
+}
+
+#[test]
+fn one_failing_user_is_suspect_only_if_the_baseline_had_no_such_errors() {
+    assert_eq!(finding_with_one_failing_user(0), Finding::Suspect(Symptom::Errors));
+    assert!(finding_with_one_failing_user(10) >= Finding::Leaning);
+}
+
+#[test]
+fn hostile_report_and_rules_cause_no_panic() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..500 {
+        let mut large = || [0, 1, 60, u64::MAX / 2, u64::MAX][random.usize(..5)];
+        let mut totals =
+            || serde_json::json!({"requests": large(), "errors": large(), "latencies": [large() as u8, [large(), large()]]});
+        let mut report = serde_json::json!({"new": totals(), "paired": totals(), "rest": totals(), "baseline": totals()});
+        let mut list = |name: &str, entry: &dyn Fn([u64; 8]) -> serde_json::Value| {
+            report[name] = (0..6).map(|_| entry([(); 8].map(|()| large()))).collect();
+        };
+        list("marks", &|n| serde_json::json!([n[0], [n[1] as u32, n[2] as u32, n[3] as u32]]));
+        list("draws", &|n| serde_json::json!([n[0] as u32, [n[1] as u32, n[2]]]));
+        list("seconds", &|n| serde_json::json!([n[0] as u32, [n[1], n[2], n[3], [n[4], n[5]], [n[6], n[7]]]]));
+        list("new_users", &|n| serde_json::json!([n[0], [n[1], n[2]]]));
+        list("control_users", &|n| serde_json::json!([n[0], [n[1], n[2]]]));
+        let mut report: Report = serde_json::from_value(report).unwrap();
+        report.merge(&report.clone());
+        report.is_full();
+        let [weight, paired, error_rate, p99, round, groups] = [(); 6].map(|()| large() as u32);
+        let shares = Shares { weight: Weight(weight), paired: Weight(paired) };
+        let rules = Rules { shares, limits: Limits { error_rate, p99 }, round, groups, sequential: true };
+        assert!(judge(&report, &rules).evidence <= 2000);
     }
 }
