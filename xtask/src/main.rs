@@ -1,4 +1,4 @@
-//! Development commands: `cargo xtask setup | test | demo | dist | vm | bench | simulate | chaos | torture | fuzz-api | mutants`. The first
+//! Development commands: `cargo xtask setup | test | demo | dist | vm | bench | simulate | judge | chaos | torture | fuzz-api | mutants`. The first
 //! thing that a fresh clone compiles, so it stays tiny (the standard library, anyhow and serde_json) and must not depend on the
 //! product's crate.
 
@@ -7,6 +7,7 @@ mod chaos;
 mod demo;
 mod dist;
 mod fuzz_api;
+mod judge;
 mod mutants;
 mod product;
 mod setup;
@@ -35,6 +36,7 @@ Development commands of Groundswell
                                        write the data folder of a server that has been at work for so long
   cargo xtask simulate [--seed N] [--histories M]
                                        try the rules with many seeded histories, and say how fast that went
+  cargo xtask judge                    try the judge of canaries on seeded rollouts, and write its table and plot to docs/
   cargo xtask chaos [--seed N] [--seeds 50] [--moments 50] [--away 2m]
                                        kill what runs a fleet, and its server at moments of a switch, while users are counted
   cargo xtask torture [--seed 1] [--minutes 20]
@@ -70,6 +72,7 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["bench", name] => bench::run(name),
         ["history", arguments @ ..] if !arguments.is_empty() => bench::make_history(arguments),
         ["simulate", options @ ..] => simulate::run(&simulate::Options::parse(options)?),
+        ["judge"] => judge::run(),
         ["chaos", options @ ..] => chaos::run(&chaos::Options::parse(options)?),
         ["torture", options @ ..] => torture::run(options),
         ["fuzz-api", arguments @ ..] => fuzz_api::run(arguments),

@@ -27,7 +27,7 @@ use crate::{setup, steps};
 const BUILD: &str = "build --locked --profile release --package groundswell --package swell-bench --bins";
 
 /// Where results are kept, in the checkout.
-const RESULTS: &str = "docs/BENCHMARKS.md";
+pub const RESULTS: &str = "docs/BENCHMARKS.md";
 
 /// Prints what can be run.
 pub fn list() -> Result<()> {
@@ -78,7 +78,8 @@ fn build() -> Result<std::path::PathBuf> {
     Ok(steps::target_dir()?.join("release/swell-bench"))
 }
 
-fn write(path: &Path, name: &str, text: &str) -> Result<()> {
+/// Replaces the section `name` of the file, or appends it.
+pub fn write(path: &Path, name: &str, text: &str) -> Result<()> {
     let before = match fs::read_to_string(path) {
         Ok(before) => before,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => section::HEAD.to_owned(),
