@@ -1,7 +1,7 @@
 //! kill -9 of server, runner, gateway, agent, shim and instance at random moments of pushes, builds and rollouts: each push comes to its one right
 //! ending, no user notices anything, and nothing is left behind.
 //!
-//! `SEED=N SEEDS=5 cargo nextest run --workspace --all-features -E 'test(/^chaos/)'` repeats the round that began with seed N.
+//! `SEED=N SEEDS=5 cargo nextest run --workspace --all-features -P full -E 'test(/^chaos/)'` repeats the round that began with seed N.
 
 use std::time::{Duration, Instant};
 

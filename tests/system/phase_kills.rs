@@ -1,6 +1,6 @@
 //! kill -9 of runner, shim and server in each phase of a build: it is finished once, and its log has each line once.
 //!
-//! `SEED=N SEEDS=50 cargo nextest run --workspace --all-features -E 'test(/^phase_kills/)'` runs 50 builds from seed N on.
+//! `SEED=N SEEDS=50 cargo nextest run --workspace --all-features -P full -E 'test(/^phase_kills/)'` runs 50 builds from seed N on.
 
 use std::{fs, process::Command, time::Duration};
 

@@ -83,7 +83,8 @@ pub fn run_counted(tests: &[&str], values: &[(&str, u64)]) -> Result<()> {
     if let Err(error) = fs::remove_file(&ledger) {
         ensure!(error.kind() == std::io::ErrorKind::NotFound, "cannot remove {}: {error}", ledger.display());
     }
-    let mut command = steps::cargo_without_ccache(&format!("nextest run {SELECTION} --test system --no-capture --no-fail-fast"))?;
+    let line = format!("nextest run {SELECTION} --profile full --test system --no-capture --no-fail-fast");
+    let mut command = steps::cargo_without_ccache(&line)?;
     command.args(["-E", &tests.join(" | ")]).env("FAULTS_LEDGER", &ledger);
     let ran = steps::run(command.envs(values.iter().map(|(name, value)| (name, value.to_string()))));
     let summed = sum(&fs::read_to_string(&ledger).unwrap_or_default())?;

@@ -23,8 +23,9 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 Development commands of Groundswell
 
-  cargo xtask setup                    install what is missing to build and test
-  cargo xtask test                     set-up, then everything that CI runs
+  cargo xtask setup [--full]           install what is missing to build and test
+  cargo xtask test                     set-up, then everything that CI runs: lints and the quick tier of the tests
+  cargo xtask test --full              the same with the slow tests and the package in a virtual machine
   cargo xtask demo [--port N] [--keep] build, and show one push from commit to fleet, and a bad one turned back
   cargo xtask bench [NAME]             run a benchmark beside its peer and write docs/BENCHMARKS.md; without a name: list them
   cargo xtask dist [--key FILE] [--binary FILE] [--out DIR]
@@ -58,11 +59,10 @@ impl std::error::Error for Usage {}
 
 fn run(arguments: &[&str]) -> anyhow::Result<()> {
     match arguments {
-        ["setup"] => {
-            setup::run(setup::Purpose::Test)?;
-            tools::install(tools::OF_TESTS)
-        }
-        ["test"] => test::run(),
+        ["setup"] => test::set_up(test::Tier::Quick),
+        ["setup", "--full"] => test::set_up(test::Tier::Full),
+        ["test"] => test::run(test::Tier::Quick),
+        ["test", "--full"] => test::run(test::Tier::Full),
         ["demo", options @ ..] => demo::run(&demo::Options::parse(options)?),
         ["dist", options @ ..] => dist::run(&dist::Options::parse(options)?).map(drop),
         ["vm", options @ ..] => vm::run(&vm::Options::parse(options)?),

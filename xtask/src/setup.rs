@@ -24,13 +24,15 @@ struct Help {
     only: Option<Purpose>,
 }
 
-/// What a machine is made ready for.
-#[derive(Debug, Clone, Copy, PartialEq)]
+/// What a machine is made ready for. Each purpose includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
 pub enum Purpose {
     /// Building, and the demonstration.
     Build,
     /// Everything that CI runs, too.
     Test,
+    /// The slow tests and the virtual machine, too.
+    FullTest,
 }
 
 enum Sign {
@@ -67,10 +69,9 @@ const NEEDS: &[Need] = &[
     },
 ];
 
-/// What only tests need.
+/// What only tests need. Debian may start the daemons among these; tests start their own on other ports, and do not use those.
 const TEST_NEEDS: &[Need] = &[
     Need { package: "iproute2", why: "network namespaces in tests", sign: Sign::Program("ip") },
-    Need { package: "dpkg-dev", why: "unpacks Debian's sources in tests", sign: Sign::Program("dpkg-source") },
     Need { package: "curl", why: "verifies certificates as other clients do", sign: Sign::Program("curl") },
     Need { package: "git-lfs", why: "fetches large files of sources", sign: Sign::Program("git-lfs") },
     Need { package: "openssh-server", why: "serves repositories to deploy keys", sign: Sign::File(&["/usr/sbin"], "sshd") },
@@ -82,14 +83,20 @@ const TEST_NEEDS: &[Need] = &[
     },
     Need { package: "systemd", why: "checks the units", sign: Sign::Program("systemd-analyze") },
     Need { package: "openssl", why: "signs bundles", sign: Sign::Program("openssl") },
+    Need { package: "perl", why: "runs scripts of tests", sign: Sign::Program("perl") },
+    Need { package: "python3", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "python3") },
+    Need { package: "prometheus", why: "answers the queries of gates in tests", sign: Sign::Program("prometheus") },
+];
+
+/// What only the slow tests and the virtual machine need.
+const FULL_TEST_NEEDS: &[Need] = &[
     Need { package: "mmdebstrap", why: "makes the Debian that the package is tried on", sign: Sign::Program("mmdebstrap") },
     Need { package: "qemu-system-x86", why: "emulates its machine", sign: Sign::Program("qemu-system-x86_64") },
     Need { package: "binutils", why: "strips the program for it", sign: Sign::Program("strip") },
-    Need { package: "perl", why: "runs lighttpd's own tests, which ours run", sign: Sign::Program("perl") },
+    Need { package: "dpkg-dev", why: "unpacks Debian's sources in tests", sign: Sign::Program("dpkg-source") },
     Need { package: "redis-tools", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "redis-check-rdb") },
     Need { package: "lighttpd", why: "a service that tests deploy", sign: Sign::File(&["/usr/sbin"], "lighttpd") },
     Need { package: "nodejs", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "node") },
-    Need { package: "python3", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "python3") },
     Need {
         package: "zlib1g-dev",
         why: "lighttpd, which a test builds",
@@ -154,8 +161,9 @@ fn expand(pattern: &str) -> Vec<PathBuf> {
 }
 
 fn needs(purpose: Purpose) -> impl Iterator<Item = &'static Need> {
-    let of_tests = if purpose == Purpose::Test { TEST_NEEDS } else { &[] };
-    NEEDS.iter().chain(of_tests)
+    let of_tests = if purpose >= Purpose::Test { TEST_NEEDS } else { &[] };
+    let of_full_tests = if purpose >= Purpose::FullTest { FULL_TEST_NEEDS } else { &[] };
+    NEEDS.iter().chain(of_tests).chain(of_full_tests)
 }
 
 fn missing(purpose: Purpose) -> Vec<&'static Need> {
@@ -169,7 +177,7 @@ pub fn is_root() -> bool {
 }
 
 fn missing_helps(purpose: Purpose) -> Vec<&'static Need> {
-    let wanted = HELPS.iter().filter(|help| help.only.is_none_or(|only| only == purpose));
+    let wanted = HELPS.iter().filter(|help| help.only.is_none_or(|only| only <= purpose));
     wanted.map(|help| &help.need).filter(|need| !need.sign.is_there()).collect()
 }
 

@@ -1,4 +1,4 @@
-//! Everything that CI runs, cheapest first. Knows which tools are asked, not what they check.
+//! Lints and tests in two tiers, cheapest first. Knows which tools are asked, not what they check.
 
 use std::{env, fs};
 
@@ -11,27 +11,46 @@ use crate::{
     tools, vm,
 };
 
+/// How much is tested. `.config/nextest.toml` says which tests belong to each tier.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Tier {
+    /// The tier that CI runs.
+    Quick,
+    /// Every test, and the package in a virtual machine.
+    Full,
+}
+
+/// Installs the packages and tools that `tier` needs.
+pub fn set_up(tier: Tier) -> Result<()> {
+    setup::run(if tier == Tier::Full { setup::Purpose::FullTest } else { setup::Purpose::Test })?;
+    tools::install(tools::OF_TESTS)
+}
+
 /// Runs all steps and stops at the first that fails.
-pub fn run() -> Result<()> {
+pub fn run(tier: Tier) -> Result<()> {
     println!("target folder: {}", steps::target_dir()?.display());
     let mut steps = Steps::default();
     let rocksdb = RocksDbBuilds::watch();
-    steps.step("set-up", || {
-        setup::run(setup::Purpose::Test)?;
-        tools::install(tools::OF_TESTS)
-    })?;
+    steps.step("set-up", || set_up(tier))?;
     steps.step("format", || cargo("fmt --all --check"))?;
     steps.step("dependencies", deny)?;
     steps.step("clippy", || cargo(&format!("clippy {SELECTION} --all-targets -- -D warnings")))?;
     steps.step("build", || product::build().map(|_| ()))?;
-    // The emulator uses one core, and the compilers take what it leaves.
-    steps.step("test programs, and the package in a virtual machine", || {
-        steps::side_by_side(|| build_tests(&rocksdb), || vm::run_as_test().context("the package in a virtual machine"))
-    })?;
+    match tier {
+        Tier::Quick => steps.step("test programs", || build_tests(&rocksdb))?,
+        // The emulator uses one core, and the compilers take what it leaves.
+        Tier::Full => steps.step("test programs, and the package in a virtual machine", || {
+            steps::side_by_side(|| build_tests(&rocksdb), || vm::run_as_test().context("the package in a virtual machine"))
+        })?,
+    }
     steps.step("examples in documentation", || run_tests(&format!("test {SELECTION} --doc")))?;
+    let profile = if tier == Tier::Full { "full" } else { "default" };
     // Last, so that the runner's closing lines stand near the end of the output.
-    steps.step("tests", || run_tests(&format!("nextest run {SELECTION} --no-fail-fast")))?;
+    steps.step("tests", || run_tests(&format!("nextest run {SELECTION} --profile {profile} --no-fail-fast")))?;
     println!("\nall passed: {}", steps.summary());
+    if tier == Tier::Quick {
+        println!("The slow tests and the virtual machine were left out. `cargo xtask test --full` runs them too.");
+    }
     Ok(())
 }
 

@@ -68,7 +68,7 @@ impl Drop for Scratch {
     }
 }
 
-/// The short form with the debug build, as a step of the tests. Outside CI, a machine that cannot run it says so and goes on.
+/// The short form with the debug build, as a step of the full tier. Outside CI, a machine that cannot run it says so and goes on.
 pub fn run_as_test() -> Result<()> {
     let Some(lack) = lack() else { return check(&product::program()?, true) };
     ensure!(env::var_os("CI").is_none(), "{lack}, and in CI nothing is skipped");
@@ -81,7 +81,7 @@ pub fn run(options: &Options) -> Result<()> {
     if let Some(lack) = lack() {
         return Err(Usage(lack.to_owned()).into());
     }
-    setup::run(setup::Purpose::Test)?;
+    setup::run(setup::Purpose::FullTest)?;
     check(&options.binary.clone().map_or_else(product::build, Ok)?, options.is_short)
 }
 
