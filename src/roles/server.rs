@@ -11,8 +11,8 @@ use anyhow::{Context as _, Result, bail};
 use swell_artifacts::store::ContentSettings;
 use swell_backup::{Backups, Schedule};
 use swell_git::{GitSettings, Mirrors};
-use swell_http::{
-    Api, ApiTls, CertificateFiles, GivenCertificate,
+use swell_http::{Api, ApiTls, CertificateFiles, GivenCertificate};
+use swell_integrations::{
     commit_statuses::CommitStatuses,
     vault::{Vault, VaultSettings},
     webhooks::{self, WebhookSettings},
@@ -93,7 +93,8 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     let descriptors = usize::try_from(open_files_max().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
     let limits = swell_http::Limits::default().within(swell_http::Machine { descriptors, memory: memory() });
     let agents_max = limits.agents;
-    let receivers = webhooks::receivers(&options.webhooks).map_err(|error| misconfigured(error.into()))?;
+    let receivers =
+        webhooks::receivers(&options.webhooks, swell_http::event_json).map_err(|error| misconfigured(error.into()))?;
     let vault = options.vault.clone().map(Vault::open).transpose().map_err(|error| misconfigured(error.into()))?.map(Arc::new);
     let data = options.member.data.clone();
     let folder = |name: &str| data.join(name);

@@ -19,9 +19,7 @@
 //! - `archive`: reads what left state
 //! - `waits`: what builds and rollouts wait for, and `memo`, which keeps expensive answers
 //! - `meters`, `metrics`, `metrics_text`: what this server measures of itself, and metrics for Prometheus
-//! - `webhooks`: notifications as signed requests to their receivers
-//! - `commit_statuses`: the states of builds, sent to forges
-//! - `secrets`, `vault`: sealing and opening secrets, and reading those that Vault keeps
+//! - `secrets`: sealing and opening secrets
 //! - `serve`, `tls`: the API on a socket, and its certificates
 //! - `server_list`: the addresses of the servers, which machines learn in their sessions
 //! - `session_socket`: the WebSocket of a session
@@ -34,7 +32,6 @@ mod archive;
 mod attempt_uploads;
 mod authentication;
 mod caller;
-pub mod commit_statuses;
 mod connections;
 mod consistency;
 mod constraints;
@@ -65,10 +62,8 @@ mod shared_event_tail;
 mod tls;
 mod token_freshness;
 mod token_uses;
-pub mod vault;
 mod views;
 mod waits;
-pub mod webhooks;
 
 pub use access_rules::{Needs, Rule};
 pub use app::{Api, Options};
@@ -79,6 +74,7 @@ pub use routes::{openapi, router, rules};
 pub use secrets::Secrets;
 pub use serve::serve;
 pub use tls::{ApiTls, CertificateError, CertificateFiles, GivenCertificate};
+pub use views::event::event_json;
 
 use app::App;
 

@@ -8,7 +8,7 @@ use std::{
 
 use futures::future::BoxFuture;
 
-use crate::vault::{Vault, VaultError};
+use swell_integrations::vault::{Vault, VaultError};
 use swell_model::{
     digest::Digest,
     event::Subject,

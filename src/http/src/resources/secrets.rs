@@ -13,9 +13,9 @@ use crate::{
     input::{At, Body, Guards, Params},
     page::{self, Listing, Page},
     problem::Problem,
-    vault::VaultError,
     views::secret::{SecretScope, SecretView},
 };
+use swell_integrations::vault::VaultError;
 use swell_model::{
     ids::{EnvironmentName, SecretName},
     secret::{NewVersion, Scope, Secret, SecretAction, SecretError, SecretValue, VALUE_BYTES_MAX, access},

@@ -65,3 +65,8 @@ impl From<Event> for EventView {
         }
     }
 }
+
+/// An event as `/v1/events` shows it, for notifications.
+pub fn event_json(event: Event) -> serde_json::Value {
+    serde_json::json!(EventView::from(event))
+}

@@ -5,12 +5,13 @@ use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Arc, time::Duratio
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use futures::future::BoxFuture;
-use reqwest::{Client, Url, redirect};
+use reqwest::{Client, Url};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::views::event::EventView;
+use crate::client::{self, Destination};
 use swell_model::{
+    event::Event,
     ids::ReceiverName,
     interfaces::NotificationReceiver,
     notification::{Notification, Topic},
@@ -56,11 +57,14 @@ pub enum WebhookError {
     Client(#[from] reqwest::Error),
 }
 
+/// Renders an event as the API shows it.
+pub type RenderEvent = fn(Event) -> Value;
+
 /// The receivers that `settings` describe, with their secrets read.
 ///
 /// # Errors
 /// The first mistake in them.
-pub fn receivers(settings: &[WebhookSettings]) -> Result<Vec<Arc<dyn NotificationReceiver>>, WebhookError> {
+pub fn receivers(settings: &[WebhookSettings], render: RenderEvent) -> Result<Vec<Arc<dyn NotificationReceiver>>, WebhookError> {
     if settings.len() > RECEIVERS_MAX {
         return Err(WebhookError::TooMany);
     }
@@ -68,7 +72,7 @@ pub fn receivers(settings: &[WebhookSettings]) -> Result<Vec<Arc<dyn Notificatio
     if let Some(second) = settings.iter().find(|webhook| !names.insert(&webhook.name)) {
         return Err(WebhookError::SameName(second.name.clone()));
     }
-    settings.iter().map(|settings| Ok(Arc::new(Webhook::open(settings.clone())?) as _)).collect()
+    settings.iter().map(|settings| Ok(Arc::new(Webhook::open(settings.clone(), render)?) as _)).collect()
 }
 
 struct Webhook {
@@ -77,22 +81,20 @@ struct Webhook {
     topics: BTreeSet<Topic>,
     key: SigningKey,
     client: Client,
+    render: RenderEvent,
 }
 
 impl Webhook {
-    fn open(WebhookSettings { name, url, secret_file, topics }: WebhookSettings) -> Result<Self, WebhookError> {
-        let url = match Url::parse(&url) {
-            Ok(url) if matches!(url.scheme(), "http" | "https") => url,
-            _ => return Err(WebhookError::Url(name)),
-        };
+    fn open(
+        WebhookSettings { name, url, secret_file, topics }: WebhookSettings,
+        render: RenderEvent,
+    ) -> Result<Self, WebhookError> {
+        let Ok(url) = Url::parse(&url) else { return Err(WebhookError::Url(name)) };
+        let Some(destination) = Destination::of_scheme(url.scheme()) else { return Err(WebhookError::Url(name)) };
         let secret = fs::read_to_string(&secret_file).map_err(|error| WebhookError::Unreadable(secret_file.clone(), error))?;
         let key = SigningKey::parse(&secret).ok_or(WebhookError::Secret(secret_file))?;
-        // A receiver must not send this server elsewhere. No connection is kept: it would end with the threads of its leadership.
-        let client = Client::builder().redirect(redirect::Policy::none()).no_proxy().pool_max_idle_per_host(0);
-        // The system's authorities are read only where they are needed: a machine may have none.
-        let client = if url.scheme() == "https" { client } else { client.tls_certs_only([]) };
-        let client = client.timeout(ANSWER_WITHIN).user_agent(concat!("swell/", env!("CARGO_PKG_VERSION"))).build()?;
-        Ok(Self { name, url, topics: topics.unwrap_or_else(|| Topic::ALL.into()), key, client })
+        let client = client::build(destination, ANSWER_WITHIN)?;
+        Ok(Self { name, url, topics: topics.unwrap_or_else(|| Topic::ALL.into()), key, client, render })
     }
 }
 
@@ -106,7 +108,8 @@ impl NotificationReceiver for Webhook {
     }
 
     fn deliver(&self, notification: &Notification) -> BoxFuture<'static, Result<(), String>> {
-        let (id, now_secs, body) = (format!("msg_{}", notification.id.hex()), unix_ms() / 1000, payload(notification));
+        let (id, now_secs, body) =
+            (format!("msg_{}", notification.id.hex()), unix_ms() / 1000, payload(notification, self.render));
         let request = self.client.post(self.url.clone()).header("webhook-signature", self.key.sign(&id, now_secs, &body));
         let request = request.header("webhook-id", id).header("webhook-timestamp", now_secs);
         let request = request.header("content-type", "application/json").body(body);
@@ -118,8 +121,8 @@ impl NotificationReceiver for Webhook {
     }
 }
 
-fn payload(notification: &Notification) -> String {
-    let events: Vec<EventView> = notification.events.iter().cloned().map(EventView::from).collect();
+fn payload(notification: &Notification, render: RenderEvent) -> String {
+    let events: Vec<Value> = notification.events.iter().cloned().map(render).collect();
     let at = jiff::Timestamp::from_millisecond(notification.at.0.cast_signed()).unwrap_or_default();
     json!({ "type": notification.topic, "timestamp": at, "data": { "count": notification.count, "events": events } }).to_string()
 }
@@ -162,7 +165,7 @@ mod tests {
             ("http://chat", 17, "more than 16"),
         ] {
             let settings = serde_json::from_value(json!({ "name": "chat", "url": url, "secret_file": file.path() })).unwrap();
-            let error = receivers(&vec![settings; times]).err().unwrap().to_string();
+            let error = receivers(&vec![settings; times], |_| Value::Null).err().unwrap().to_string();
             assert!(error.contains(words) && !error.contains("hush"), "{error}");
         }
     }

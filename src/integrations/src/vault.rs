@@ -13,10 +13,11 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, Shared},
 };
-use reqwest::{Certificate, Client, Method, StatusCode, Url, redirect};
+use reqwest::{Certificate, Client, Method, StatusCode, Url};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::client::{self, Destination};
 use swell_model::secret::{SecretValue, VALUE_BYTES_MAX, VaultReference};
 use swell_security::tokens;
 use swell_system::{error_chain::chain, sockets::is_loopback};
@@ -76,17 +77,16 @@ impl Vault {
     pub fn open(settings: VaultSettings) -> Result<Self, VaultError> {
         let wrong = |key: &str, error: &dyn std::fmt::Display| VaultError::Settings(format!("`{key}`: {error}"));
         let url = Url::parse(&settings.address).map_err(|error| wrong("address", &error))?;
-        let client = Client::builder().redirect(redirect::Policy::none()).no_proxy().pool_max_idle_per_host(0);
-        let client = match (url.scheme(), &settings.ca_file) {
-            ("https", None) => client,
+        let destination = match (url.scheme(), &settings.ca_file) {
+            ("https", None) => Destination::Https,
             ("https", Some(file)) => {
                 let pem = fs::read(file).map_err(|error| wrong("ca_file", &error))?;
-                client.tls_certs_only(Certificate::from_pem_bundle(&pem).map_err(|error| wrong("ca_file", &error))?)
+                Destination::HttpsVerifiedBy(Certificate::from_pem_bundle(&pem).map_err(|error| wrong("ca_file", &error))?)
             }
-            ("http", _) if url.host_str().is_some_and(is_loopback) => client.tls_certs_only([]),
+            ("http", _) if url.host_str().is_some_and(is_loopback) => Destination::Http,
             _ => return Err(wrong("address", &"write https://HOST:PORT; plain HTTP is only for loopback")),
         };
-        let client = client.timeout(ANSWER_WITHIN).build().map_err(|error| wrong("ca_file", &chain(&error)))?;
+        let client = client::build(destination, ANSWER_WITHIN).map_err(|error| wrong("ca_file", &chain(&error)))?;
         Ok(Self { settings, client, reads: Mutex::default() })
     }
 
@@ -109,7 +109,10 @@ impl Vault {
     }
 
     /// Finds the newest version of `PATH#FIELD`.
-    pub(crate) async fn newest(&self, place: &str) -> Result<(VaultReference, SecretValue), VaultError> {
+    ///
+    /// # Errors
+    /// When `place` is malformed, or Vault does not give that field.
+    pub async fn newest(&self, place: &str) -> Result<(VaultReference, SecretValue), VaultError> {
         let (path, field) = place.split_once('#').filter(|_| place.len() <= REFERENCE_BYTES_MAX).ok_or(VaultError::Reference)?;
         let is_plain =
             |part: &str| !matches!(part, "" | "." | "..") && part.chars().all(|c| c.is_alphanumeric() || "-_.@".contains(c));
@@ -123,7 +126,7 @@ impl Vault {
     }
 
     /// Reads a value. While Vault is away, returns what it gave last: a rollback should not wait for it.
-    pub(crate) fn read(self: &Arc<Self>, reference: &VaultReference) -> Read {
+    pub fn read(self: &Arc<Self>, reference: &VaultReference) -> Read {
         let mut reads = self.reads.lock().unwrap_or_else(PoisonError::into_inner);
         let last = match reads.get(reference) {
             Some((began, read)) if began.elapsed() < SHARED_FOR || read.peek().is_none() => return read.clone(),
@@ -161,19 +164,14 @@ impl Vault {
             request = request.header("x-vault-namespace", namespace);
         }
         let away = |error: reqwest::Error| VaultError::Away(chain(&error.without_url()));
-        let mut response = request.send().await.map_err(away)?;
+        let response = request.send().await.map_err(away)?;
         let status = response.status();
         match status.as_u16() {
             200 => {}
             400..=405 => return Err(VaultError::Refused(path.to_owned(), status)),
             _ => return Err(VaultError::Away(format!("it answered {status}"))),
         }
-        let mut bytes = Vec::new();
-        while bytes.len() <= ANSWER_BYTES_MAX
-            && let Some(chunk) = response.chunk().await.map_err(away)?
-        {
-            bytes.extend(chunk);
-        }
+        let bytes = client::body(response, ANSWER_BYTES_MAX).await.map_err(away)?.unwrap_or_default();
         serde_json::from_slice(&bytes).map_err(|_| VaultError::Away("its answer is not JSON, or too long".to_owned()))
     }
 }

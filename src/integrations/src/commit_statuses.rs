@@ -3,10 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use reqwest::{Client, redirect};
+use reqwest::Client;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
+use crate::client::{self, Destination};
 use swell_model::{
     digest::Digest,
     interfaces::SecretSource,
@@ -43,8 +44,9 @@ impl CommitStatuses {
         let (path, body) = request(forge, repository, status);
         let url = format!("{}/{path}", forge.api());
         let is_https = url.starts_with("https:");
-        let client =
-            self.clients[usize::from(is_https)].get_or_try_init(|| async move { client(is_https) }).await.map_err(failed)?;
+        let destination = if is_https { Destination::HttpsForge } else { Destination::Http };
+        let build = || async move { client::build(destination, ANSWER_WITHIN) };
+        let client = self.clients[usize::from(is_https)].get_or_try_init(build).await.map_err(failed)?;
         let request = client.post(&url).json(&body);
         let request = match token.split_once(':') {
             Some((user, password)) => request.basic_auth(user, Some(password)),
@@ -71,13 +73,6 @@ impl StatusSender for CommitStatuses {
     ) -> BoxFuture<'s, Result<(), StatusFailure>> {
         Box::pin(self.post(forge, repository, status))
     }
-}
-
-/// Neither a redirect nor a proxy gets the token. No connection is kept: it would end with the threads of its leadership.
-fn client(is_https: bool) -> reqwest::Result<Client> {
-    let client = Client::builder().redirect(redirect::Policy::none()).pool_max_idle_per_host(0);
-    let client = if is_https { client } else { client.tls_certs_only([]).no_proxy() };
-    client.timeout(ANSWER_WITHIN).user_agent(concat!("swell/", env!("CARGO_PKG_VERSION"))).build()
 }
 
 /// The path below the forge's API, and the body.

@@ -1,0 +1,53 @@
+//! Builds HTTP clients by the crate's rule for proxies and certificates. Knows nothing of what they request.
+
+use std::time::Duration;
+
+use reqwest::{Certificate, Client, Response, redirect};
+
+/// The kind of address that a client is for.
+pub(crate) enum Destination {
+    /// Plain HTTP. The system's authorities are not read, since a machine may have none.
+    Http,
+    /// https, verified by the system's authorities.
+    Https,
+    /// https, verified by these authorities alone.
+    HttpsVerifiedBy(Vec<Certificate>),
+    /// The https API of a forge, reached through the same proxy as its repositories.
+    HttpsForge,
+}
+
+impl Destination {
+    /// The destination for a URL's scheme, if that is http or https.
+    pub(crate) fn of_scheme(scheme: &str) -> Option<Self> {
+        match scheme {
+            "http" => Some(Self::Http),
+            "https" => Some(Self::Https),
+            _ => None,
+        }
+    }
+}
+
+/// Builds a client. `timeout` covers a whole request, from connecting to the end of the body.
+pub(crate) fn build(destination: Destination, timeout: Duration) -> reqwest::Result<Client> {
+    // No connection is kept: it would end with the threads of the leadership that opened it.
+    let client = Client::builder().redirect(redirect::Policy::none()).pool_max_idle_per_host(0);
+    let client = match destination {
+        Destination::Http => client.no_proxy().tls_certs_only([]),
+        Destination::Https => client.no_proxy(),
+        Destination::HttpsVerifiedBy(authorities) => client.no_proxy().tls_certs_only(authorities),
+        Destination::HttpsForge => client,
+    };
+    client.timeout(timeout).user_agent(concat!("swell/", env!("CARGO_PKG_VERSION"))).build()
+}
+
+/// Reads the body of a response. Returns `None` as soon as it is longer than `bytes_max`.
+pub(crate) async fn body(mut response: Response, bytes_max: usize) -> reqwest::Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        if bytes.len() + chunk.len() > bytes_max {
+            return Ok(None);
+        }
+        bytes.extend(chunk);
+    }
+    Ok(Some(bytes))
+}
