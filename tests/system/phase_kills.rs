@@ -14,7 +14,7 @@ use crate::{
 const RUNNER: &str = "runner-1";
 const SCRIPTED: [&str; 3] = ["build", "test", "package"];
 
-/// Each victim in each phase in which it exists. The first five, which CI runs, have every phase and every victim.
+/// Each victim in each phase in which it exists. The first five, the default, have every phase and every victim.
 #[rustfmt::skip]
 const CASES: [(&str, Victim); 13] = [
     ("checkout", Victim::Runner), ("build", Victim::Server), ("test", Victim::Shim), ("package", Victim::Runner),
