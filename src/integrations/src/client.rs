@@ -1,8 +1,10 @@
 //! Builds HTTP clients by the crate's rule for proxies and certificates. Knows nothing of what they request.
 
-use std::time::Duration;
+use std::{error::Error as _, io, iter, time::Duration};
 
 use reqwest::{Certificate, Client, Response, redirect};
+
+use swell_model::units::Millis;
 
 /// The kind of address that a client is for.
 pub(crate) enum Destination {
@@ -50,4 +52,18 @@ pub(crate) async fn body(mut response: Response, bytes_max: usize) -> reqwest::R
         bytes.extend(chunk);
     }
     Ok(Some(bytes))
+}
+
+/// Says in a few words why a request failed. Leaves out the URL, which may hold a secret.
+pub(crate) fn describe(error: reqwest::Error, timeout: Millis) -> String {
+    if error.is_timeout() {
+        return format!("no answer within {timeout}");
+    }
+    let error = error.without_url();
+    let cause = iter::successors(error.source(), |&cause| cause.source()).last().unwrap_or(&error);
+    match cause.downcast_ref::<io::Error>() {
+        Some(cause) if cause.kind() == io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
+        Some(cause) if cause.kind() == io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
+        _ => cause.to_string(),
+    }
 }

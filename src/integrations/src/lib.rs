@@ -11,10 +11,17 @@
 //!
 //! - `client`: builds every client by that rule
 //! - `commit_statuses`: the states of builds, sent to forges
+//! - `gates`: the requests of HTTP and Prometheus gates
+//! - `prometheus`: instant queries, and their answers as one number
 //! - `vault`: reads the secrets that Vault keeps
 //! - `webhooks`: notifications as signed requests to their receivers
 
 mod client;
 pub mod commit_statuses;
+mod gates;
+mod prometheus;
 pub mod vault;
 pub mod webhooks;
+
+pub use gates::{Gates, GatesError};
+pub use prometheus::{PrometheusError, PrometheusSettings};

@@ -142,6 +142,29 @@ pub trait LogSource: Send + Sync {
     fn follow(&self, build: BuildId, attempt: u32, start: u64) -> Option<BoxStream<'static, LogChunk>>;
 }
 
+/// Why a Prometheus query gave no number. A gate never passes on one of these.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueryError {
+    /// This server has no `prometheus` setting.
+    NotConfigured,
+    /// The result is empty or NaN.
+    NoData,
+    /// The result has several series, or is a range.
+    Ambiguous,
+    /// The request or the query failed. The text has at most 300 bytes, and no secret.
+    Failed(String),
+}
+
+/// Makes the requests of HTTP and Prometheus gates. Each call bounds its own time and the size of the answer.
+pub trait GateClient: Send + Sync {
+    /// Sends `GET path` to an instance. Succeeds with a status from 200 to 399; the error says in a few words what came instead.
+    fn check(&self, instance: std::net::SocketAddr, path: &str) -> BoxFuture<'static, Result<(), String>>;
+
+    /// Evaluates a PromQL query that must give one number, `ago` before the present.
+    fn query(&self, query: &str, ago: crate::units::Millis) -> BoxFuture<'static, Result<f64, QueryError>>;
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,0 +1,69 @@
+//! The requests of HTTP and Prometheus gates. Knows nothing of rollouts, or of what passes a gate.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use futures::future::BoxFuture;
+use reqwest::Client;
+
+use crate::{
+    client::{self, Destination},
+    prometheus::{Prometheus, PrometheusError, PrometheusSettings},
+};
+use swell_model::{
+    interfaces::{GateClient, QueryError},
+    units::Millis,
+};
+
+/// Timeout of a request to an instance. Only the head of the answer is read.
+const CHECK_TIMEOUT: Millis = Millis::from_secs(5);
+
+/// Failure to set up the clients of gates.
+#[derive(Debug, thiserror::Error)]
+pub enum GatesError {
+    #[error(transparent)]
+    Prometheus(#[from] PrometheusError),
+    #[error("failed to set up the HTTP client of gates")]
+    Client(#[from] reqwest::Error),
+}
+
+/// The clients of gates: one for instances, and one for Prometheus if this server has that setting.
+pub struct Gates {
+    instances: Client,
+    prometheus: Option<Arc<Prometheus>>,
+}
+
+impl Gates {
+    /// Checks the settings, without a request. Blocking.
+    ///
+    /// # Errors
+    /// The first mistake in them.
+    pub fn open(prometheus: Option<&PrometheusSettings>) -> Result<Self, GatesError> {
+        let prometheus = prometheus.map(Prometheus::open).transpose()?;
+        Ok(Self {
+            instances: client::build(Destination::Http, CHECK_TIMEOUT.as_duration())?,
+            prometheus: prometheus.map(Arc::new),
+        })
+    }
+}
+
+impl GateClient for Gates {
+    fn check(&self, instance: SocketAddr, path: &str) -> BoxFuture<'static, Result<(), String>> {
+        // The slash ends the host, so that a path such as `@other/` cannot name another one.
+        let request = self.instances.get(format!("http://{instance}/{}", path.strip_prefix('/').unwrap_or(path)));
+        Box::pin(async move {
+            match request.send().await.map_err(|error| client::describe(error, CHECK_TIMEOUT))?.status().as_u16() {
+                200..400 => Ok(()),
+                status => Err(format!("status {status}")),
+            }
+        })
+    }
+
+    fn query(&self, query: &str, ago: Millis) -> BoxFuture<'static, Result<f64, QueryError>> {
+        let (prometheus, query) = (self.prometheus.clone(), query.to_owned());
+        Box::pin(async move { prometheus.ok_or(QueryError::NotConfigured)?.query(&query, ago).await })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
