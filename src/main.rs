@@ -27,7 +27,9 @@ fn main() -> ExitCode {
         volume::keep_mounts_to_this_process().ok();
     }
     let ended = match command {
-        Command::Dev(args) => roles::run(globals.json, |stop| roles::dev::run(roles::options::dev(args), stop)),
+        Command::Dev(args) => roles::options::dev(args)
+            .map_err(roles::misconfigured)
+            .and_then(|options| roles::run(globals.json, |stop| roles::dev::run(options, stop))),
         Command::Server(args) => roles::options::server(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::server::run(options, stop))),

@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use serde_json::json;
+use swell_integrations::{Gates, PrometheusSettings};
 use swell_model::principal::Role;
 use swell_sandbox::runtime;
 use tokio_util::sync::CancellationToken;
@@ -51,6 +52,8 @@ pub struct Options {
     pub agent_config: Option<PathBuf>,
     /// Configuration file of all runners.
     pub runner_config: Option<PathBuf>,
+    /// The Prometheus that all servers query.
+    pub prometheus: Option<PrometheusSettings>,
 }
 
 /// Runs everything until `stop`, then stops it and what it started.
@@ -69,6 +72,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
             return Err(misconfigured(anyhow!("{} is not a file; correct {flag}", file.display())));
         }
     }
+    Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?;
     let servers = dev_servers::members(&options.data, options.listen, options.servers).map_err(misconfigured)?;
     for address in servers.iter().flat_map(|server| [server.listen, server.peer_listen]) {
         drop(bind(address, "--listen")?);
@@ -87,7 +91,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
             dev_servers::found(&program, first).await?;
         }
         for server in &servers {
-            let mut environment = Vec::new();
+            let mut environment = options.prometheus.as_ref().map(prometheus_variables).unwrap_or_default();
             if !dev_servers::is_member(server)? {
                 ready(first).await?;
                 environment.push(("SWELL_JOIN", dev_servers::join_token(&program, first).await?));
@@ -119,6 +123,12 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     }
     stop_instances(&options).await;
     Ok(())
+}
+
+/// The settings for a server, as variables: every user of this machine could read a password in its arguments.
+fn prometheus_variables(settings: &PrometheusSettings) -> Vec<(&'static str, String)> {
+    let token_file = settings.token_file.iter().map(|file| ("SWELL_PROMETHEUS_TOKEN_FILE", file.display().to_string()));
+    token_file.chain([("SWELL_PROMETHEUS", settings.url.clone())]).collect()
 }
 
 impl ChildProcess {

@@ -2,15 +2,18 @@
 
 use std::{num::NonZeroU32, path::Path};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use swell_agent::{AgentOptions, Policy};
 use swell_artifacts::store::ContentSettings;
 use swell_backup::Schedule;
 use swell_cli::{
     Globals,
-    roles::{AgentArgs, DevArgs, GatewayArgs, MemberArgs, RunnerArgs, ServerArgs, Tuning, Upstream, default_data_dir},
+    roles::{
+        AgentArgs, DevArgs, GatewayArgs, MemberArgs, PrometheusArgs, RunnerArgs, ServerArgs, Tuning, Upstream, default_data_dir,
+    },
 };
 use swell_gateway::{GatewayConfig, Listener};
+use swell_integrations::PrometheusSettings;
 use swell_model::{build::Resources, fleet::TargetInfo, identity::Applicant, ids::TargetName};
 use swell_runner::scale_hook::ScaleHook;
 
@@ -62,11 +65,21 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
         webhooks,
         backup,
         vault: table(&args.tuning, "vault")?,
+        prometheus: prometheus(args.prometheus)?,
         content,
         registries: table(&args.tuning, "registry")?,
         git: table(&args.tuning, "git")?,
         runner,
     })
+}
+
+fn prometheus(args: PrometheusArgs) -> Result<Option<PrometheusSettings>> {
+    let (url, token_file) = (args.prometheus, args.prometheus_token_file);
+    ensure!(
+        url.is_some() || token_file.is_none(),
+        "--prometheus-token-file needs --prometheus: add the URL, or remove the token file"
+    );
+    Ok(url.map(|url| PrometheusSettings { url, token_file }))
 }
 
 /// The options of `swell runner`.
@@ -96,8 +109,8 @@ fn table<T: Default + serde::de::DeserializeOwned>(tuning: &Tuning, name: &str) 
 }
 
 /// The options of `swell dev`.
-pub fn dev(args: DevArgs) -> dev::Options {
-    dev::Options {
+pub fn dev(args: DevArgs) -> Result<dev::Options> {
+    Ok(dev::Options {
         data: args.data.unwrap_or_else(|| default_data_dir("dev")),
         listen: args.listen,
         gateway: args.gateway,
@@ -107,7 +120,8 @@ pub fn dev(args: DevArgs) -> dev::Options {
         first_port: args.first_port,
         agent_config: args.agent_config,
         runner_config: args.runner_config,
-    }
+        prometheus: prometheus(args.prometheus)?,
+    })
 }
 
 /// The options of `swell agent`.

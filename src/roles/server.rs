@@ -13,13 +13,14 @@ use swell_backup::{Backups, Schedule};
 use swell_git::{GitSettings, Mirrors};
 use swell_http::{Api, ApiTls, CertificateFiles, GivenCertificate};
 use swell_integrations::{
+    Gates, PrometheusSettings,
     commit_statuses::CommitStatuses,
     vault::{Vault, VaultSettings},
     webhooks::{self, WebhookSettings},
 };
 use swell_model::{
     archive::decide::ArchiveSettings,
-    interfaces::{Proposer, SessionSink},
+    interfaces::{GateClient, Proposer, SessionSink},
     principal::Role,
 };
 use swell_repositories::{Commits, HostedRepositories, RaftPushSink, remove_stale_caches};
@@ -59,6 +60,7 @@ pub struct Options {
     pub webhooks: Vec<WebhookSettings>,
     pub backup: Option<Schedule>,
     pub vault: Option<VaultSettings>,
+    pub prometheus: Option<PrometheusSettings>,
     pub content: ContentSettings,
     pub registries: Vec<swell_artifacts::image::RegistrySettings>,
     /// Sources that pipelines may have.
@@ -96,6 +98,8 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     let receivers =
         webhooks::receivers(&options.webhooks, swell_http::event_json).map_err(|error| misconfigured(error.into()))?;
     let vault = options.vault.clone().map(Vault::open).transpose().map_err(|error| misconfigured(error.into()))?.map(Arc::new);
+    let gates: Arc<dyn GateClient> =
+        Arc::new(Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?);
     let data = options.member.data.clone();
     let folder = |name: &str| data.join(name);
     Unfinished::check_none(&data).map_err(misconfigured)?;
@@ -147,6 +151,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         commits: commits.clone(),
         remotes,
         receivers,
+        gates,
         archive: ArchiveSettings::default(),
     })
     .await?;
@@ -290,6 +295,7 @@ mod tests {
             webhooks: Vec::new(),
             backup: None,
             vault: None,
+            prometheus: None,
             content: ContentSettings::default(),
             git: GitSettings::default(),
             runner: None,

@@ -18,7 +18,7 @@ use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
     command::{Action, Outcome},
-    interfaces::{NotificationReceiver, Proposal, ProposeError, Proposer},
+    interfaces::{GateClient, NotificationReceiver, Proposal, ProposeError, Proposer},
     principal::Principal,
 };
 use swell_raft::{Node, View};
@@ -47,6 +47,7 @@ pub(super) struct LeaderArguments {
     pub commits: Commits,
     pub remotes: Arc<Remotes>,
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
+    pub gates: Arc<dyn GateClient>,
     pub archive: ArchiveSettings,
 }
 
@@ -72,6 +73,7 @@ pub(super) struct LeaderContext {
     pub threads: Threads,
     pub archive: ArchiveSettings,
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
+    pub gates: Arc<dyn GateClient>,
     projections: RwLock<LeaderProjections>,
     /// Log index of the projections.
     applied: watch::Sender<u64>,
@@ -91,6 +93,7 @@ impl LeaderContext {
             repositories,
             commits,
             receivers,
+            gates,
             archive,
         } = arguments;
         Ok(Self {
@@ -112,6 +115,7 @@ impl LeaderContext {
             remotes,
             archive,
             receivers,
+            gates,
         })
     }
 
@@ -173,16 +177,33 @@ impl LeaderContext {
 pub(crate) mod tests {
     use std::{path::Path, sync::mpsc, thread};
 
+    use futures::future::{self, BoxFuture};
     use ractor::Actor;
     use tokio::time::timeout;
 
     use super::*;
     use crate::leader::Leader;
     use swell_artifacts::store::{Embedded, EmbeddedOptions};
-    use swell_model::{apply::testing::info, command::FleetAction, fleet::connected, trigger::testing::AnyStatus};
+    use swell_model::{
+        apply::testing::info, command::FleetAction, fleet::connected, interfaces::QueryError, trigger::testing::AnyStatus,
+        units::Millis,
+    };
     use swell_repositories::RaftPushSink;
 
     const PATIENCE: Duration = Duration::from_secs(20);
+
+    /// Reaches no instance, and has no Prometheus.
+    struct NoGates;
+
+    impl GateClient for NoGates {
+        fn check(&self, _: std::net::SocketAddr, _: &str) -> BoxFuture<'static, Result<(), String>> {
+            Box::pin(future::err("connection refused".to_owned()))
+        }
+
+        fn query(&self, _: &str, _: Millis) -> BoxFuture<'static, Result<f64, QueryError>> {
+            Box::pin(future::err(QueryError::NotConfigured))
+        }
+    }
 
     /// What the leader of a new cluster is started with. Nobody else records presence there.
     pub(crate) async fn arguments(dir: &Path) -> LeaderArguments {
@@ -202,6 +223,7 @@ pub(crate) mod tests {
             remotes: Arc::new(Remotes::new(swell_git::Mirrors::open(dir.join("mirrors")).await.unwrap(), Arc::new(AnyStatus))),
             archive: ArchiveSettings::default(),
             receivers: Vec::new(),
+            gates: Arc::new(NoGates),
             content,
             node,
         }

@@ -18,7 +18,11 @@ use super::{
     threads::Threads,
 };
 use swell_artifacts::store::ContentStore;
-use swell_model::{archive::decide::ArchiveSettings, cluster::Epoch, interfaces::NotificationReceiver};
+use swell_model::{
+    archive::decide::ArchiveSettings,
+    cluster::Epoch,
+    interfaces::{GateClient, NotificationReceiver},
+};
 use swell_raft::{Leadership, Node};
 use swell_repositories::{Commits, HostedRepositories};
 
@@ -41,6 +45,8 @@ pub struct Options {
     pub remotes: Arc<Remotes>,
     /// The destinations of notifications.
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
+    /// Makes the requests of HTTP and Prometheus gates.
+    pub gates: Arc<dyn GateClient>,
     /// When events and records go to the archive.
     pub archive: ArchiveSettings,
 }
@@ -218,6 +224,7 @@ impl NodeState {
             commits: self.options.commits.clone(),
             remotes: Arc::clone(&self.options.remotes),
             receivers: self.options.receivers.clone(),
+            gates: Arc::clone(&self.options.gates),
             archive: self.options.archive,
         };
         let (leader, _) = Actor::spawn_linked(None, Leader, arguments, myself.get_cell()).await?;

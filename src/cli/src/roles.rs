@@ -60,6 +60,20 @@ pub struct DevArgs {
     /// Configuration file of the runner, such as for its `[network]`
     #[arg(long, value_name = "FILE")]
     pub runner_config: Option<PathBuf>,
+    #[command(flatten)]
+    pub prometheus: PrometheusArgs,
+}
+
+/// The Prometheus that gates query
+#[derive(Debug, Clone, Args)]
+pub struct PrometheusArgs {
+    // The URL may hold a password. So help shows no value of it, and it has no parser: clap quotes a value that it refuses.
+    /// Base URL of the Prometheus that gates query, such as http://prometheus:9090
+    #[arg(long, env = "SWELL_PROMETHEUS", hide_env_values = true, hide_default_value = true, value_name = "URL")]
+    pub prometheus: Option<String>,
+    /// File with a bearer token for that Prometheus
+    #[arg(long, env = "SWELL_PROMETHEUS_TOKEN_FILE", value_name = "FILE")]
+    pub prometheus_token_file: Option<PathBuf>,
 }
 
 /// The keys of a server's configuration file that have no flag.
@@ -114,6 +128,8 @@ pub struct ServerArgs {
     /// Silence of the leader after which another is elected, 500ms to 2s; raise it on all servers for slow disks or links
     #[arg(long, default_value = "500ms", value_name = "TIME", value_parser = election_timeout)]
     pub election_timeout: Millis,
+    #[command(flatten)]
+    pub prometheus: PrometheusArgs,
     /// Settings of the configuration file that have no flag.
     #[arg(skip)]
     pub tuning: Tuning,

@@ -99,6 +99,16 @@ fn flag_takes_precedence_over_variable_over_file_over_default() {
 }
 
 #[test]
+fn prometheus_url_of_the_file_is_used_and_not_shown_in_help() {
+    let place = Place::with("server", "prometheus = 'http://ada:hush@metrics'");
+    assert_eq!(place.server(&[]).prometheus.prometheus.as_deref(), Some("http://ada:hush@metrics"));
+    let ParseError::CommandLine(help) = place.parse_as(without_variables, &["server", "--help"]).unwrap_err() else {
+        panic!("the file was refused")
+    };
+    assert!(help.to_string().contains("--prometheus") && !help.to_string().contains("hush"), "{help}");
+}
+
+#[test]
 fn dependent_settings_are_checked_across_sources() {
     let place = Place::with("server", "runner = true\nrunner_config = '/file'");
     let args = place.server(&[]);
