@@ -1,6 +1,6 @@
 //! kill -9 of runner, shim and server in each phase of a build: it is finished once, and its log has each line once.
 //!
-//! `SEED=N SEEDS=50 cargo nextest run --workspace --all-features -E 'test(/^phase_kills/)'` runs 50 builds from seed N on.
+//! `SEED=N SEEDS=50 cargo nextest run --workspace --all-features -P full -E 'test(/^phase_kills/)'` runs 50 builds from seed N on.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::{
 const RUNNER: &str = "runner-1";
 const SCRIPTED: [&str; 3] = ["build", "test", "package"];
 
-/// Each victim in each phase in which it exists. The first five, which CI runs, have every phase and every victim.
+/// Each victim in each phase in which it exists. The first five, the default, have every phase and every victim.
 #[rustfmt::skip]
 const CASES: [(&str, Victim); 13] = [
     ("checkout", Victim::Runner), ("build", Victim::Server), ("test", Victim::Shim), ("package", Victim::Runner),
