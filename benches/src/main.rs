@@ -9,6 +9,7 @@ mod abuse;
 mod apply;
 mod builds;
 mod cache;
+mod canary;
 mod catch_up;
 mod cluster;
 mod container;
@@ -45,11 +46,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// What each benchmark is called and measures.
-const BENCHES: [(&str, &str); 19] = [
+const BENCHES: [(&str, &str); 20] = [
     ("abuse", "requests of a bystander under each hostile load, beside their usual time"),
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
     ("cache", "a build with 10 GiB of cache beside 100 MiB; unchanged inputs; the hit rate over a real history"),
+    ("canary", "requests that a bad release fails until the traffic is back; the time of a rollback"),
     ("catch-up", "a server that was away catches up under load: time, memory"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
     ("failover", "from the end of a leader to the next write, beside etcd; a planned transfer"),
@@ -149,6 +151,7 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "apply" => apply::run(setup, Report::new("apply")).await,
         "builds" => builds::run(setup, Report::new("builds")).await,
         "cache" => cache::run(setup, Report::new("cache")).await,
+        "canary" => canary::run(setup, Report::new("canary")).await,
         "catch-up" => catch_up::run(setup, Report::new("catch-up")).await,
         "container" => container::run(setup, Report::new("container")).await,
         "failover" => failover::run(setup, Report::new("failover")).await,

@@ -1,10 +1,12 @@
 # A file named BROKEN makes a release whose health check fails, to see it turned back.
+# A file named FLAKY makes one that passes its health check and fails every other request for `/`.
 CFLAGS ?= -O2
 VERSION := $(shell cat VERSION)
 BROKEN := $(if $(wildcard BROKEN),-DBROKEN)
+FLAKY := $(if $(wildcard FLAKY),-DFLAKY)
 
-hello: hello.c VERSION $(wildcard BROKEN)
-	$(CC) -std=c11 -Wall -Wextra -Werror $(CFLAGS) -DVERSION='"$(VERSION)"' $(BROKEN) -o $@ hello.c
+hello: hello.c VERSION $(wildcard BROKEN FLAKY)
+	$(CC) -std=c11 -Wall -Wextra -Werror $(CFLAGS) -DVERSION='"$(VERSION)"' $(BROKEN) $(FLAKY) -o $@ hello.c
 
 check: hello
 	./check.sh

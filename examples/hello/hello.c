@@ -128,6 +128,15 @@ static void handle(struct connection *c, size_t head_len) {
     if (!head_only && strcmp(method, "GET") != 0 && strcmp(method, "POST") != 0) {
         answer(c, 405, "Method Not Allowed", "only GET, HEAD and POST\n", 0);
     } else if (strcmp(path, "/") == 0) {
+#ifdef FLAKY
+        /* The first pages are fine, so that `make check` passes. */
+        static unsigned pages;
+        if (++pages > 4 && pages % 2) {
+            fprintf(stderr, "error: the price list has no entry for this customer\n");
+            answer(c, 500, "Internal Server Error", "no price for you\n", head_only);
+            return;
+        }
+#endif
         const char *instance = getenv("INSTANCE");
         char body[512];
         snprintf(body, sizeof body, "hello %s from %.200s/%d\n", VERSION, instance && *instance ? instance : host_name, (int)getpid());

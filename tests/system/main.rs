@@ -7,6 +7,7 @@ mod backups;
 mod bucket;
 mod build_limits;
 mod caches;
+mod canary;
 mod changes;
 mod chaos;
 mod client;

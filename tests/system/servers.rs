@@ -167,13 +167,13 @@ impl Servers {
 
     /// Starts `gateway`, which serves all environments at [`Client::gateway`].
     pub fn add_gateway(&self, pinned: Option<u64>) {
-        let listen = self.client.gateway.to_string();
-        self.add_machine(
-            "gateway",
-            &["gateway", "--all-envs", "--listen", &listen, "--admin=127.0.0.1:0"],
-            &["--all-envs"],
-            pinned,
-        );
+        self.add_gateway_at("gateway", self.client.gateway, pinned);
+    }
+
+    /// Starts the gateway `name`, which serves all environments at `listen`.
+    pub fn add_gateway_at(&self, name: &str, listen: SocketAddr, pinned: Option<u64>) {
+        let arguments = ["gateway", "--all-envs", "--listen", &listen.to_string(), "--admin=127.0.0.1:0"];
+        self.add_machine(name, &arguments, &["--all-envs"], pinned);
     }
 
     fn add_machine(&self, name: &str, arguments: &[&str], grant: &[&str], pinned: Option<u64>) {

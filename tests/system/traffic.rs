@@ -82,10 +82,15 @@ impl Traffic {
 
 /// One request: its status and its body.
 pub fn ask(address: SocketAddr, host: &str, path: &str) -> std::io::Result<(u16, String)> {
+    ask_with(address, host, path, "")
+}
+
+/// The same with further header `fields`, each with its line break.
+pub fn ask_with(address: SocketAddr, host: &str, path: &str, fields: &str) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     stream.set_write_timeout(Some(Duration::from_secs(10)))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{fields}Connection: close\r\n\r\n").as_bytes())?;
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line)?;

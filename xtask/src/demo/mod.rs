@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: one push from commit to fleet under live traffic, then a bad one turned back.
+//! `cargo xtask demo`: one push from commit to fleet under live traffic, then one that fails its users and is turned back.
 //! It drives the product as a user would, through `swell` and `git`, and must not link it.
 
 pub mod cluster;
@@ -103,17 +103,18 @@ fn show(options: &Options) -> Result<()> {
         repository.push(&cluster)?;
         roll_out_without_leader(&mut cluster)
     })?;
-    let bad = story.scene("a bad version: its health check fails", || {
-        // A version of its own, so that its page would be told from the second's if a user ever met it.
+    ensure!(users.so_far().failures.is_empty(), "a request failed: {}", users.so_far().failures[0]);
+    let bad = story.scene("a bad version: its health check passes, and it fails half of its users", || {
         repository.write("VERSION", "3\n")?;
-        repository.write("BROKEN", "")?;
+        repository.write("FLAKY", "")?;
         repository.commit("a bad idea")?;
         repository.push(&cluster)?;
         let bad = expect(&mut cluster, "rolled-back", 2)?;
-        ensure!(bad["wave"] == 1, "it was stopped at its first wave");
+        ensure!(bad["wave"] == 1, "it was not stopped at its first wave");
         Ok(bad)
     })?;
     println!("{}", indent(&cluster.ok(&["why", bad["id"].as_str().unwrap_or_default()])?, 4));
+    let harmed = users.so_far().failures.len();
     let served = bytes_served(&cluster)?;
     story.scene("back to the first version, by hand", || {
         println!("{}", indent(&cluster.ok(&["rollback", "hello", "--why", "the second one is slow"])?, 4));
@@ -122,12 +123,14 @@ fn show(options: &Options) -> Result<()> {
     })?;
     story.scene("an instance breaks after its rollout: seen, read, restarted", || break_and_restart(&mut cluster))?;
     let met = users.stop();
-    story.tell(&met);
+    story.tell(&met, met.pages.get("hello 3").copied().unwrap_or(0), harmed);
     let first_page = format!("hello {}", std::fs::read_to_string(root.join("examples/hello/VERSION"))?.trim());
     let versions = [(first_page, first), ("hello 2".to_owned(), second), ("hello 3".to_owned(), bad)];
     show_placement(&cluster, &versions, &met)?;
     unisolated.iter().for_each(|line| println!("  !! {line}"));
-    ensure!(met.failures.is_empty(), "{} requests failed, the first: {}", met.failures.len(), met.failures[0]);
+    let other =
+        met.failures.iter().enumerate().find(|(place, failure)| *place >= harmed || !failure.contains("no price for you"));
+    ensure!(other.is_none(), "a request failed that the bad version did not answer: {other:?}");
 
     if options.keep {
         println!("It runs on. To look around:\n");
@@ -211,7 +214,10 @@ fn expect(cluster: &mut Cluster, state: &str, before: usize) -> Result<Value> {
         let rollouts = cluster.get("/v1/rollouts?limit=100")?;
         let rollouts = rollouts["items"].as_array().cloned().unwrap_or_default();
         let now = match rollouts.first().filter(|_| rollouts.len() > before) {
-            Some(rollout) => format!("rollout {}: {}{}", text(rollout, "id"), text(rollout, "state"), wave(rollout)),
+            Some(listed) => {
+                let rollout = cluster.get(&format!("/v1/rollouts/{}", text(listed, "id")))?;
+                format!("rollout {}: {}{}", text(&rollout, "id"), text(&rollout, "state"), wave(&rollout))
+            }
             None if build.is_null() => String::new(),
             None => format!("build {}: {}", text(build, "id"), text(build, "state")),
         };
@@ -233,7 +239,8 @@ fn expect(cluster: &mut Cluster, state: &str, before: usize) -> Result<Value> {
 fn wave(rollout: &Value) -> String {
     let counts = &rollout["counts"];
     let healthy = counts["healthy"].as_u64().unwrap_or_default();
-    format!(", {healthy} of {} targets healthy", rollout["total"].as_u64().unwrap_or_default())
+    let share = rollout["traffic"]["share"].as_f64().map(|share| format!(", {share:.0}% of the traffic"));
+    format!(", {healthy} of {} targets healthy{}", rollout["total"].as_u64().unwrap_or_default(), share.unwrap_or_default())
 }
 
 fn text<'a>(value: &'a Value, field: &str) -> &'a str {

@@ -22,13 +22,15 @@ impl Story {
         Ok(played)
     }
 
-    /// Tells it.
-    pub fn tell(&self, met: &Met) {
+    /// Tells it. The bad version `answered` so many users and `failed` so many; each request is a user of its own.
+    pub fn tell(&self, met: &Met, answered: u64, failed: usize) {
         println!("\n  What happened\n");
         for (number, (name, took)) in self.scenes.iter().enumerate() {
             println!("  {}. {:>6.1} s  {name}", number + 1, took.as_secs_f64());
         }
-        println!("\n  Users asked {} times while versions changed; {} requests failed.", met.requests(), met.failures.len());
+        let (reached, others) = (answered + failed as u64, met.failures.len() - failed);
+        println!("\n  {} users asked for a page while versions changed.", met.requests());
+        println!("  The bad version reached {reached} of them and failed {failed}. {others} other requests failed.");
         println!();
     }
 }

@@ -59,6 +59,11 @@ impl Traffic {
         Self { users: users.collect(), met, stop }
     }
 
+    /// What the users have met until now.
+    pub fn so_far(&self) -> Met {
+        self.met.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
+    }
+
     /// Sends them home.
     pub fn stop(self) -> Met {
         self.stop.store(true, Ordering::Relaxed);

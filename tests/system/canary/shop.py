@@ -1,0 +1,42 @@
+"""A web service for the tests of canaries. Its environment says how well it serves; its probe always passes."""
+
+import os
+import random
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+VERSION = os.environ["VERSION"]
+DELAY = float(os.environ["DELAY_MS"]) / 1000
+QUEUE = int(os.environ["QUEUE"])
+failing = float(os.environ["FAILING"])
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def do_GET(self):
+        global failing
+        status, body = 200, f"shop {VERSION}\n"
+        if self.path == "/metrics":
+            body = f"queue_depth {QUEUE + random.random()}\n"
+        elif self.path == "/break":
+            failing = 1.0
+        elif self.path != "/healthz":
+            time.sleep(DELAY)
+            status = 500 if random.random() < failing else 200
+        self.send_response(status)
+        self.send_header("Content-Type", "text/plain")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def log_message(self, *_):
+        pass
+
+
+class Server(ThreadingHTTPServer):
+    request_queue_size = 128
+
+
+Server((os.environ["ADDRESS"], int(os.environ["PORT"])), Handler).serve_forever()
