@@ -1,12 +1,13 @@
 //! A simulated gateway: it takes every update of its routes and says by which it would serve. It keeps no routes and forwards nothing.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use swell_model::{
     rollout::assignment::StateVersion,
     routing::{
         messages::{GatewayHello, GatewayId, GatewayToServer, ServedServices, ServerToGateway},
-        table::RoutesHash,
+        table::{RoutesHash, ServiceKey, ServiceRoute},
+        traffic::{TRIALS_EVERY, TrialReport},
     },
     wire::{HEARTBEAT_EVERY, PROTOCOL_VERSION},
 };
@@ -41,6 +42,7 @@ pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::
         version: PROTOCOL_VERSION,
         gateway: GatewayId(name.to_owned()),
         name: name.to_owned(),
+        region: String::new(),
         zone: "zone-0".to_owned(),
         addresses: Vec::new(),
         serves: ServedServices::All,
@@ -50,8 +52,14 @@ pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::
     };
     session.send(&GatewayToServer::Hello(hello)).await?;
     let mut heartbeat_at = Instant::now() + HEARTBEAT_EVERY.as_duration();
+    let (mut trials, mut report_at) = (BTreeMap::new(), Instant::now());
     loop {
         let frame = tokio::select! {
+            () = sleep_until(report_at), if !trials.is_empty() => {
+                session.send(&GatewayToServer::Trials(trials.values().cloned().collect())).await?;
+                report_at = Instant::now() + TRIALS_EVERY.as_duration();
+                continue;
+            }
             frame = session.receive() => frame?,
             () = sleep_until(heartbeat_at) => {
                 session.send(&GatewayToServer::Heartbeat).await?;
@@ -62,6 +70,10 @@ pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::
         match session.decode(&frame)? {
             ServerToGateway::Routes(update) => {
                 received.send_modify(|received| received.frames += 1);
+                trials.retain(|service, _| !update.removed.contains(service) && !update.services.contains_key(service));
+                trials.extend(
+                    update.services.iter().filter_map(|(service, route)| Some((service.clone(), idle_trial(service, route)?))),
+                );
                 if !update.more {
                     state_version = update.to;
                     // At once, as a real one does: agents wait for it before they end old instances.
@@ -76,4 +88,18 @@ pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::
             received.state_version = state_version;
         });
     }
+}
+
+/// What a gateway without users reports on a service whose split is on trial. Without a report the rollout would pause.
+fn idle_trial(service: &ServiceKey, route: &ServiceRoute) -> Option<TrialReport> {
+    let split = route.split.as_ref().filter(|split| split.trial().is_some())?;
+    Some(TrialReport {
+        service: service.clone(),
+        rollout: split.rollout,
+        round: split.rounds,
+        region: None,
+        watched: Default::default(),
+        is_fuse_blown: false,
+        report: Default::default(),
+    })
 }

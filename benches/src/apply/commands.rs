@@ -87,7 +87,7 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
     ("record 100 reports", Growth::None, |world| ok(world.healthy(0..100, AssignedBy::Change)?)),
     ("record elapsed time", Growth::None, |world| {
         let (rollout, targets_assigned) = (world.rollout, world.head()?.targets_assigned());
-        ok(RolloutAction::RecordElapsed { rollout, wave: 0, gate: Gate::Convergence, targets_assigned, elapsed: Millis(5000) })
+        ok(RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned, elapsed: Millis(5000) })
     }),
     ("pause", Growth::None, |world| ok(RolloutAction::Pause { rollout: world.rollout, why: None })),
     ("resume", Growth::None, |world| ok(RolloutAction::Resume { rollout: world.rollout })),

@@ -144,7 +144,7 @@ impl World {
     }
 
     pub fn start(&self) -> Result<RolloutAction> {
-        Ok(start_or_reject(&self.state.view(), &self.head()?)?)
+        Ok(start_or_reject(&self.state.view(), &self.head()?, Default::default())?)
     }
 
     pub fn change(&self, targets: Range<u32>) -> RolloutAction {
@@ -195,7 +195,7 @@ pub fn healthy(head: RolloutHead, targets: Range<u32>, step: AssignedBy, sequenc
 /// The verdict that ends a rollout to so many `targets`.
 pub fn pass(rollout: RolloutId, targets: u32) -> RolloutAction {
     let evidence = Evidence::Baked { healthy: targets.into(), changed: targets.into(), duration: Millis(0) };
-    RolloutAction::RecordVerdict { rollout, wave: 0, gate: Gate::Convergence, verdict: Verdict::Pass, evidence }
+    RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate: Gate::Convergence, verdict: Verdict::Pass, evidence }
 }
 
 pub fn create_pipeline(name: &str) -> Result<PipelineAction> {

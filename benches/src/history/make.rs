@@ -438,7 +438,7 @@ fn one_rollout(batch: &mut Batch<'_>, create: Command) -> Result<Vec<Event>, Rul
     let Subject::Rollout(rollout) = outcome.subject else { return Err(missing()) };
     let head: RolloutHead = batch.tables().get(&key(rollout.0))?.ok_or_else(missing)?;
     let steps: [Action; 4] = [
-        start_or_reject(batch.tables(), &head)?.into(),
+        start_or_reject(batch.tables(), &head, Default::default())?.into(),
         RolloutAction::AssignTargets { rollout, targets: (0..TARGETS).collect(), left_out: [].into() }.into(),
         healthy(head, 0..TARGETS, AssignedBy::Change(rollout), rollout.0).into(),
         pass(rollout, TARGETS).into(),

@@ -132,9 +132,8 @@ impl History {
                     let targets = self.random.some_of(&rollout.touched());
                     self.attempt(RolloutAction::RevertTargets { rollout: rollout.id, targets });
                     let late = self.world.rollout(rollout.id);
-                    let (wave, gate, targets_assigned) = (late.wave, late.gate, late.targets_assigned());
                     let elapsed = Millis(late.settings.rollback_deadline.0 + 1);
-                    self.attempt(RolloutAction::RecordElapsed { rollout: rollout.id, wave, gate, targets_assigned, elapsed });
+                    self.attempt(late.watched_for(elapsed));
                     let unreachable = RoaringBitmap::new();
                     self.attempt(RolloutAction::FinishRollback { rollout: rollout.id, unreachable });
                 }

@@ -97,3 +97,54 @@ fn replace<K: Ord, R>(
         }
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use swell_model::{apply::testing::name, ids::RolloutId};
+
+    use super::*;
+
+    fn key() -> TrialKey {
+        TrialKey { pipeline: name("shop"), environment: name("production"), rollout: RolloutId(7), round: 2 }
+    }
+
+    fn report(service: &str, round: u32) -> TrialReport {
+        let (service, rollout) = (format!("shop/production/{service}").parse().unwrap(), key().rollout);
+        TrialReport {
+            service,
+            rollout,
+            round,
+            region: None,
+            watched: Default::default(),
+            is_fuse_blown: false,
+            report: Default::default(),
+        }
+    }
+
+    fn with_session() -> Measured {
+        let gateway =
+            OfGateway { id: GatewayId("5e".into()), name: "edge".into(), trials: BTreeMap::new(), recent: BTreeMap::new() };
+        Measured([(1, gateway)].into())
+    }
+
+    #[test]
+    fn gateway_counts_as_reporting_only_with_a_fresh_report_on_the_present_round() {
+        let (mut measured, now) = (with_session(), Duration::from_secs(100));
+        let reporting = |measured: &Measured, now| measured.trial(&key(), now).gateways.len();
+        measured.record_trials(1, vec![report("web", 1)], now);
+        assert_eq!(reporting(&measured, now), 0);
+        measured.record_trials(1, vec![report("web", 2)], now);
+        assert_eq!(reporting(&measured, now), 1);
+        assert_eq!(reporting(&measured, now + TRIAL_FRESH_FOR), 0);
+        measured.close(1);
+        assert_eq!(reporting(&measured, now), 0);
+    }
+
+    #[test]
+    fn gateway_cannot_make_a_server_keep_reports_without_end() {
+        let (mut measured, now) = (with_session(), Duration::from_secs(100));
+        measured.record_trials(1, (0..2 * TRIALS_MAX).map(|number| report(&format!("web-{number}"), 2)).collect(), now);
+        assert_eq!(measured.trial(&key(), now).reports.len(), TRIALS_MAX);
+    }
+}

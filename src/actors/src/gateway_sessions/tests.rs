@@ -9,7 +9,7 @@ use swell_model::{
     principal::{Principal, Role},
     routing::{
         messages::{GatewayId, ServedServices},
-        table::{RouteTable, RoutesHash, ServiceHash},
+        table::{RouteTable, RoutesHash, ServiceRoute},
     },
 };
 use swell_raft::Options;
@@ -44,6 +44,7 @@ fn hello(state_version: StateVersion, hash: RoutesHash) -> GatewayHello {
         version: PROTOCOL_VERSION,
         gateway: GatewayId("edge-1".into()),
         name: "edge-1".into(),
+        region: String::new(),
         zone: "a".into(),
         addresses: Vec::new(),
         serves: ServedServices::All,
@@ -128,7 +129,7 @@ async fn gateway_that_keeps_routes_on_disk_obeys_them_when_they_are_saved() {
     // It holds another table than it should.
     let old = StateVersion { cluster: 1, index: 1 };
     let mut hash = RoutesHash::default();
-    hash.add(ServiceHash { instances: 1, weights: 0 });
+    hash.add(ServiceRoute::default().hash(&"other/production/web".parse().unwrap()));
     let mut gateway = Gateway::connect(&sessions, &node, GatewayHello { saved: Some(old), ..hello(old, hash) });
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else { panic!("no routes") };
     gateway.sending.try_send(GatewayToServer::Routed { state_version: update.to }).unwrap();

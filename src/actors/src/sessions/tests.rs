@@ -25,7 +25,7 @@ use swell_model::{
     rollout::assignment::{DesiredTarget, StateVersion},
     routing::{
         messages::{GatewayId, ServedServices},
-        table::{RoutesHash, ServiceHash},
+        table::{RoutesHash, ServiceRoute},
     },
     tables::{ReadTables, Scan, key},
     wire::{AgentHello, PROTOCOL_VERSION, Refusal},
@@ -79,11 +79,12 @@ impl Server {
     /// The hello of a gateway that holds a table which this server replaces.
     async fn outdated_gateway(&self) -> GatewayHello {
         let mut hash = RoutesHash::default();
-        hash.add(ServiceHash { instances: 1, weights: 0 });
+        hash.add(ServiceRoute::default().hash(&"other/production/web".parse().unwrap()));
         let hello = GatewayHello {
             version: PROTOCOL_VERSION,
             gateway: GatewayId("edge-1".into()),
             name: "edge-1".into(),
+            region: String::new(),
             zone: "a".into(),
             addresses: Vec::new(),
             serves: ServedServices::All,

@@ -17,7 +17,9 @@ use swell_model::{
     ids::{EnvironmentName, ReleaseId, RolloutId, TargetName},
     pipeline_file::PipelineFile,
     release::{Release, release_key},
-    rollout::{Deployment, OpenRollout, Purpose, RolloutHead, RolloutState, assignment::StateVersion, deployment_key},
+    rollout::{
+        Deployment, OpenRollout, Purpose, RolloutHead, RolloutState, Split, SplitPhase, assignment::StateVersion, deployment_key,
+    },
     routing::{
         derive::route_table,
         messages::{GatewayHello, GatewayId, ServedServices},
@@ -86,8 +88,8 @@ impl Templates {
                         .skip(usize::from(*port))
                         .map(|(n, p)| (name(n), p))
                         .collect(),
-                    state: [Reported::Serving, Reported::Draining, Reported::Starting, Reported::Unhealthy]
-                        [usize::from(*state) % 4],
+                    state: [Reported::Serving, Reported::Draining, Reported::Starting, Reported::Unhealthy, Reported::Warm]
+                        [usize::from(*state) % 5],
                     restarts: 0,
                 };
                 let report = Report { instances: instances.iter().map(instance).collect(), ..self.observation.report.clone() };
@@ -111,8 +113,9 @@ impl Templates {
                 let rollout = release.map(|release| self.rollout_of(*number, release, RolloutState::Deploying));
                 rollout.iter().for_each(|rollout| put_rollout(tables, rollout));
                 let stable = stable.map(|release| self.release_id(release));
+                let split = stable.clone().zip(rollout.as_ref()).map(|(old, rollout)| split(old, rollout.release.clone()));
                 let (environment, rollout) = (environment(*number), rollout.map(|rollout| rollout.id));
-                tables.put(&Deployment { environment, stable, rollout, ..self.deployment.clone() }).unwrap();
+                tables.put(&Deployment { environment, stable, rollout, split, ..self.deployment.clone() }).unwrap();
             }
             Operation::EndRollout { environment: number, release } => {
                 put_rollout(tables, &self.rollout_of(*number, *release, RolloutState::Deployed));
@@ -133,6 +136,22 @@ impl Templates {
         let (number, release) = (u64::from(environment % 2), self.release_id(release));
         let (id, environment) = (RolloutId(10 * number + release.number), name(ENVIRONMENTS[usize::from(environment % 2)]));
         RolloutHead { id, environment, release, state, ..self.rollout.clone() }
+    }
+}
+
+/// A split of the service `web`.
+fn split(old: ReleaseId, new: ReleaseId) -> Split {
+    Split {
+        rollout: RolloutId(new.number),
+        old,
+        new,
+        services: [name("web")].into(),
+        secret: Default::default(),
+        sticky: None,
+        is_irreversible: false,
+        has_fuse: true,
+        rounds: 0,
+        phase: SplitPhase::Trial(Default::default()),
     }
 }
 
@@ -164,7 +183,7 @@ enum Operation {
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
-    let instance = (any::<bool>(), 0..RELEASES, any::<bool>(), any::<bool>(), 0_u8..4);
+    let instance = (any::<bool>(), 0..RELEASES, any::<bool>(), any::<bool>(), 0_u8..5);
     prop_oneof![
         6 => (0..TARGETS, proptest::collection::vec(instance, 0..4))
             .prop_map(|(target, instances)| Operation::Observe { target, instances }),
@@ -219,6 +238,7 @@ fn hello(zone: &str, table: &RouteTable) -> GatewayHello {
         version: swell_model::wire::PROTOCOL_VERSION,
         gateway: GatewayId("edge-1".into()),
         name: "edge-1".into(),
+        region: String::new(),
         zone: zone.into(),
         addresses: Vec::new(),
         serves: ServedServices::All,
@@ -248,7 +268,7 @@ proptest! {
 
             let (updated, derived) = (routes.table(), route_table(&tables, index).unwrap());
             let contents = |table: &RouteTable| -> BTreeMap<ServiceKey, _> {
-                table.services().iter().map(|(key, route)| (key.clone(), route.releases.clone())).collect()
+                table.services().iter().map(|(key, route)| (key.clone(), (route.releases.clone(), route.split.clone()))).collect()
             };
             prop_assert_eq!(contents(&updated), contents(&derived));
             prop_assert_eq!(updated.state_version, derived.state_version);
@@ -370,6 +390,26 @@ fn every_gateway_has_the_canary_and_an_instance_that_is_not_lost() {
 }
 
 #[test]
+fn gateway_of_a_large_fleet_gets_the_old_instances_that_run_beside_its_new_ones() {
+    let (templates, mut routes) = large(4000);
+    let mut tables = MemoryTables::new();
+    let mut recording = RecordingTables::new(&mut tables);
+    let (old, new) = (templates.release_id(0), templates.release_id(1));
+    let split = Some(split(old.clone(), new.clone()));
+    recording.put(&Deployment { stable: Some(old.clone()), split, ..templates.deployment.clone() }).unwrap();
+    let instances = vec![(true, 1, false, false, 0), (true, 0, false, false, 4)];
+    (0..1000).for_each(|target| templates.write(&mut recording, &Operation::Observe { target, instances: instances.clone() }));
+    routes.update(&AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
+
+    let table = first_table(&routes, "edge-1", "a");
+    let route = &table.services()[&"shop/production/web".parse().unwrap()];
+    let targets = |release| -> BTreeSet<_> { route.releases[release].iter().map(|instance| instance.target.clone()).collect() };
+    let (old, new) = (targets(&old), targets(&new));
+    assert_eq!((new.len(), old.len()), (INSTANCES_MAX, 2 * INSTANCES_MAX));
+    assert!(new.is_subset(&old));
+}
+
+#[test]
 fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_obeyed() {
     let (templates, mut routes) = large(400);
     let mut gateway = Gateway::connect(RouteTable::default());
@@ -432,7 +472,7 @@ fn route_has_the_instances_of_members_alone_however_those_are_scattered() {
     let mut recording = RecordingTables::new(&mut tables);
     set_members(&mut recording, &templates.environment.name, &members);
     routes.update(&AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
-    let route = routes.route(&"shop/production/web".parse().unwrap(), |_| {}).unwrap();
+    let route = routes.route(&"shop/production/web".parse().unwrap(), |_, _| {}).unwrap();
     let routed = route.releases.into_values().flatten().map(|instance| instance.target);
     assert!(routed.eq(members.iter().map(|target| info(target).name)));
 }
@@ -447,7 +487,7 @@ fn cordoned_target_is_left_out_while_another_serves() {
         recording.put(&Target { cordoned: Some("disk".into()), info: info(index), index, ..templates.target.clone() }).unwrap();
         let batch = AppliedBatch { index: 102 + u64::from(index), changes: recording.into_changes(), events: Vec::new() };
         assert!(routes.update(&batch, &tables).unwrap().contains(&service));
-        assert_eq!(routes.route(&service, |_| {}).unwrap().releases.values().flatten().count(), routed);
+        assert_eq!(routes.route(&service, |_, _| {}).unwrap().releases.values().flatten().count(), routed);
     }
 }
 
@@ -456,7 +496,7 @@ fn lost_target_is_left_out_while_another_serves() {
     let (_, mut routes) = large(3);
     let service: ServiceKey = "shop/production/web".parse().unwrap();
     let targets = |routes: &Routes| -> Vec<String> {
-        let route = routes.route(&service, |_| {}).unwrap();
+        let route = routes.route(&service, |_, _| {}).unwrap();
         route.releases.values().flatten().map(|instance| instance.target.to_string()).collect()
     };
     assert_eq!(routes.set_lost_targets(&RoaringBitmap::from([1])), BTreeSet::from([service.clone()]));
@@ -473,7 +513,7 @@ fn lost_targets_stay_while_they_are_more_than_half() {
     let (_, mut routes) = large(10);
     for (lost, routed) in [(5, 5), (6, 10), (9, 10), (4, 6)] {
         routes.set_lost_targets(&(0..lost).collect());
-        let route = routes.route(&"shop/production/web".parse().unwrap(), |_| {}).unwrap();
+        let route = routes.route(&"shop/production/web".parse().unwrap(), |_, _| {}).unwrap();
         assert_eq!(route.releases.values().flatten().count(), routed, "{lost} are lost");
     }
 }

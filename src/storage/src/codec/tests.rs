@@ -204,7 +204,8 @@ fn print_golden() {
     world.tables.put(&ArchiveSegment { level: 1, number: 4, summary }).unwrap();
     let cursor = NotificationCursor { receiver: name("chat"), delivered: name("7.0"), batch_end: name("9.1") };
     world.tables.put(&cursor).unwrap();
-    world.tables.put(&RegisteredGateway { id: GatewayId("5e".into()), name: "edge".into(), revision: 7 }).unwrap();
+    let serves = swell_model::routing::messages::ServedServices::All;
+    world.tables.put(&RegisteredGateway { id: GatewayId("5e".into()), name: "edge".into(), serves, revision: 7 }).unwrap();
     world
         .tables
         .put(&LostTargets { chunk: 0, targets: TargetChunk::of(&[3].into(), 0), since: [(3, world.now)].into() })

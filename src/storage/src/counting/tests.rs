@@ -27,6 +27,7 @@ use swell_model::{
         chunk::{CHUNK_TARGETS, TargetChunk, targets_of},
         observation::{Progress, Report, TargetFailure},
     },
+    health::FailingRequests,
     identity::{IdentityAction, testing as identities},
     ids::{GatewayId, RolloutId},
     image::ImageAction,
@@ -39,6 +40,7 @@ use swell_model::{
         Gate, Purpose, Verdict,
         decide::{Conditions, next, start_or_reject},
     },
+    routing::messages::ServedServices,
     tables::{MemoryTables, key},
     token::{Grant, TokenAction, default_lifetime},
     trigger::{TriggerAction, testing::at_forge},
@@ -248,7 +250,9 @@ const COMMANDS: &[(&str, Prepare)] = &[
         let cursor = NotificationCursor { receiver: name("chat"), delivered: name("1.0"), batch_end: name("2.0") };
         ClusterAction::RecordNotified { cursor }.into()
     }),
-    ("registration of a gateway", |_, _| FleetAction::RegisterGateway { id: GatewayId("5e".into()), name: "edge".into() }.into()),
+    ("registration of a gateway", |_, _| {
+        FleetAction::RegisterGateway { id: GatewayId("5e".into()), name: "edge".into(), serves: ServedServices::All }.into()
+    }),
     ("departure of a gateway", |_, _| FleetAction::ForgetGateways { gateways: vec![GatewayId("5e".into())] }.into()),
     ("loss of one target", |world, _| {
         let count = world.index_of_targets();
@@ -352,14 +356,24 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("elapsed time of a gate", |world, file| {
         let (rollout, _) = changed(world, file);
         let elapsed = Millis(5000);
-        RolloutAction::RecordElapsed { rollout, wave: 0, gate: Gate::Convergence, targets_assigned: 1, elapsed }.into()
+        RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned: 1, elapsed }.into()
     }),
     ("verdict", |world, file| {
         let (rollout, target) = changed(world, file);
         let healthy = report_of(world, rollout, target, Progress::Healthy);
         world.ok(healthy);
         let (gate, verdict) = (Gate::Convergence, Verdict::Pass);
-        RolloutAction::RecordVerdict { rollout, wave: 0, gate, verdict, evidence: evidence(verdict) }.into()
+        RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate, verdict, evidence: evidence(verdict) }.into()
+    }),
+    ("next round of analysis", |world, file| RolloutAction::BeginRound { rollout: changed(world, file).0, after: 0 }.into()),
+    ("end of the warm time", |world, file| {
+        world.deployed(2, file);
+        let rollout = world.deployment().split.unwrap().rollout;
+        EnvironmentAction::StopWarmRelease { name: name("production"), pipeline: name("shop"), rollout }.into()
+    }),
+    ("record of failing requests", |_, _| {
+        let failing = Some(FailingRequests { requests: 100, errors: 50 });
+        EnvironmentAction::RecordFailingRequests { name: name("production"), pipeline: name("shop"), failing }.into()
     }),
     ("pause", |world, file| RolloutAction::Pause { rollout: rolling(world, file), why: Some("lunch".into()) }.into()),
     ("abort", |world, file| RolloutAction::Abort { rollout: changed(world, file).0, why: Some("it burns".into()) }.into()),
@@ -380,7 +394,7 @@ const COMMANDS: &[(&str, Prepare)] = &[
         let reports = world.reports(world.wave_targets(rollout).iter().map(|target| (target, healthy.clone())).collect());
         world.ok(reports);
         let (gate, verdict) = (Gate::Convergence, Verdict::Pass);
-        RolloutAction::RecordVerdict { rollout, wave: 0, gate, verdict, evidence: evidence(verdict) }.into()
+        RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate, verdict, evidence: evidence(verdict) }.into()
     }),
     ("return of every target", |world, _| {
         let rollout = whole_fleet(world);
@@ -451,7 +465,7 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
         let step = next(&tables, &rollout, &seen).unwrap().action;
         assert_eq!(step, Some(RolloutAction::AssignTargets { rollout: id, targets, left_out: Default::default() }));
         let decided = tables.counts();
-        assert!(matches!(start_or_reject(&tables, &rollout).unwrap(), RolloutAction::Start { .. }));
+        assert!(matches!(start_or_reject(&tables, &rollout, Default::default()).unwrap(), RolloutAction::Start { .. }));
         [decided, tables.counts() - decided]
     });
     for (what, small, large) in [("decision", costs[0][0], costs[1][0]), ("plan", costs[0][1], costs[1][1])] {

@@ -50,7 +50,8 @@ impl Server {
         let (environment, release, purpose) = (name("production"), release.clone(), Purpose::Deploy);
         self.apply(RolloutAction::Create { environment, release, purpose, why: None, if_plan: None }).await.unwrap();
         let rollout = RolloutId(number);
-        let begin = start_or_reject(&self.node.view(), &self.node.view().get(&key(number)).unwrap().unwrap()).unwrap();
+        let begin = start_or_reject(&self.node.view(), &self.node.view().get(&key(number)).unwrap().unwrap(), Default::default())
+            .unwrap();
         self.apply(begin).await.unwrap();
         let change = RolloutAction::AssignTargets { rollout, targets: [0].into(), left_out: Default::default() };
         self.apply(change).await.unwrap();
@@ -60,7 +61,7 @@ impl Server {
     /// Passes the only wave of the rollout `number`.
     async fn pass(&self, number: u64) {
         let (rollout, gate, verdict) = (RolloutId(number), Gate::Convergence, Verdict::Pass);
-        let verdict = RolloutAction::RecordVerdict { rollout, wave: 0, gate, verdict, evidence: evidence(verdict) };
+        let verdict = RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate, verdict, evidence: evidence(verdict) };
         self.apply(verdict).await.unwrap();
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use swell_analysis::{Finding, REQUESTS_MIN, Report, Rules, judge};
+use swell_analysis::{Assessment, Figures, Finding, REQUESTS_MIN, Report, Rules, is_failing, judge};
 
 use super::{Conclusion, OVERTIME};
 use crate::{
     fleet::RegisteredGateway,
     ids::GatewayId,
-    pipeline_file::{AnalysisMode, Inconclusive, Judge},
+    pipeline_file::{Analysis, AnalysisMode, Inconclusive, Judge},
     rollout::{Evidence, Gate, RolloutHead, SAMPLE_NAMES_MAX, Split, TrafficEvidence, Verdict},
     routing::{
         table::ServiceKey,
@@ -20,6 +20,9 @@ use crate::{
 
 /// Time without a fresh report after which a gateway pauses the rollout. Well below the minute after which a silent gateway is forgotten.
 pub const GATEWAY_SILENCE_MAX: Millis = Millis::from_secs(20);
+
+/// The judge leaves out short bursts of errors and of slow answers. Before this time, all of a short bake may look like one.
+const BURSTS_CLEAR_AFTER: Millis = Millis::from_secs(20);
 
 /// What the gateways have reported on one round.
 #[derive(Debug, Clone, PartialEq)]
@@ -128,22 +131,27 @@ pub(super) fn conclude(rollout: &RolloutHead, split: &Split, elapsed: Millis, re
         return None;
     }
     let end = Millis(bake.0 + OVERTIME.0);
-    if watched < end && results.iter().any(|result| needs_overtime(result, analysis.judge, watched, end)) {
+    if watched < end && results.iter().any(|result| needs_overtime(result, analysis, watched, end)) {
         return None;
     }
     concluded(match first.assessment.finding {
         Finding::Suspect(_) if analysis.judge == Judge::Threshold => Verdict::Fail,
         Finding::Worse(_) | Finding::Suspect(_) => Verdict::Suspect,
+        // Too few requests of the old release are no excuse for a release that plainly fails its users.
+        Finding::TooFewRequests if is_failing(first.assessment.new, false) && looks_worse(&first.assessment, analysis) => {
+            Verdict::Suspect
+        }
         Finding::TooFewRequests if analysis.inconclusive == Inconclusive::Pause => Verdict::Inconclusive,
         Finding::TooFewRequests | Finding::Leaning | Finding::Fine => Verdict::Pass,
     })
 }
 
 /// Whether watching until `end` may change the result: the sequential test may still fire, or enough requests may still come.
-fn needs_overtime(result: &TrafficEvidence, judge: Judge, watched: Millis, end: Millis) -> bool {
+fn needs_overtime(result: &TrafficEvidence, analysis: &Analysis, watched: Millis, end: Millis) -> bool {
     let (new, old) = (result.assessment.new.requests, result.assessment.old.requests);
     match result.assessment.finding {
-        Finding::Suspect(_) | Finding::Leaning => judge == Judge::Sequential,
+        _ if watched < BURSTS_CLEAR_AFTER && looks_worse(&result.assessment, analysis) => true,
+        Finding::Suspect(_) | Finding::Leaning => analysis.judge == Judge::Sequential,
         Finding::TooFewRequests => {
             let fewest = if result.assessment.has_control { new.min(old) } else { new };
             // Two more than were seen, since a small arm may have had none by chance.
@@ -152,4 +160,12 @@ fn needs_overtime(result: &TrafficEvidence, judge: Judge, watched: Millis, end: 
         }
         Finding::Worse(_) | Finding::Fine => false,
     }
+}
+
+/// Whether the bare figures exceed the limits, be that chance or not.
+fn looks_worse(Assessment { new, old, .. }: &Assessment, analysis: &Analysis) -> bool {
+    let error_share = |figures: &Figures| figures.errors as f64 / figures.requests.max(1) as f64;
+    let is_slower =
+        |(new_us, old_us): (u64, u64)| new_us as f64 > (old_us as f64 * analysis.p99.as_f64()).max(old_us as f64 + 25_000.0);
+    error_share(new) > error_share(old) * analysis.error_rate.as_f64() || new.p50_us.zip(old.p50_us).is_some_and(is_slower)
 }
