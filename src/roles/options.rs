@@ -163,6 +163,7 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
     config.hosts.environments.extend(args.environments);
     config.hosts.all_environments = args.all_envs;
     config.admin = args.admin.or(config.admin);
+    config.region = args.region.unwrap_or(config.region);
     config.zone = args.zone.unwrap_or(config.zone);
     let machine = machine(&args.upstream, globals, &data, Applicant::Gateway { name: config.name.clone() });
     Ok((config, machine))
@@ -202,7 +203,7 @@ mod tests {
     #[test]
     fn every_gateway_setting_is_accepted_in_its_file() {
         let known = serde_json::to_value(GatewayConfig::default()).unwrap();
-        let by_flag = ["name", "zone", "admin"];
+        let by_flag = ["name", "region", "zone", "admin"];
         let missing = known.as_object().unwrap().keys().find(|key| {
             let key = key.as_str();
             !by_flag.contains(&key) && !GATEWAY_TABLES.contains(&key)

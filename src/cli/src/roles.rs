@@ -285,6 +285,9 @@ pub struct GatewayArgs {
     /// Address of the gateway's own /readyz and /metrics, such as 127.0.0.1:7481
     #[arg(long, value_name = "ADDR")]
     pub admin: Option<SocketAddr>,
+    /// Region of the gateway; instances in the same region are preferred, and the region's share of a canary applies
+    #[arg(long, env = "SWELL_REGION", value_name = "NAME")]
+    pub region: Option<String>,
     /// Zone of the gateway; instances in the same zone are preferred
     #[arg(long, env = "SWELL_ZONE", value_name = "NAME")]
     pub zone: Option<String>,

@@ -19,8 +19,12 @@ use super::{
     table::{LiveTable, TableHandle},
 };
 use swell_model::{
+    digest::Digest,
     rollout::assignment::StateVersion,
-    routing::measurement::{Counts, LATENCY_BOUNDS_US},
+    routing::{
+        measurement::{Counts, LATENCY_BOUNDS_US},
+        table::RouteTable,
+    },
 };
 
 /// The admin endpoints of one gateway.
@@ -42,7 +46,7 @@ impl Admin {
             "/livez" => text(StatusCode::OK, "text/plain", "ok\n".into()),
             "/readyz" => self.ready(),
             "/metrics" => text(StatusCode::OK, "text/plain; version=0.0.4", self.metrics()),
-            "/routes" => match serde_json::to_string_pretty(&self.table.routes()) {
+            "/routes" => match serde_json::to_string_pretty(&without_secrets(&self.table.routes())) {
                 Ok(json) => text(StatusCode::OK, "application/json", json + "\n"),
                 Err(error) => problem(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed to write the routes as JSON: {error}")),
             },
@@ -104,17 +108,50 @@ impl Admin {
             write_histogram(out, labels, counts)?;
         }
 
+        write_splits(out, &table)?;
         let now_ms = now_ms();
         write_instances(out, &table, "in_flight", Endpoint::in_flight)?;
         write_instances(out, &table, "ejected", |endpoint| usize::from(endpoint.is_ejected(now_ms)))
     }
 }
 
+/// Blanks the secrets of splits, from which anyone could derive the testers' token.
+fn without_secrets(table: &RouteTable) -> RouteTable {
+    let services = table.services().iter().map(|(key, route)| {
+        let mut route = Arc::clone(route);
+        if route.split.is_some() {
+            Arc::make_mut(&mut route).split.iter_mut().for_each(|split| Arc::make_mut(split).secret = Digest::default());
+        }
+        (key.clone(), route)
+    });
+    RouteTable::new(table.state_version, services)
+}
+
+fn write_splits(out: &mut String, table: &LiveTable) -> std::fmt::Result {
+    let splits = table.services().filter_map(|service| {
+        let (release, weight) = service.weight.as_ref()?;
+        let is_blown = service.trial.as_ref().is_some_and(|trial| trial.is_fuse_blown());
+        Some((format!("service=\"{}\",release=\"{release}\"", service.key), weight.as_f64(), u8::from(is_blown)))
+    });
+    let splits: Vec<_> = splits.collect();
+    writeln!(out, "# HELP swell_gateway_split_weight Share of users that the rollout assigns to the new release, from 0 to 1.")?;
+    writeln!(out, "# TYPE swell_gateway_split_weight gauge")?;
+    for (labels, weight, _) in &splits {
+        writeln!(out, "swell_gateway_split_weight{{{labels}}} {weight}")?;
+    }
+    writeln!(out, "# HELP swell_gateway_fuse_blown Whether this gateway has taken all traffic from the new release.")?;
+    writeln!(out, "# TYPE swell_gateway_fuse_blown gauge")?;
+    for (labels, _, is_blown) in &splits {
+        writeln!(out, "swell_gateway_fuse_blown{{{labels}}} {is_blown}")?;
+    }
+    Ok(())
+}
+
 /// Writes a gauge for each instance. The text format wants the lines of one metric together.
 fn write_instances(out: &mut String, table: &LiveTable, name: &str, value: impl Fn(&Endpoint) -> usize) -> std::fmt::Result {
     writeln!(out, "# TYPE swell_gateway_instance_{name} gauge")?;
     for service in table.services() {
-        for candidate in service.candidates.iter() {
+        for candidate in service.pools.iter() {
             let endpoint = &candidate.endpoint;
             let labels =
                 format!("service=\"{}\",release=\"{}\",address=\"{}\"", service.key, candidate.release, endpoint.address);

@@ -1,5 +1,5 @@
-//! Which instance gets a request: own zone first, the less loaded of two random ones, an ejected one only when no other is left.
-//! Knows nothing of HTTP.
+//! Which instance gets a request: own zone first, then own region, the less loaded of two random ones, an ejected one only when no
+//! other is left. Knows nothing of HTTP or of arms.
 //!
 //! Two random choices: Mitzenmacher, *The Power of Two Choices in Randomized Load Balancing*, 2001. It spreads load almost as
 //! well as comparing all of them, and many gateways do not all choose the same one.
@@ -7,10 +7,39 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use super::{endpoint::Endpoint, measure::ReleaseMeter};
-use swell_model::ids::ReleaseId;
+use swell_model::{ids::ReleaseId, routing::table::Instance};
+
+/// Where a gateway is. A part is empty if the gateway names none.
+#[derive(Debug, Clone, Default)]
+pub struct Place {
+    pub region: String,
+    pub zone: String,
+}
+
+/// How far an instance is from the gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Distance {
+    SameZone,
+    SameRegion,
+    Far,
+}
+
+impl Place {
+    /// How far `instance` is from here. Zones of different regions may have the same name.
+    pub fn distance(&self, instance: &Instance) -> Distance {
+        let is_same_region = !self.region.is_empty() && instance.region == self.region;
+        let is_same_zone = !self.zone.is_empty() && instance.zone == self.zone;
+        match (is_same_region, is_same_zone) {
+            (true, true) => Distance::SameZone,
+            (false, true) if self.region.is_empty() => Distance::SameZone,
+            (true, false) => Distance::SameRegion,
+            (false, _) => Distance::Far,
+        }
+    }
+}
 
 /// An instance that takes requests.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Candidate {
     pub release: Arc<ReleaseId>,
     pub endpoint: Arc<Endpoint>,
@@ -18,40 +47,51 @@ pub struct Candidate {
     pub meter: Arc<ReleaseMeter>,
     /// Whether its target is lost.
     pub is_lost: bool,
+    /// Whether it belongs to the new release of a split.
+    pub is_new: bool,
 }
 
-/// The instances of one service.
+/// A pool of instances, by [`Distance`].
 #[derive(Debug, Default)]
-pub struct Candidates {
-    /// In the gateway's zone.
-    pub near: Vec<Candidate>,
-    /// In other zones.
-    pub far: Vec<Candidate>,
-}
+pub struct Candidates([Vec<Arc<Candidate>>; 3]);
 
 impl Candidates {
-    /// Chooses an instance that is not among `tried`, if there is one; `None` only without any instance. Ejected instances are used
-    /// when no other is left, so the last one stays in use. A retry avoids lost targets: most of them may be gone.
-    pub fn pick(&self, tried: &[SocketAddr], now_ms: u64) -> Option<&Candidate> {
-        let fresh = |c: &Candidate| !tried.contains(&c.endpoint.address);
-        let usable = |c: &Candidate| fresh(c) && !c.endpoint.is_ejected(now_ms);
-        self.pick_among(|c| usable(c) && (tried.is_empty() || !c.is_lost))
-            .or_else(|| self.pick_among(usable))
-            .or_else(|| self.pick_among(fresh))
-            .or_else(|| self.pick_among(|_| true))
+    /// Adds an instance.
+    pub fn add(&mut self, distance: Distance, candidate: Arc<Candidate>) {
+        self.0[distance as usize].push(candidate);
     }
 
-    fn pick_among(&self, allowed: impl Fn(&Candidate) -> bool) -> Option<&Candidate> {
-        less_loaded_of_two(&self.near, &allowed).or_else(|| less_loaded_of_two(&self.far, &allowed))
+    /// Whether the pool has no instance at all, ejected or not.
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(Vec::is_empty)
     }
 
-    /// All instances, those of the own zone first.
-    pub fn iter(&self) -> impl Iterator<Item = &Candidate> {
-        self.near.iter().chain(&self.far)
+    /// All instances, the nearest first.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Candidate>> {
+        self.0.iter().flatten()
     }
 }
 
-fn less_loaded_of_two(list: &[Candidate], allowed: impl Fn(&Candidate) -> bool) -> Option<&Candidate> {
+/// Chooses as [`pick_untried`] does, or else an instance that was tried before. `None` only if all pools are empty.
+pub fn pick<'p>(pools: &[&'p Candidates], tried: &[SocketAddr], now_ms: u64) -> Option<&'p Arc<Candidate>> {
+    pick_untried(pools, tried, now_ms).or_else(|| pick_among(pools, |_| true))
+}
+
+/// Chooses an instance that is not among `tried`, preferring earlier pools. Ejected instances are used when no other is left, so the last
+/// one stays in use. A retry avoids lost targets: most of them may be gone.
+pub fn pick_untried<'p>(pools: &[&'p Candidates], tried: &[SocketAddr], now_ms: u64) -> Option<&'p Arc<Candidate>> {
+    let fresh = |c: &Candidate| !tried.contains(&c.endpoint.address);
+    let usable = |c: &Candidate| fresh(c) && !c.endpoint.is_ejected(now_ms);
+    pick_among(pools, |c| usable(c) && (tried.is_empty() || !c.is_lost))
+        .or_else(|| pick_among(pools, usable))
+        .or_else(|| pick_among(pools, fresh))
+}
+
+fn pick_among<'p>(pools: &[&'p Candidates], allowed: impl Fn(&Candidate) -> bool) -> Option<&'p Arc<Candidate>> {
+    pools.iter().flat_map(|pool| &pool.0).find_map(|list| less_loaded_of_two(list, &allowed))
+}
+
+fn less_loaded_of_two(list: &[Arc<Candidate>], allowed: impl Fn(&Candidate) -> bool) -> Option<&Arc<Candidate>> {
     if list.len() <= 1 {
         return list.first().filter(|only| allowed(only));
     }
@@ -60,7 +100,7 @@ fn less_loaded_of_two(list: &[Candidate], allowed: impl Fn(&Candidate) -> bool) 
         return Some(less_loaded(&list[first], &list[second]));
     }
     // All are compared only when a draw met one that is not allowed.
-    let rest: Vec<&Candidate> = list.iter().filter(|c| allowed(c)).collect();
+    let rest: Vec<&Arc<Candidate>> = list.iter().filter(|c| allowed(c)).collect();
     match rest.len() {
         0 => None,
         1 => Some(rest[0]),
@@ -78,7 +118,7 @@ fn two_of(count: usize) -> (usize, usize) {
     (first, if second >= first { second + 1 } else { second })
 }
 
-fn less_loaded<'a>(a: &'a Candidate, b: &'a Candidate) -> &'a Candidate {
+fn less_loaded<'a>(a: &'a Arc<Candidate>, b: &'a Arc<Candidate>) -> &'a Arc<Candidate> {
     if b.endpoint.in_flight() < a.endpoint.in_flight() { b } else { a }
 }
 
@@ -88,12 +128,13 @@ mod tests {
     use super::*;
     use crate::endpoint::FAILURES_BEFORE_EJECTION;
 
-    fn candidate(port: u16) -> Candidate {
+    fn candidate(port: u16) -> Arc<Candidate> {
         let endpoint = Arc::new(Endpoint::new(([127, 0, 0, 1], port).into()).unwrap());
-        Candidate { release: Arc::new("shop@1".parse().unwrap()), endpoint, meter: Arc::default(), is_lost: false }
+        let release = Arc::new("shop@1".parse().unwrap());
+        Arc::new(Candidate { release, endpoint, meter: Arc::default(), is_lost: false, is_new: false })
     }
 
-    fn eject(candidate: &Candidate) {
+    fn eject(candidate: &Arc<Candidate>) {
         for _ in 0..FAILURES_BEFORE_EJECTION {
             candidate.endpoint.failed(1);
         }
@@ -101,37 +142,37 @@ mod tests {
     }
 
     fn port(candidates: &Candidates, tried: &[SocketAddr]) -> u16 {
-        candidates.pick(tried, 2).unwrap().endpoint.address.port()
+        pick(&[candidates], tried, 2).unwrap().endpoint.address.port()
     }
 
     #[test]
     fn other_zone_is_used_only_when_own_zone_is_ejected() {
-        let candidates = Candidates { near: vec![candidate(1), candidate(2)], far: vec![candidate(3)] };
+        let candidates = Candidates([vec![candidate(1), candidate(2)], vec![], vec![candidate(3)]]);
         assert!((0..100).all(|_| port(&candidates, &[]) != 3));
-        candidates.near.iter().for_each(eject);
+        candidates.0[0].iter().for_each(eject);
         assert!((0..100).all(|_| port(&candidates, &[]) == 3));
     }
 
     #[test]
     fn last_instance_stays_in_use_when_ejected_or_tried() {
-        let candidates = Candidates { near: vec![candidate(1)], far: vec![] };
-        eject(&candidates.near[0]);
+        let candidates = Candidates([vec![candidate(1)], vec![], vec![]]);
+        eject(&candidates.0[0][0]);
         assert_eq!(port(&candidates, &[]), 1);
-        assert_eq!(port(&candidates, &[candidates.near[0].endpoint.address]), 1);
-        assert!(Candidates::default().pick(&[], 2).is_none());
+        assert_eq!(port(&candidates, &[candidates.0[0][0].endpoint.address]), 1);
+        assert!(pick(&[&Candidates::default()], &[], 2).is_none());
     }
 
     #[test]
     fn tried_instance_is_avoided_while_there_is_another() {
-        let candidates = Candidates { near: vec![candidate(1), candidate(2)], far: vec![] };
-        let tried = [candidates.near[0].endpoint.address];
+        let candidates = Candidates([vec![candidate(1), candidate(2)], vec![], vec![]]);
+        let tried = [candidates.0[0][0].endpoint.address];
         assert!((0..100).all(|_| port(&candidates, &tried) == 2));
     }
 
     #[test]
     fn load_is_spread_evenly() {
-        let candidates = Candidates { near: (1..=10).map(candidate).collect(), far: vec![] };
-        let guards: Vec<_> = (0..1000).map(|_| candidates.pick(&[], 2).unwrap().endpoint.begin()).collect();
+        let candidates = Candidates([(1..=10).map(candidate).collect(), vec![], vec![]]);
+        let guards: Vec<_> = (0..1000).map(|_| pick(&[&candidates], &[], 2).unwrap().endpoint.begin()).collect();
         let most = candidates.iter().map(|c| c.endpoint.in_flight()).max().unwrap();
         assert!(most <= 105, "{most} of {} on one of ten", guards.len());
     }

@@ -4,8 +4,8 @@
 use std::{
     pin::Pin,
     sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed},
+        Arc, Mutex,
+        atomic::{AtomicU8, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -16,8 +16,9 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 
 use super::{
-    endpoint::{InFlight, now_ms},
-    measure::{ReleaseMeter, unix_second},
+    endpoint::{InFlight, now_ms, now_us},
+    measure::lock,
+    tally::Tally,
 };
 
 /// Any error of a body.
@@ -67,8 +68,23 @@ pub struct ClientBody {
     bytes_max: u64,
     idle_limit: Duration,
     moved_ms: AtomicU64,
-    waits_for_client: AtomicBool,
+    waiting: Mutex<Waiting>,
     failure: AtomicU8,
+}
+
+/// The time that an upload has spent waiting for its client.
+#[derive(Debug, Default)]
+struct Waiting {
+    /// When the present wait began, as [`now_us`].
+    since_us: Option<u64>,
+    /// The sum of the waits that are over.
+    earlier_us: u64,
+}
+
+impl Waiting {
+    fn total_us(&self, now_us: u64) -> u64 {
+        self.earlier_us + self.since_us.map_or(0, |since_us| now_us.saturating_sub(since_us))
+    }
 }
 
 impl ClientBody {
@@ -81,19 +97,32 @@ impl ClientBody {
             bytes_max,
             idle_limit,
             moved_ms: AtomicU64::new(now_ms()),
-            waits_for_client: AtomicBool::new(false),
+            waiting: Mutex::default(),
             failure: AtomicU8::new(0),
         })
     }
 
     /// Whether no attempt has read any of it.
     pub fn is_untouched(&self) -> bool {
-        self.untouched.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        lock(&self.untouched).is_some()
     }
 
     /// When the instance was last sent all that there is, as [`now_ms`]: the time of the last frame, or now while the client owes the next.
     pub fn sent_ms(&self) -> u64 {
-        if self.waits_for_client.load(Relaxed) && self.failure().is_none() { now_ms() } else { self.moved_ms.load(Relaxed) }
+        let waits_for_client = lock(&self.waiting).since_us.is_some();
+        if waits_for_client && self.failure().is_none() { now_ms() } else { self.moved_ms.load(Relaxed) }
+    }
+
+    /// How long the instance has had to wait for the client so far, in microseconds.
+    pub fn waited_us(&self) -> u64 {
+        lock(&self.waiting).total_us(now_us())
+    }
+
+    /// Notes that a frame came.
+    fn moved(&self) {
+        let (mut waiting, now_us) = (lock(&self.waiting), now_us());
+        self.moved_ms.store(now_us / 1000, Relaxed);
+        *waiting = Waiting { since_us: None, earlier_us: waiting.total_us(now_us) };
     }
 
     /// Why it ended early, if it did.
@@ -179,20 +208,19 @@ impl Streamed {
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let body = match &mut self.body {
             Some(body) => body,
-            none => match self.source.untouched.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            none => match lock(&self.source.untouched).take() {
                 Some(body) => none.insert(body),
                 // Another attempt took it: this one must not look complete.
                 None => return Poll::Ready(Some(Err(BodyError::BrokenOff))),
             },
         };
         let Poll::Ready(next) = Pin::new(body).poll_frame(cx) else {
-            self.source.waits_for_client.store(true, Relaxed);
+            lock(&self.source.waiting).since_us.get_or_insert_with(now_us);
             ready!(self.idle.poll(cx));
             return Poll::Ready(Some(Err(self.source.fail(BodyError::Stalled))));
         };
         self.idle.reset();
-        self.source.moved_ms.store(now_ms(), Relaxed);
-        self.source.waits_for_client.store(false, Relaxed);
+        self.source.moved();
         Poll::Ready(next.map(|frame| {
             let frame = frame.map_err(|_| self.source.fail(BodyError::BrokenOff))?;
             self.passed += frame.data_ref().map_or(0, |data| data.len() as u64);
@@ -215,14 +243,14 @@ pub enum ResponseBody {
 pub struct Passed {
     body: Incoming,
     idle: Idle,
-    meter: Arc<ReleaseMeter>,
+    tally: Tally,
     _in_flight: InFlight,
 }
 
 impl ResponseBody {
     /// Passes on an instance's body; `in_flight` ends with it.
-    pub fn passed(body: Incoming, idle_limit: Duration, meter: Arc<ReleaseMeter>, in_flight: InFlight) -> Self {
-        Self::Passed(Box::new(Passed { body, idle: Idle::new(idle_limit), meter, _in_flight: in_flight }))
+    pub fn passed(body: Incoming, idle_limit: Duration, tally: Tally, in_flight: InFlight) -> Self {
+        Self::Passed(Box::new(Passed { body, idle: Idle::new(idle_limit), tally, _in_flight: in_flight }))
     }
 }
 
@@ -237,12 +265,12 @@ impl Body for ResponseBody {
         };
         let Poll::Ready(next) = Pin::new(&mut passed.body).poll_frame(cx) else {
             ready!(passed.idle.poll(cx));
-            passed.meter.broken(unix_second());
+            passed.tally.broken();
             return Poll::Ready(Some(Err(BodyError::Stalled.into())));
         };
         passed.idle.reset();
         if let Some(Err(_)) = &next {
-            passed.meter.broken(unix_second());
+            passed.tally.broken();
         }
         Poll::Ready(next.map(|frame| frame.map_err(Into::into)))
     }

@@ -22,6 +22,8 @@ use swell_session::Servers;
 pub struct GatewayConfig {
     /// Shown to people; need not be unique.
     pub name: String,
+    /// Instances of the same region are preferred, and the region's share of a split applies. Empty for none.
+    pub region: String,
     /// Instances of the same zone are preferred.
     pub zone: String,
     /// Where it accepts requests; at least one. The default is `127.0.0.1:7480`, routed by host.
@@ -47,6 +49,7 @@ impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
             name: "gateway".into(),
+            region: String::new(),
             zone: String::new(),
             listeners: vec![Listener { address: (Ipv4Addr::LOCALHOST, 7480).into(), service: None }],
             hosts: Hosts::default(),

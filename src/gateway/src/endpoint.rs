@@ -22,11 +22,16 @@ pub const EJECTION_BASE: Duration = Duration::from_secs(5);
 /// The longest ejection.
 pub const EJECTION_MAX: Duration = Duration::from_secs(60);
 
-/// Milliseconds since the first call. Monotonic.
-pub fn now_ms() -> u64 {
+/// Microseconds since the first call. Monotonic.
+pub fn now_us() -> u64 {
     static START: OnceLock<Instant> = OnceLock::new();
-    // From one on: zero means "never" in the counters below.
-    START.get_or_init(Instant::now).elapsed().as_millis() as u64 + 1
+    // From one millisecond on: zero means "never" in counters.
+    START.get_or_init(Instant::now).elapsed().as_micros() as u64 + 1000
+}
+
+/// The same in milliseconds.
+pub fn now_ms() -> u64 {
+    now_us() / 1000
 }
 
 /// An address and the record of requests to it.

@@ -161,6 +161,19 @@ pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: SocketAd
     }
 }
 
+/// The client's address, from fields that [`prepare_request`] has prepared: the one that a trusted balancer appended last, or else the peer's.
+/// Earlier entries are the client's own claims.
+pub fn client_address(headers: &HeaderMap) -> Option<IpAddr> {
+    let parse = |entry: &[u8]| {
+        let entry = str::from_utf8(entry).ok()?.trim();
+        // Some balancers append a port.
+        entry.parse().or_else(|_| entry.parse().map(|address: SocketAddr| address.ip())).ok()
+    };
+    let mut entries = headers.get(X_FORWARDED_FOR)?.as_bytes().rsplit(|byte| *byte == b',');
+    let peer = entries.next()?;
+    entries.next().and_then(parse).or_else(|| parse(peer)).map(|address| address.to_canonical())
+}
+
 /// Whether services take this field for the word of a proxy. CGI, WSGI and PHP read `_` as `-`.
 fn is_of_a_proxy(name: &HeaderName) -> bool {
     let spelled = || name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte });

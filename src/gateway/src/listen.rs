@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     activity::Activity,
     admin::Admin,
+    balance::Place,
     body::BoxError,
     config::{GatewayConfig, Limits},
     measure::Meters,
@@ -84,7 +85,8 @@ impl Gateway {
     pub async fn bind(config: GatewayConfig) -> Result<Self, GatewayError> {
         config.check().map_err(GatewayError::Configured)?;
         let meters = Arc::new(Meters::default());
-        let table = TableHandle::new(config.zone.clone(), config.hosts.clone(), Arc::clone(&meters));
+        let place = Place { region: config.region.clone(), zone: config.zone.clone() };
+        let table = TableHandle::new(place, config.hosts.clone(), Arc::clone(&meters));
         let saved = match config.table_file.clone() {
             Some(path) => load(path).await,
             None => None,
@@ -152,7 +154,8 @@ impl Gateway {
             beside.spawn(serve_admin(listener, admin, until_end.clone()));
         }
         if let Some(servers) = config.servers {
-            let identity = Identity { gateway: id.clone(), name: config.name, zone: config.zone, addresses, serves };
+            let identity =
+                Identity { gateway: id.clone(), name: config.name, region: config.region, zone: config.zone, addresses, serves };
             beside.spawn(session::keep(servers, identity, table.clone(), saved.subscribe(), shutdown.clone()));
         }
         if let Some(path) = config.table_file {

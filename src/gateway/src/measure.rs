@@ -1,25 +1,28 @@
-//! Counts of requests by release and second, kept for ten minutes. Knows nothing of who reads them.
+//! Counts of requests by release: totals for the metrics, and the last minutes for servers. Knows nothing of users or arms.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, AtomicUsize},
     },
-    time::Duration,
 };
 
+use swell_analysis::{Outcome, Recent, Totals};
 use swell_model::{
     ids::ReleaseId,
     routing::{
-        measurement::{Counts, ReleaseSecond},
+        measurement::Counts,
         table::ServiceKey,
+        traffic::{RECENT_WINDOW, RecentTraffic},
     },
+    units::Millis,
 };
 use swell_system::clock::unix_ms;
+use tokio::sync::Notify;
 
-/// How many seconds are kept: ten minutes.
-pub const SECONDS_KEPT: u64 = 600;
+/// How long the counts of a release are kept after its last request, once it has left the table.
+const SECONDS_KEPT: u64 = 600;
 
 /// Seconds since 1970-01-01T00:00:00Z by this machine's clock.
 pub fn unix_second() -> u64 {
@@ -27,8 +30,30 @@ pub fn unix_second() -> u64 {
 }
 
 /// Locks are held for a few additions only: a panic meanwhile leaves valid counts.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// How an attempt ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// The head of an answer came.
+    Answered { status: u16, latency_us: u64 },
+    /// The connection was refused or reset, or the answer did not come in time.
+    Unanswered,
+    /// The client went away first. The time until then still counts, or a release that hangs would never be judged.
+    Abandoned { latency_us: u64 },
+}
+
+impl Ending {
+    /// What the attempt says about its release.
+    pub fn outcome(self) -> Outcome {
+        match self {
+            Self::Answered { status, latency_us } => Outcome { failed: status >= 500, latency_us: Some(latency_us) },
+            Self::Unanswered => Outcome { failed: true, latency_us: None },
+            Self::Abandoned { latency_us } => Outcome { failed: false, latency_us: Some(latency_us) },
+        }
+    }
 }
 
 /// The counts of one release of one service.
@@ -38,40 +63,29 @@ pub struct ReleaseMeter(Mutex<Counted>);
 #[derive(Debug, Default)]
 struct Counted {
     total: Counts,
-    /// Ascending, at most [`SECONDS_KEPT`]. Seconds without requests are left out.
-    seconds: VecDeque<(u64, Counts)>,
+    recent: Recent,
+    /// The second of the latest attempt.
+    latest: u64,
 }
 
 impl ReleaseMeter {
-    /// Counts an answer of HTTP status `status` whose head came after `latency`.
-    pub fn answered(&self, second: u64, status: u16, latency: Duration) {
-        let latency_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        self.count(second, |counts| counts.count_answer(status, latency_us));
-    }
-
-    /// Counts an attempt without an answer.
-    pub fn unanswered(&self, second: u64) {
-        self.count(second, |counts| counts.unanswered += 1);
+    /// Counts an attempt that ended in `second`. That of a tester shows only in the metrics.
+    pub fn count(&self, second: u64, ending: Ending, is_tester: bool) {
+        let mut counted = lock(&self.0);
+        counted.latest = second;
+        match ending {
+            Ending::Answered { status, latency_us } => counted.total.count_answer(status, latency_us),
+            Ending::Unanswered => counted.total.unanswered += 1,
+            Ending::Abandoned { .. } => {}
+        }
+        if !is_tester {
+            counted.recent.record(second, ending.outcome());
+        }
     }
 
     /// Counts an answer whose body was cut off.
-    pub fn broken(&self, second: u64) {
-        self.count(second, |counts| counts.broken += 1);
-    }
-
-    fn count(&self, second: u64, change: impl Fn(&mut Counts)) {
-        let mut counted = lock(&self.0);
-        change(&mut counted.total);
-        // After a clock jumped back, the latest second is used, so the ring stays in order.
-        if counted.seconds.back().is_none_or(|(latest, _)| *latest < second) {
-            counted.seconds.push_back((second, Counts::default()));
-        }
-        if let Some((_, counts)) = counted.seconds.back_mut() {
-            change(counts);
-        }
-        while counted.seconds.front().is_some_and(|(oldest, _)| oldest + SECONDS_KEPT <= second) {
-            counted.seconds.pop_front();
-        }
+    pub fn broken(&self) {
+        lock(&self.0).total.broken += 1;
     }
 
     /// Counts since the gateway started.
@@ -79,8 +93,13 @@ impl ReleaseMeter {
         lock(&self.0).total.clone()
     }
 
+    /// Users' attempts within the last `window`, five minutes at most.
+    pub fn recent(&self, window: Millis) -> Totals {
+        lock(&self.0).recent.totals(unix_second(), window.0 / 1000)
+    }
+
     fn is_quiet_since(&self, second: u64) -> bool {
-        lock(&self.0).seconds.back().is_none_or(|(latest, _)| *latest < second)
+        lock(&self.0).latest < second
     }
 }
 
@@ -93,6 +112,8 @@ pub struct Meters {
     pub retries: AtomicU64,
     /// Open connections from clients.
     pub connections: AtomicUsize,
+    /// Wakes the session when a fuse blows.
+    pub fuse_blown: Arc<Notify>,
 }
 
 impl Meters {
@@ -116,20 +137,13 @@ impl Meters {
         lock(&self.releases).iter().map(|((s, r), meter)| (s.clone(), r.clone(), meter.total())).collect()
     }
 
-    /// The seconds in `from..until`, at most the last ten minutes. The present second is not over: `until` should not exceed it.
-    pub fn seconds(&self, from: u64, until: u64) -> Vec<ReleaseSecond> {
-        let mut found = Vec::new();
-        for ((service, release), meter) in lock(&self.releases).iter() {
-            let counted = lock(&meter.0);
-            let wanted = counted.seconds.iter().filter(|(second, _)| (from..until).contains(second));
-            found.extend(wanted.map(|(second, counts)| ReleaseSecond {
-                service: service.clone(),
-                release: release.clone(),
-                second: *second,
-                counts: counts.clone(),
-            }));
-        }
-        found
+    /// The releases that had requests of users within [`RECENT_WINDOW`].
+    pub fn recent(&self) -> Vec<RecentTraffic> {
+        let releases = lock(&self.releases);
+        let all = releases.iter().map(|(key, meter)| (key, meter.recent(RECENT_WINDOW)));
+        all.filter(|(_, totals)| totals.requests > 0)
+            .map(|((service, release), totals)| RecentTraffic { service: service.clone(), release: release.clone(), totals })
+            .collect()
     }
 
     /// Forgets releases that are in no table and had no request for ten minutes.
@@ -145,19 +159,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn meter_keeps_ten_minutes_of_seconds_and_the_total() {
+    fn recent_traffic_leaves_out_older_requests_and_testers() {
         let meters = Meters::default();
         let (service, release) = ("shop/prod/web".parse().unwrap(), "shop@1".parse().unwrap());
-        let meter = meters.of(&service, &release);
-        for second in 1000..2000 {
-            meter.answered(second, 200, Duration::from_millis(1));
-            meter.unanswered(second);
-        }
-        assert_eq!(meter.total().requests(), 2000);
-        let seconds = meters.seconds(0, u64::MAX);
-        assert_eq!((seconds.len(), seconds[0].second), (600, 1400));
-        assert!(seconds.iter().all(|second| second.counts.responses[1] == 1 && second.counts.unanswered == 1));
-        assert_eq!(meters.seconds(1990, 1995).len(), 5);
+        let (meter, now) = (meters.of(&service, &release), unix_second());
+        meter.count(now - 100, Ending::Unanswered, false);
+        meter.count(now, Ending::Unanswered, true);
+        assert_eq!(meters.recent(), []);
+        meter.count(now, Ending::Answered { status: 404, latency_us: 1 }, false);
+        meter.count(now, Ending::Answered { status: 500, latency_us: 1 }, false);
+        let totals = &meters.recent()[0].totals;
+        assert_eq!((totals.requests, totals.errors, meter.total().requests()), (2, 1, 4));
     }
 
     #[test]
@@ -165,7 +177,7 @@ mod tests {
         let meters = Meters::default();
         let (service, release) = ("shop/prod/web".parse().unwrap(), "shop@1".parse().unwrap());
         let meter = meters.of(&service, &release);
-        meter.answered(1000, 200, Duration::ZERO);
+        meter.count(1000, Ending::Unanswered, false);
         meters.forget_unused(9000);
         assert_eq!(meters.totals().len(), 1);
         drop(meter);

@@ -29,11 +29,14 @@ use super::{
     config::Limits,
     endpoint::{InFlight, now_ms},
     headers::{self, Host},
-    measure::{Meters, unix_second},
+    measure::Meters,
+    pools::Wanted,
     problem::problem,
     retry::{self, BodyLeft, Failure},
     table::{LiveService, LiveTable, TableHandle},
+    tally::Tally,
     upgrade,
+    visitor::Visitor,
 };
 use swell_model::{rollout::assignment::StateVersion, routing::table::ServiceKey};
 
@@ -117,6 +120,10 @@ impl OutgoingBody {
         if let Self::Streamed(source) = self { source.failure() } else { None }
     }
 
+    fn upload(&self) -> Option<Arc<ClientBody>> {
+        if let Self::Streamed(source) = self { Some(Arc::clone(source)) } else { None }
+    }
+
     fn sent_ms(&self) -> u64 {
         if let Self::Streamed(source) = self { source.sent_ms() } else { 0 }
     }
@@ -171,13 +178,14 @@ impl Proxy {
     }
 
     /// Answers one request of a client.
-    pub async fn answer(&self, request: Request<Incoming>, inbound: &Arc<Inbound>) -> Answer {
+    pub async fn answer(&self, mut request: Request<Incoming>, inbound: &Arc<Inbound>) -> Answer {
         let version = request.version();
+        let mut visitor = Visitor::take_from(request.headers_mut());
         let answer = match self.outgoing(request, inbound).await {
-            Ok((service, outgoing)) => self.forward(service, outgoing).await,
+            Ok((service, outgoing)) => self.forward(service, outgoing, &mut visitor).await,
             Err(refusal) => Err(refusal),
         };
-        answer.unwrap_or_else(|refusal| {
+        let mut answer = answer.unwrap_or_else(|refusal| {
             self.meters.refused(refusal.status.as_u16());
             let mut answer = problem(refusal.status, &refusal.detail);
             if refusal.status == StatusCode::BAD_REQUEST && version != Version::HTTP_2 {
@@ -185,7 +193,9 @@ impl Proxy {
                 answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             answer
-        })
+        });
+        visitor.set_cookie(answer.headers_mut());
+        answer
     }
 
     /// Finds the service and turns the client's request into one for an instance.
@@ -267,20 +277,26 @@ impl Proxy {
     }
 
     /// Sends a request to one instance after another until one answers or another attempt is not safe.
-    async fn forward(&self, service: Arc<LiveService>, mut outgoing: Outgoing) -> Result<Answer, Refusal> {
-        let began = Instant::now();
+    async fn forward(
+        &self,
+        mut service: Arc<LiveService>,
+        mut outgoing: Outgoing,
+        visitor: &mut Visitor,
+    ) -> Result<Answer, Refusal> {
         let mut tried: Vec<SocketAddr> = Vec::new();
         service.budget.earn();
-        loop {
-            // By the table in force now: it may have changed while a body was read, or since the last attempt.
-            let Some((candidate, in_flight)) = self.table.begin(&service.key, &tried) else {
-                let detail = format!("no instance of {} is serving; try again in a second", service.key);
-                return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail));
-            };
-            let failure = match self.send(&candidate, in_flight, &mut outgoing, began).await {
-                Ok(answer) => return Ok(answer),
+        // By the table in force now: it may have changed while a body was read, or since the last attempt.
+        let (assignment, mut instance) = self.table.begin(&mut service, visitor, &outgoing.headers, &tried);
+        let wanted = assignment.wanted;
+        let mut tally = Tally::new(assignment, instance.as_ref().map(|(candidate, _)| &**candidate), outgoing.body.upload());
+        while let Some((candidate, in_flight)) = instance {
+            tally.begin(Arc::clone(&candidate), std::time::Instant::now());
+            let failure = match self.send(&candidate, &outgoing).await {
+                Ok(response) => return Ok(self.pass_on(response, &candidate, in_flight, tally, outgoing.upgrade)),
                 Err(failure) => failure,
             };
+            drop(in_flight);
+            count_failure(&candidate, failure, outgoing.grpc, &mut tally);
             let address = candidate.endpoint.address;
             let release = &candidate.release;
             tracing::debug!(service = %service.key, %release, %address, ?failure, attempt = tried.len() + 1, "attempt failed");
@@ -292,17 +308,20 @@ impl Proxy {
                 return Err(self.gave_up(failure, &service, &outgoing));
             }
             self.meters.retries.fetch_add(1, Relaxed);
+            (_, instance) = self.table.begin(&mut service, visitor, &outgoing.headers, &tried);
         }
+        let key = &service.key;
+        let detail = match wanted {
+            Wanted::Preview => {
+                format!("the new release of {key} has no instance to preview yet; try again once its first wave is healthy")
+            }
+            _ => format!("no instance of {key} is serving; try again in a second"),
+        };
+        Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail))
     }
 
     /// Makes one attempt.
-    async fn send(
-        &self,
-        candidate: &Candidate,
-        in_flight: InFlight,
-        outgoing: &mut Outgoing,
-        began: Instant,
-    ) -> Result<Answer, Failure> {
+    async fn send(&self, candidate: &Candidate, outgoing: &Outgoing) -> Result<Response<Incoming>, Failure> {
         let mut parts = Parts::default();
         parts.scheme = Some(Scheme::HTTP);
         parts.authority = Some(candidate.endpoint.authority.clone());
@@ -319,38 +338,35 @@ impl Proxy {
         *request.version_mut() = if outgoing.grpc { Version::HTTP_2 } else { Version::HTTP_11 };
         let client = if outgoing.grpc { &self.http2 } else { &self.http1 };
 
-        let answer = self.answer_head(client.request(request), &outgoing.body).await;
-        let mut response = match answer {
-            Ok(response) => response,
-            Err(failure) => {
-                // Any client can call its request gRPC.
-                let is_wrong_protocol = outgoing.grpc
-                    && matches!(failure, Failure::Reset | Failure::Garbled)
-                    && candidate.endpoint.speaks_only_http1();
-                if failure != Failure::Client && !is_wrong_protocol {
-                    self.count_failure(candidate, failure);
-                }
-                return Err(failure);
-            }
-        };
+        let response = self.answer_head(client.request(request), &outgoing.body).await?;
+        let is_unasked_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS && outgoing.upgrade.is_none();
+        if is_unasked_upgrade { Err(Failure::Garbled) } else { Ok(response) }
+    }
+
+    /// Turns an instance's answer into one for the client.
+    fn pass_on(
+        &self,
+        mut response: Response<Incoming>,
+        candidate: &Candidate,
+        in_flight: InFlight,
+        mut tally: Tally,
+        upgrade: Option<Upgrade>,
+    ) -> Answer {
         let status = response.status();
+        tally.answered(status);
         candidate.endpoint.answered_in(response.version());
-        candidate.meter.answered(unix_second(), status.as_u16(), began.elapsed());
         if matches!(status.as_u16(), 502..=504) {
             candidate.endpoint.failed(now_ms());
         } else {
             candidate.endpoint.succeeded();
         }
 
-        let protocol = response.headers().get(header::UPGRADE).cloned();
+        let upgrade = upgrade.filter(|_| status == StatusCode::SWITCHING_PROTOCOLS);
+        let protocol = upgrade.as_ref().and_then(|_| response.headers().get(header::UPGRADE).cloned());
         headers::strip_hop_by_hop(response.headers_mut());
         *response.version_mut() = Version::HTTP_11;
-        if status != StatusCode::SWITCHING_PROTOCOLS {
-            let meter = Arc::clone(&candidate.meter);
-            return Ok(response.map(|body| ResponseBody::passed(body, self.limits.idle(), meter, in_flight)));
-        }
-        let Some(Upgrade { client_side, inbound, .. }) = outgoing.upgrade.take() else {
-            return Err(Failure::Garbled);
+        let Some(Upgrade { client_side, inbound, .. }) = upgrade else {
+            return response.map(|body| ResponseBody::passed(body, self.limits.idle(), tally, in_flight));
         };
         let instance_side = hyper::upgrade::on(&mut response);
         let tunnel = upgrade::tunnel(client_side, instance_side, self.limits.idle(), (in_flight, inbound));
@@ -360,17 +376,7 @@ impl Proxy {
         if let Some(protocol) = protocol {
             fields.insert(header::UPGRADE, protocol);
         }
-        Ok(response.map(|_| ResponseBody::Own(None)))
-    }
-
-    /// Counts an attempt without an answer against its release, even if another instance answers in the end: retries must not hide
-    /// a release whose instances fail.
-    fn count_failure(&self, candidate: &Candidate, failure: Failure) {
-        candidate.meter.unanswered(unix_second());
-        if candidate.endpoint.failed(now_ms()) {
-            let address = candidate.endpoint.address;
-            tracing::warn!(release = %candidate.release, %address, ?failure, "instance ejected");
-        }
+        response.map(|_| ResponseBody::Own(None))
     }
 
     /// Waits for the head of the answer, `response_timeout` from the last byte of the request that was sent, so that a long upload
@@ -427,6 +433,21 @@ impl Proxy {
                 Refusal::new(StatusCode::BAD_GATEWAY, format!("the instance of {key} answered with invalid HTTP"))
             }
         }
+    }
+}
+
+/// Counts an attempt without an answer against its instance and its release, unless the client is to blame.
+fn count_failure(candidate: &Candidate, failure: Failure, is_grpc: bool, tally: &mut Tally) {
+    // Any client can call its request gRPC.
+    let is_wrong_protocol =
+        is_grpc && matches!(failure, Failure::Reset | Failure::Garbled) && candidate.endpoint.speaks_only_http1();
+    if failure == Failure::Client || is_wrong_protocol {
+        return tally.excused();
+    }
+    tally.unanswered();
+    if candidate.endpoint.failed(now_ms()) {
+        let address = candidate.endpoint.address;
+        tracing::warn!(release = %candidate.release, %address, ?failure, "instance ejected");
     }
 }
 

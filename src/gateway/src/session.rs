@@ -1,13 +1,14 @@
-//! The connection to one server, from which routes come. When it breaks, the gateway keeps routing by the last table and tries
-//! another server. Knows nothing of requests.
+//! The connection to one server, from which routes come and to which measurements go. When it breaks, the gateway keeps routing by the
+//! last table and tries another server. Knows nothing of requests.
 
+mod reports;
 mod updates;
 
 use std::{net::SocketAddr, time::Duration};
 
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval},
+    time::{Interval, MissedTickBehavior, interval},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -16,8 +17,10 @@ use swell_model::{
     rollout::assignment::StateVersion,
     routing::{
         messages::{GatewayHello, GatewayId, GatewayToServer, ServedServices, ServerToGateway},
+        traffic::{RECENT_EVERY, TRIALS_EVERY},
         update::UpdateError,
     },
+    units::Millis,
     wire::{HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal},
 };
 use swell_session::{Client, Servers, SessionError, refusal_text};
@@ -60,6 +63,7 @@ impl SessionEnd {
 pub struct Identity {
     pub gateway: GatewayId,
     pub name: String,
+    pub region: String,
     pub zone: String,
     /// Where it listens for requests.
     pub addresses: Vec<SocketAddr>,
@@ -139,6 +143,7 @@ async fn one_session(
         version: PROTOCOL_VERSION,
         gateway: identity.gateway.clone(),
         name: identity.name.clone(),
+        region: identity.region.clone(),
         zone: identity.zone.clone(),
         addresses: identity.addresses.clone(),
         serves: identity.serves.clone(),
@@ -150,12 +155,23 @@ async fn one_session(
     tracing::info!(%server, %state_version, "session opened");
 
     let mut updates = Updates::new(table.clone());
-    let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
-    heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    heartbeat.reset();
+    let [mut heartbeat, mut trials, mut recent] = [HEARTBEAT_EVERY, TRIALS_EVERY, RECENT_EVERY].map(every);
+    // A fuse may have blown while there was no session.
+    trials.reset_immediately();
     loop {
         tokio::select! {
             _ = heartbeat.tick() => drop(session.send(&GatewayToServer::Heartbeat).await?),
+            () = table.meters().fuse_blown.notified() => trials.reset_immediately(),
+            _ = trials.tick() => {
+                for message in reports::trials(table) {
+                    session.send(&message).await?;
+                }
+            }
+            _ = recent.tick() => {
+                for message in reports::recent(table) {
+                    session.send(&message).await?;
+                }
+            }
             Ok(()) = saved.changed() => {
                 let state_version = *saved.borrow_and_update();
                 if let Some(state_version) = state_version {
@@ -172,6 +188,14 @@ async fn one_session(
             }
         }
     }
+}
+
+/// Ticks once in each `period`, first after a whole one.
+fn every(period: Millis) -> Interval {
+    let mut ticks = interval(period.as_duration());
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks.reset();
+    ticks
 }
 
 /// Obeys a message, and returns the answer to it.
@@ -195,7 +219,6 @@ async fn take(message: ServerToGateway, updates: &mut Updates, server: &str) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swell_model::units::Millis;
 
     #[test]
     fn backoff_grows_to_a_bound_with_jitter() {

@@ -2,14 +2,19 @@
 //! of which table may replace which are `swell_model::routing::update`'s.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering::SeqCst},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
 };
 
 use arc_swap::ArcSwap;
+use hyper::HeaderMap;
 use tokio::sync::watch;
 
+use swell_analysis::{User, Weight};
 use swell_model::{
     ids::ReleaseId,
     rollout::assignment::StateVersion,
@@ -20,12 +25,15 @@ use swell_model::{
 };
 
 use super::{
-    balance::{Candidate, Candidates},
+    balance::{Candidate, Place},
     endpoint::{Endpoint, InFlight, now_ms},
     hosts::Hosts,
     measure::{Meters, unix_second},
+    pools::{Pools, Wanted},
     retry::RetryBudget,
     shared_map::SharedMap,
+    trial::LiveTrial,
+    visitor::Visitor,
 };
 
 /// Hosts of how many services an answer to an unknown host names.
@@ -39,8 +47,29 @@ const FORGET_EVERY: u64 = 60;
 pub struct LiveService {
     pub key: ServiceKey,
     /// Instances that take new requests.
-    pub candidates: Candidates,
+    pub pools: Pools,
+    /// The new release of its split, and that release's weight at this gateway.
+    pub weight: Option<(ReleaseId, Weight)>,
+    pub trial: Option<Arc<LiveTrial>>,
     pub budget: Arc<RetryBudget>,
+    /// Set once a table without this version of the service is in force.
+    is_replaced: AtomicBool,
+}
+
+/// Where a request belongs.
+#[derive(Debug)]
+pub struct Assignment {
+    pub wanted: Wanted,
+    /// The trial in which its outcome counts, and its user there.
+    pub judged: Option<(Arc<LiveTrial>, User)>,
+}
+
+impl LiveService {
+    fn assign(&self, visitor: &mut Visitor, headers: &HeaderMap) -> Assignment {
+        let Some(trial) = &self.trial else { return Assignment { wanted: self.pools.settled(), judged: None } };
+        let (wanted, user) = trial.assign(visitor, headers);
+        Assignment { wanted, judged: user.map(|user| (Arc::clone(trial), user)) }
+    }
 }
 
 /// A table, ready to be looked up.
@@ -51,6 +80,7 @@ pub struct LiveTable {
     /// The first hosts that are served, and `…` if there are more than [`EXAMPLES_MAX`].
     pub examples: Vec<String>,
     by_key: SharedMap<ServiceKey, Arc<LiveService>>,
+    trials: SharedMap<ServiceKey, Arc<LiveTrial>>,
     hosts: Arc<Hosts>,
     /// Only the services that `hosts` serves under their prefix. Names with dots let several have the same. The first is served: the one
     /// with the shortest name, so that no pipeline file takes a host from another by what it calls a service.
@@ -74,6 +104,11 @@ impl LiveTable {
         self.by_key.values()
     }
 
+    /// Returns the splits that are on trial, in no order. Other services cost nothing here.
+    pub fn trials(&self) -> impl Iterator<Item = &Arc<LiveTrial>> {
+        self.trials.values()
+    }
+
     /// Replaces a service, or removes it. Returns whether a host came or went with it.
     fn set(&mut self, key: &ServiceKey, service: Option<Arc<LiveService>>) -> bool {
         let changes_hosts = self.hosts.serves_prefix_of(key) && self.by_key.get(key).is_some() != service.is_some();
@@ -83,6 +118,10 @@ impl LiveTable {
             let mut keys: Vec<ServiceKey> = others.chain(service.is_some().then_some(key)).cloned().collect();
             keys.sort_by_key(|key| (key.service.as_str().len(), key.pipeline.as_str().len()));
             self.by_prefix.set(&prefix, (!keys.is_empty()).then_some(keys));
+        }
+        let trial = service.as_ref().and_then(|service| service.trial.clone());
+        if trial.is_some() || self.trials.get(key).is_some() {
+            self.trials.set(key, trial);
         }
         self.by_key.set(key, service);
         changes_hosts
@@ -96,7 +135,7 @@ pub struct TableHandle(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     live: ArcSwap<LiveTable>,
-    zone: String,
+    place: Place,
     meters: Arc<Meters>,
     /// Locked while an update is applied, so that two never race.
     source: Mutex<Source>,
@@ -123,12 +162,12 @@ struct Unsaved {
 }
 
 impl TableHandle {
-    /// An empty table of the default state version, for a gateway in `zone` that serves `hosts`.
-    pub fn new(zone: String, hosts: Hosts, meters: Arc<Meters>) -> Self {
+    /// An empty table of the default state version, for a gateway at `place` that serves `hosts`.
+    pub fn new(place: Place, hosts: Hosts, meters: Arc<Meters>) -> Self {
         let examples = examples(&hosts, &RouteTable::default());
         let live = ArcSwap::from_pointee(LiveTable { examples, hosts: Arc::new(hosts), ..LiveTable::default() });
         let (state_version, _) = watch::channel(StateVersion::default());
-        Self(Arc::new(Shared { live, zone, meters, source: Mutex::default(), state_version }))
+        Self(Arc::new(Shared { live, place, meters, source: Mutex::default(), state_version }))
     }
 
     /// Puts the table after `update`, which is complete, in force at once for every request that has not been given to an instance
@@ -141,7 +180,8 @@ impl TableHandle {
         let mut source = self.source();
         let is_whole = update.from.is_none();
         let changed = source.routes.update(update)?;
-        let mut live = LiveTable::clone(&self.0.live.load());
+        let before = self.0.live.load_full();
+        let mut live = LiveTable::clone(&before);
         let mut has_other_hosts = false;
         for key in &changed {
             let route = source.routes.services().get(key).map(Arc::clone);
@@ -154,6 +194,8 @@ impl TableHandle {
         }
         let state_version = live.state_version;
         self.0.live.store(Arc::new(live));
+        changed.iter().filter_map(|key| before.service(key)).for_each(|service| service.is_replaced.store(true, SeqCst));
+        drop(before);
         source.note_unsaved(changed, is_whole);
         source.forget_unused(&self.0.meters);
         drop(source);
@@ -193,7 +235,7 @@ impl TableHandle {
         let route = |key: ServiceKey| source.routes.services().get(&key).map(|route| (key, Arc::clone(route)));
         let services = present.into_iter().filter_map(route).collect();
         let hash = source.routes.hash();
-        Some(RouteUpdate { from: Some(since), to, hash, services, removed, weights: BTreeMap::new(), more: false })
+        Some(RouteUpdate { from: Some(since), to, hash, services, removed, more: false })
     }
 
     fn source(&self) -> MutexGuard<'_, Source> {
@@ -210,22 +252,34 @@ impl TableHandle {
         self.load().state_version
     }
 
-    /// Chooses an instance of a service by the table in force, and counts a request to it from now on; `None` when the service
-    /// is gone or has no instance.
+    /// The counts of this gateway's requests.
+    pub fn meters(&self) -> &Meters {
+        &self.0.meters
+    }
+
+    /// Assigns a request by the table in force, chooses an instance, and counts the request there from now on. There is no instance when
+    /// the service is gone or none may serve the request. `service` is brought up to date.
     ///
     /// A caller that applies a table without an instance and then sees [`Endpoint::in_flight`] at zero there may rely on no request
-    /// coming any more: one that chose by the former table is counted before the table is read again, and then chooses anew.
-    pub fn begin(&self, service: &ServiceKey, tried: &[SocketAddr]) -> Option<(Candidate, InFlight)> {
-        let mut table = self.0.live.load();
+    /// coming any more: one that chose by the former table is counted before it looks for a newer one, and then chooses anew.
+    pub fn begin(
+        &self,
+        service: &mut Arc<LiveService>,
+        visitor: &mut Visitor,
+        headers: &HeaderMap,
+        tried: &[SocketAddr],
+    ) -> (Assignment, Option<(Arc<Candidate>, InFlight)>) {
         loop {
-            let candidate = table.service(service)?.candidates.pick(tried, now_ms())?.clone();
-            let in_flight = candidate.endpoint.begin();
-            std::sync::atomic::fence(SeqCst);
-            let now = self.0.live.load();
-            if Arc::ptr_eq(&table, &now) {
-                return Some((candidate, in_flight));
+            let assignment = service.assign(visitor, headers);
+            let candidate = service.pools.pick(assignment.wanted, tried, now_ms());
+            let instance = candidate.map(|candidate| (Arc::clone(candidate), candidate.endpoint.begin()));
+            if !service.is_replaced.load(SeqCst) {
+                return (assignment, instance);
             }
-            table = now;
+            match self.load().service(&service.key) {
+                Some(newer) => *service = Arc::clone(newer),
+                None => return (Assignment { wanted: Wanted::Old, judged: None }, None),
+            }
         }
     }
 
@@ -252,25 +306,33 @@ impl TableHandle {
     ) -> Arc<LiveService> {
         let budget = before.map(|before| Arc::clone(&before.budget));
         let budget = budget.unwrap_or_else(|| Arc::new(RetryBudget::new(now_ms())));
-        Arc::new(LiveService { key: key.clone(), candidates: self.candidates(key, route, endpoints), budget })
+        let (split, region) = (route.split.as_deref(), self.0.place.region.as_str());
+        let earlier_trial = before.and_then(|before| before.trial.as_deref());
+        Arc::new(LiveService {
+            key: key.clone(),
+            pools: self.pools(key, route, endpoints),
+            weight: split.map(|split| (split.new.clone(), split.at_gateway(region).shares.weight)),
+            trial: split.and_then(|split| LiveTrial::of(key, split, region, earlier_trial, &self.0.meters)).map(Arc::new),
+            budget,
+            is_replaced: AtomicBool::new(false),
+        })
     }
 
-    fn candidates(&self, key: &ServiceKey, route: &ServiceRoute, endpoints: &mut Endpoints) -> Candidates {
-        let mut candidates = Candidates::default();
-        for (release, instances) in route.releases.iter().filter(|(release, _)| route.weights.share(release).0 > 0) {
+    fn pools(&self, key: &ServiceKey, route: &ServiceRoute, endpoints: &mut Endpoints) -> Pools {
+        let mut serving = Vec::new();
+        for (release, instances) in &route.releases {
+            let is_new = route.split.as_ref().is_some_and(|split| split.new == *release);
             let (meter, shared) = (self.0.meters.of(key, release), Arc::new(release.clone()));
             for instance in instances.iter().filter(|instance| instance.state == InstanceState::Serving) {
                 let Some(endpoint) = endpoint_at(instance.address, release, endpoints) else {
                     tracing::warn!(target_name = %instance.target, address = %instance.address, "instance left out, its address cannot be in a URI");
                     continue;
                 };
-                let candidate =
-                    Candidate { release: Arc::clone(&shared), endpoint, meter: Arc::clone(&meter), is_lost: instance.is_lost };
-                let is_near = !self.0.zone.is_empty() && instance.zone == self.0.zone;
-                if is_near { candidates.near.push(candidate) } else { candidates.far.push(candidate) }
+                let (release, meter) = (Arc::clone(&shared), Arc::clone(&meter));
+                serving.push((instance, Arc::new(Candidate { release, endpoint, meter, is_lost: instance.is_lost, is_new })));
             }
         }
-        candidates
+        Pools::new(&serving, route.split.as_deref(), &self.0.place)
     }
 }
 
@@ -328,10 +390,10 @@ fn endpoint_at(address: SocketAddr, release: &ReleaseId, endpoints: &mut Endpoin
 mod tests {
     use super::*;
     use crate::tests::support::{instance, route, table};
-    use swell_model::units::BasisPoints;
+    use std::collections::BTreeMap;
 
     fn handle() -> TableHandle {
-        TableHandle::new("a".into(), Default::default(), Arc::default())
+        TableHandle::new(Place::default(), Default::default(), Arc::default())
     }
 
     /// The update of one service to the state version with `index`.
@@ -370,26 +432,30 @@ mod tests {
             Arc::ptr_eq(before.service(&key).unwrap(), now.service(&key).unwrap())
         };
         assert!(same("blog/prod/web") && !same("shop/prod/web"));
-        assert_eq!(now.service(&shop).unwrap().candidates.iter().next().unwrap().endpoint.address.port(), 3);
+        assert_eq!(now.service(&shop).unwrap().pools.iter().next().unwrap().endpoint.address.port(), 3);
     }
 
     #[test]
-    fn release_without_weight_gets_no_requests() {
+    fn request_that_found_its_service_before_an_update_is_routed_by_the_update() {
         let handle = handle();
-        let mut routes = table(1, vec![route("shop/prod/web", vec![instance(([127, 0, 0, 1], 9).into(), "a")])]);
-        let key: ServiceKey = "shop/prod/web".parse().unwrap();
-        let mut service = ServiceRoute::clone(&routes.services()[&key]);
-        service.weights.shares.insert("shop@1".parse().unwrap(), BasisPoints(0));
-        routes.insert(key.clone(), Arc::new(service));
-        handle.apply(&routes).unwrap();
-        assert!(handle.begin(&key, &[]).is_none());
+        let at = |port| route("shop/prod/web", vec![instance(([127, 0, 0, 1], port).into(), "a")]);
+        handle.apply(&table(1, vec![at(1)])).unwrap();
+        let mut service = Arc::clone(handle.load().services().next().unwrap());
+        let mut port = || {
+            let (_, instance) = handle.begin(&mut service, &mut Visitor::default(), &HeaderMap::new(), &[]);
+            instance.map(|(candidate, _)| candidate.endpoint.address.port())
+        };
+        handle.apply(&table(2, vec![at(2)])).unwrap();
+        assert_eq!(port(), Some(2));
+        handle.apply(&table(3, vec![])).unwrap();
+        assert_eq!(port(), None);
     }
 
     #[test]
     fn host_leads_to_its_service() {
         let mut hosts = Hosts { all_environments: true, ..Hosts::default() };
         hosts.name("Blog.Example", "blog/prod/web").unwrap();
-        let handle = TableHandle::new("a".into(), hosts, Arc::default());
+        let handle = TableHandle::new(Place::default(), hosts, Arc::default());
         handle.apply(&table(1, vec![route("shop/prod/web", vec![]), route("blog/prod/web", vec![])])).unwrap();
         let live = handle.load();
         let found = |host: &str| live.key_for_host(host).map(ServiceKey::to_string);
@@ -405,7 +471,7 @@ mod tests {
     fn dots_in_the_name_of_a_service_take_no_host_from_another() {
         let (owner, other) = ("v2.shop/prod/api", "shop/prod/api.v2");
         for tables in [[&[owner][..], &[owner, other], &[owner]], [&[other], &[other, owner], &[owner]]] {
-            let handle = TableHandle::new("a".into(), Hosts { all_environments: true, ..Hosts::default() }, Arc::default());
+            let handle = TableHandle::new(Place::default(), Hosts { all_environments: true, ..Hosts::default() }, Arc::default());
             for (index, services) in (1..).zip(tables) {
                 handle.apply(&table(index, services.iter().map(|service| route(service, vec![])).collect())).unwrap();
                 let found = handle.load().key_for_host("api.v2.shop.prod").map(ServiceKey::to_string);
@@ -447,7 +513,7 @@ mod tests {
         let handle = handle();
         let address: SocketAddr = "127.0.0.1:9".parse().unwrap();
         handle.apply(&table(1, vec![route("shop/prod/web", vec![instance(address, "a")])])).unwrap();
-        let pick = || handle.load().services().next().unwrap().candidates.pick(&[], 1).cloned();
+        let pick = || handle.load().services().next().unwrap().pools.pick(Wanted::Old, &[], 1).cloned();
         let guard = pick().unwrap().endpoint.begin();
         let mut draining = instance(address, "a");
         draining.state = InstanceState::Draining;

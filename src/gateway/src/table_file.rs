@@ -123,7 +123,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state/routes");
         assert!(load(&path).unwrap().is_none());
-        let handle = TableHandle::new("a".into(), Default::default(), Arc::default());
+        let handle = TableHandle::new(Default::default(), Default::default(), Arc::default());
         let service = |number| route(&format!("shop/prod/web-{number}"), vec![instance(([127, 0, 0, 1], 9).into(), "a")]);
         handle.apply(&table(1, (0..500).map(service).collect())).unwrap();
         let mut file = TableFile::new(path.clone(), GatewayId("7".into()));

@@ -73,7 +73,7 @@ mod tests {
     use crate::tests::support::{instance, route, table};
 
     fn handle() -> TableHandle {
-        TableHandle::new("a".into(), Default::default(), Default::default())
+        TableHandle::new(Default::default(), Default::default(), Default::default())
     }
 
     #[tokio::test]

@@ -4,5 +4,6 @@
 mod clients;
 mod correctness;
 mod resilience;
+mod split;
 mod state;
 pub(super) mod support;

@@ -102,22 +102,22 @@ async fn routes_count_as_saved_when_they_are_on_disk() {
     again.stop().await;
 }
 
-struct FakeServer(TcpListener);
+pub(super) struct FakeServer(TcpListener);
 
 type Socket = WebSocketStream<TcpStream>;
 
 /// The server's side of a session.
-struct Session(Socket);
+pub(super) struct Session(Socket);
 
 impl FakeServer {
-    async fn start() -> (Self, SocketAddr) {
+    pub async fn start() -> (Self, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         (Self(listener), address)
     }
 
     /// Accepts the next session and its hello.
-    async fn session(&self) -> (Session, GatewayHello) {
+    pub async fn session(&self) -> (Session, GatewayHello) {
         let (stream, _) = within("a session", self.0.accept()).await.unwrap();
         #[allow(clippy::result_large_err)]
         let check = |request: &server::Request, response: server::Response| {
@@ -138,19 +138,23 @@ impl Session {
         self.0.send(Message::binary(rmp_serde::to_vec_named(&message).unwrap())).await.unwrap();
     }
 
-    /// The next message that is not a heartbeat.
+    pub async fn next(&mut self) -> GatewayToServer {
+        let Message::Binary(bytes) = within("a message", self.0.next()).await.unwrap().unwrap() else { panic!("not binary") };
+        rmp_serde::from_slice(&bytes).unwrap()
+    }
+
+    /// The next message that is not sent by the clock.
     async fn receive(&mut self) -> GatewayToServer {
         loop {
-            let Message::Binary(bytes) = within("a message", self.0.next()).await.unwrap().unwrap() else { panic!("not binary") };
-            match rmp_serde::from_slice(&bytes).unwrap() {
-                GatewayToServer::Heartbeat => {}
+            match self.next().await {
+                GatewayToServer::Heartbeat | GatewayToServer::Trials(_) | GatewayToServer::Recent(_) => {}
                 message => return message,
             }
         }
     }
 
     /// Sends all of `routes` and waits until the gateway obeys them.
-    async fn route(&mut self, routes: &RouteTable) {
+    pub async fn route(&mut self, routes: &RouteTable) {
         self.send(ServerToGateway::Routes(RouteUpdate::snapshot(routes))).await;
         assert_eq!(self.receive().await, GatewayToServer::Routed { state_version: routes.state_version });
     }

@@ -39,7 +39,14 @@ pub const HOST: &str = "web.shop.prod";
 const PATIENCE: Duration = Duration::from_secs(20);
 
 pub fn instance(address: SocketAddr, zone: &str) -> Instance {
-    Instance { target: "host-1".parse().unwrap(), zone: zone.into(), address, state: InstanceState::Serving, is_lost: false }
+    Instance {
+        target: "host-1".parse().unwrap(),
+        region: "eu".into(),
+        zone: zone.into(),
+        address,
+        state: InstanceState::Serving,
+        is_lost: false,
+    }
 }
 
 pub fn route(service: &str, instances: Vec<Instance>) -> (ServiceKey, Arc<ServiceRoute>) {

@@ -1,0 +1,113 @@
+//! Counts one request: each attempt for the release that it reached, and the whole request once for the arm of its user.
+//! Knows nothing of connections.
+
+use std::{sync::Arc, time::Instant};
+
+use hyper::StatusCode;
+use swell_analysis::{Outcome, User};
+use swell_system::clock::unix_ms;
+
+use super::{balance::Candidate, body::ClientBody, measure::Ending, pools::Wanted, table::Assignment, trial::LiveTrial};
+
+/// The record of one request. If it is dropped before an answer came, the client has gone away, and the time so far is counted.
+#[derive(Debug)]
+pub struct Tally {
+    /// The trial in force when the request was first routed, and its user there.
+    judged: Option<(Arc<LiveTrial>, User)>,
+    is_tester: bool,
+    upload: Option<Arc<ClientBody>>,
+    /// The instance of the latest attempt.
+    instance: Option<Arc<Candidate>>,
+    /// When the running attempt began.
+    began: Option<Instant>,
+    outcome: Outcome,
+    is_recorded: bool,
+}
+
+impl Tally {
+    /// Begins with the request's first routing, which chose `instance`. `upload` is its body, if that is streamed.
+    pub fn new(assignment: Assignment, instance: Option<&Candidate>, upload: Option<Arc<ClientBody>>) -> Self {
+        let mut tally = Self {
+            judged: assignment.judged,
+            is_tester: assignment.wanted == Wanted::Preview,
+            upload,
+            instance: None,
+            began: None,
+            outcome: Outcome::default(),
+            is_recorded: false,
+        };
+        // An arm without instances has failed, even if the other release answers.
+        tally.outcome.failed = !instance.is_some_and(|instance| tally.is_assigned(instance));
+        tally
+    }
+
+    fn is_assigned(&self, instance: &Candidate) -> bool {
+        self.judged.as_ref().is_none_or(|(trial, user)| trial.is_new(*user) == instance.is_new)
+    }
+
+    /// Starts the clock of an attempt.
+    pub fn begin(&mut self, instance: Arc<Candidate>, now: Instant) {
+        (self.instance, self.began) = (Some(instance), Some(now));
+    }
+
+    /// Ends the attempt and the request with the head of an answer.
+    pub fn answered(&mut self, status: StatusCode) {
+        let now_ms = unix_ms();
+        self.end_attempt(now_ms, |latency_us| Ending::Answered { status: status.as_u16(), latency_us });
+        self.record(now_ms, true);
+    }
+
+    /// Ends an attempt that the instance did not answer. The request has then failed, whatever a retry brings.
+    pub fn unanswered(&mut self) {
+        self.end_attempt(unix_ms(), |_| Ending::Unanswered);
+    }
+
+    /// Ends an attempt that failed through the client's own fault.
+    pub fn excused(&mut self) {
+        self.began = None;
+    }
+
+    /// Counts an answer whose body broke off.
+    pub fn broken(&mut self) {
+        let Some(instance) = self.instance.take() else { return };
+        // An upload that breaks off takes the connection with it.
+        if self.upload.as_ref().is_some_and(|upload| upload.failure().is_some()) {
+            return;
+        }
+        instance.meter.broken();
+        if let Some((trial, user)) = self.judged.as_ref().filter(|_| !self.outcome.failed) {
+            trial.record_broken(*user, unix_ms());
+        }
+    }
+
+    fn end_attempt(&mut self, now_ms: u64, ending: impl FnOnce(u64) -> Ending) {
+        let (Some(instance), Some(began)) = (&self.instance, self.began.take()) else { return };
+        let waited_us = self.upload.as_ref().map_or(0, |upload| upload.waited_us());
+        let ending = ending((began.elapsed().as_micros() as u64).saturating_sub(waited_us));
+        instance.meter.count(now_ms / 1000, ending, self.is_tester);
+        if self.is_assigned(instance) {
+            let Outcome { failed, latency_us } = ending.outcome();
+            self.outcome = Outcome { failed: self.outcome.failed || failed, latency_us };
+        }
+    }
+
+    fn record(&mut self, now_ms: u64, is_answered: bool) {
+        self.is_recorded = true;
+        let Some((trial, user)) = &self.judged else { return };
+        trial.record(*user, self.outcome, now_ms);
+        // A request that its client gave up does not show that the release works.
+        if is_answered || self.outcome.failed {
+            trial.record_for_fuse(*user, self.outcome.failed);
+        }
+    }
+}
+
+impl Drop for Tally {
+    fn drop(&mut self) {
+        if !self.is_recorded {
+            let now_ms = unix_ms();
+            self.end_attempt(now_ms, |latency_us| Ending::Abandoned { latency_us });
+            self.record(now_ms, false);
+        }
+    }
+}

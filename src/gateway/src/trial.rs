@@ -1,0 +1,188 @@
+//! A split that is on trial at this gateway: it assigns users to arms, and holds the recorder and the fuse that their outcomes go to.
+//! Knows nothing of instances or of the verdict.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Instant,
+};
+
+use hyper::HeaderMap;
+use swell_analysis::{Arm, Fuse, Outcome, Recorder, Shares, User, Weight};
+use swell_model::{
+    ids::RolloutId,
+    rollout::Split,
+    routing::{table::ServiceKey, traffic::TrialReport},
+    units::Millis,
+};
+use swell_system::clock::unix_ms;
+use tokio::sync::Notify;
+
+use super::{
+    measure::{Meters, lock},
+    pools::Wanted,
+    visitor::{IdSource, Visitor},
+};
+
+/// How much of the old release's past a bake is compared with.
+const BASELINE: Millis = Millis::from_secs(300);
+
+/// One version of a service's trial. The next version takes over its fuse and its recorder, as far as they still apply.
+#[derive(Debug)]
+pub struct LiveTrial {
+    service: ServiceKey,
+    rollout: RolloutId,
+    round: u32,
+    region: Option<String>,
+    shares: Shares,
+    salt: [u8; 16],
+    preview_token: String,
+    id_source: IdSource,
+    bake: Option<Arc<Bake>>,
+    fuse: Arc<SharedFuse>,
+    /// Whether outcomes count toward the fuse. A blown fuse stays blown either way.
+    is_fuse_active: bool,
+}
+
+/// The measurements at one weight.
+#[derive(Debug)]
+struct Bake {
+    first_round: u32,
+    began: Instant,
+    recorder: Mutex<Recorder>,
+}
+
+/// A fuse that takes no lock while the new release answers.
+#[derive(Debug)]
+struct SharedFuse {
+    fuse: Mutex<Fuse>,
+    /// Whether the new release's latest request failed.
+    is_failing: AtomicBool,
+    is_blown: AtomicBool,
+    on_blown: Arc<Notify>,
+}
+
+impl LiveTrial {
+    /// The trial of `split` at a gateway in `region`; `None` unless the split is on trial. `before` is the version that it replaces.
+    pub fn of(service: &ServiceKey, split: &Split, region: &str, before: Option<&Self>, meters: &Meters) -> Option<Self> {
+        let preview_token = split.preview_token()?;
+        let here = split.at_gateway(region);
+        let before = before.filter(|before| before.rollout == split.rollout);
+        let bake = here.round.map(|round| {
+            before.and_then(|before| before.continued_bake(round.first, here.shares, split.rounds)).unwrap_or_else(|| {
+                let baseline = meters.of(service, &split.old).recent(BASELINE);
+                let recorder = Recorder::new(here.shares, round.limits, round.warm_up.0, baseline, unix_ms());
+                Arc::new(Bake { first_round: round.first, began: Instant::now(), recorder: Mutex::new(recorder) })
+            })
+        });
+        let has_both_arms = Weight::ZERO < here.shares.weight && here.shares.weight < Weight::ALL;
+        Some(Self {
+            service: service.clone(),
+            rollout: split.rollout,
+            round: split.rounds,
+            region: here.region.map(str::to_owned),
+            shares: here.shares,
+            salt: split.salt(),
+            preview_token,
+            id_source: IdSource::of(split.sticky.as_ref()),
+            bake,
+            fuse: before.map_or_else(|| SharedFuse::new(meters), |before| Arc::clone(&before.fuse)),
+            is_fuse_active: split.has_fuse && !split.is_irreversible && has_both_arms,
+        })
+    }
+
+    /// This version's bake, moved on to `round`, if the next version belongs to it.
+    fn continued_bake(&self, first_round: u32, shares: Shares, round: u32) -> Option<Arc<Bake>> {
+        // A recorder derives each user's arm from the shares that it began with.
+        let bake = self.bake.as_ref().filter(|bake| bake.first_round == first_round && self.shares == shares)?;
+        if self.round != round {
+            lock(&bake.recorder).next_round();
+        }
+        Some(Arc::clone(bake))
+    }
+
+    /// Decides where a request goes. Returns its user too, if its outcome counts.
+    pub fn assign(&self, visitor: &mut Visitor, headers: &HeaderMap) -> (Wanted, Option<User>) {
+        if visitor.is_tester(&self.preview_token) {
+            return (Wanted::Preview, None);
+        }
+        if self.is_fuse_blown() {
+            // The old release's answers must not be credited to the new arm.
+            return (Wanted::Old, None);
+        }
+        let user = visitor.user(&self.id_source, &self.salt, headers);
+        (Wanted::Arm(self.shares.arm(user)), Some(user))
+    }
+
+    /// Whether `user` is assigned to the new release.
+    pub fn is_new(&self, user: User) -> bool {
+        self.shares.arm(user) == Arm::New
+    }
+
+    /// Counts a request for the judge, if a round is running.
+    pub fn record(&self, user: User, outcome: Outcome, now_ms: u64) {
+        if let Some(bake) = &self.bake {
+            lock(&bake.recorder).record(user, outcome, now_ms);
+        }
+    }
+
+    /// Turns a request that was recorded as good into a failure.
+    pub fn record_broken(&self, user: User, now_ms: u64) {
+        if let Some(bake) = &self.bake {
+            lock(&bake.recorder).record_broken(user, now_ms);
+        }
+    }
+
+    /// Counts a request that was answered or has failed toward the fuse.
+    pub fn record_for_fuse(&self, user: User, failed: bool) {
+        if self.is_fuse_active && self.fuse.record(user, self.is_new(user), failed) {
+            let (service, rollout) = (&self.service, self.rollout);
+            tracing::warn!(%service, %rollout, "fuse blown: the new release fails every request, sending all users to the old one");
+        }
+    }
+
+    /// Whether this gateway has taken all traffic from the new release.
+    pub fn is_fuse_blown(&self) -> bool {
+        self.fuse.is_blown.load(Relaxed)
+    }
+
+    /// Everything measured so far.
+    pub fn report(&self) -> TrialReport {
+        let bake = self.bake.as_deref();
+        TrialReport {
+            service: self.service.clone(),
+            rollout: self.rollout,
+            round: self.round,
+            region: self.region.clone(),
+            watched: Millis(bake.map_or(0, |bake| (bake.began.elapsed().as_millis() as u64).max(1))),
+            is_fuse_blown: self.is_fuse_blown(),
+            report: bake.map(|bake| lock(&bake.recorder).report()).unwrap_or_default(),
+        }
+    }
+}
+
+impl SharedFuse {
+    fn new(meters: &Meters) -> Arc<Self> {
+        let on_blown = Arc::clone(&meters.fuse_blown);
+        Arc::new(Self { fuse: Mutex::default(), is_failing: false.into(), is_blown: false.into(), on_blown })
+    }
+
+    /// Returns whether this request blew the fuse.
+    fn record(&self, user: User, is_new: bool, failed: bool) -> bool {
+        if !(self.is_failing.load(Relaxed) || is_new && failed) {
+            return false;
+        }
+        let mut fuse = lock(&self.fuse);
+        fuse.record(user, is_new, failed);
+        if is_new {
+            self.is_failing.store(failed, Relaxed);
+        }
+        let blows = fuse.is_blown() && !self.is_blown.swap(true, Relaxed);
+        if blows {
+            self.on_blown.notify_one();
+        }
+        blows
+    }
+}
