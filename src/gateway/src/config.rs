@@ -136,7 +136,7 @@ pub struct Limits {
     pub response_timeout: Millis,
     /// Time that a body (either way) or a tunnel may stall.
     pub idle_timeout: Millis,
-    /// Idle connections kept open to each instance.
+    /// Idle connections kept open to each instance. Each thread gets an equal share, rounded up.
     pub upstream_idle_max: usize,
     /// Time that they are kept: less than the 5 s after which common servers (Node.js) close them, so that a request rarely meets
     /// a connection that is being closed.

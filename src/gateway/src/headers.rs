@@ -1,11 +1,15 @@
 //! Header fields that a proxy passes on, removes and adds: RFC 9110 (7.6, hop-by-hop; 10.1.1, Expect), RFC 7239 (Forwarded),
 //! RFC 9113 (8.2.3, cookies). Knows nothing of routes or connections.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    borrow::Cow,
+    net::{IpAddr, SocketAddr},
+    sync::OnceLock,
+};
 
 use hyper::{
     HeaderMap, Request, Version,
-    header::{self, HeaderName, HeaderValue},
+    header::{self, Entry, HeaderName, HeaderValue},
     http::uri::Authority,
 };
 
@@ -13,7 +17,7 @@ use hyper::{
 const HOST_BYTES_MAX: usize = 260;
 
 /// Fields that concern one connection only, besides those that `Connection` names.
-const HOP_BY_HOP: [HeaderName; 7] = [
+static HOP_BY_HOP: [HeaderName; 7] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
@@ -34,35 +38,76 @@ pub struct Host {
     pub header: HeaderValue,
     /// To look up: lower case, without port and final dot.
     pub name: String,
+    /// The gateway's element of `Forwarded` for requests to this host.
+    forwarded: HeaderValue,
 }
 
-/// Reads the host of a request: the authority of its target if it has one, else its one `Host` field. `Ok(None)` without either,
-/// which HTTP/1.0 allows.
-///
-/// # Errors
-/// What is wrong, for the answer to the client: several `Host` fields, or an invalid one.
-pub fn host_of<B>(request: &Request<B>) -> Result<Option<Host>, &'static str> {
-    let mut fields = request.headers().get_all(header::HOST).iter();
-    let (first, second) = (fields.next(), fields.next());
-    if second.is_some() {
-        return Err("more than one `Host` field");
+/// The other end of a client's connection, with the values that are the same for all its requests.
+#[derive(Debug)]
+pub struct Peer {
+    ip: IpAddr,
+    /// The gateway's entry in `X-Forwarded-For`.
+    address: Option<HeaderValue>,
+    /// Later requests nearly always name the same host.
+    first_host: OnceLock<Host>,
+}
+
+impl Peer {
+    /// A client at `address`.
+    pub fn new(address: SocketAddr) -> Self {
+        let ip = address.ip().to_canonical();
+        Self { ip, address: ip.to_string().try_into().ok(), first_host: OnceLock::new() }
     }
-    let text = match (request.uri().authority(), first) {
-        (Some(authority), _) => authority.as_str(),
-        (None, Some(field)) => field.to_str().map_err(|_| "a `Host` field that is not ASCII")?,
-        (None, None) if request.version() == Version::HTTP_11 => return Err("no `Host` field"),
-        (None, None) => return Ok(None),
-    };
-    if text.len() > HOST_BYTES_MAX {
-        return Err("a host that is longer than any name");
+
+    /// Reads the host of a request: the authority of its target if it has one, else its one `Host` field. `Ok(None)` without either,
+    /// which HTTP/1.0 allows.
+    ///
+    /// # Errors
+    /// What is wrong, for the answer to the client: several `Host` fields, or an invalid one.
+    pub fn host_of<B>(&self, request: &Request<B>) -> Result<Option<Cow<'_, Host>>, &'static str> {
+        let mut fields = request.headers().get_all(header::HOST).iter();
+        let (first, second) = (fields.next(), fields.next());
+        if second.is_some() {
+            return Err("more than one `Host` field");
+        }
+        let text = match (request.uri().authority(), first) {
+            (Some(authority), _) => authority.as_str(),
+            (None, Some(field)) => field.to_str().map_err(|_| "a `Host` field that is not ASCII")?,
+            (None, None) if request.version() == Version::HTTP_11 => return Err("no `Host` field"),
+            (None, None) => return Ok(None),
+        };
+        if let Some(known) = self.first_host.get().filter(|known| known.header == text) {
+            return Ok(Some(Cow::Borrowed(known)));
+        }
+        let host = self.parse_host(text)?;
+        self.first_host.get_or_init(|| host.clone());
+        Ok(Some(Cow::Owned(host)))
     }
-    let authority: Authority = text.parse().map_err(|_| "an invalid `Host` field")?;
-    if text.contains('@') {
-        return Err("a host with user information");
+
+    fn parse_host(&self, text: &str) -> Result<Host, &'static str> {
+        const INVALID: &str = "an invalid `Host` field";
+        if text.len() > HOST_BYTES_MAX {
+            return Err("a host that is longer than any name");
+        }
+        let authority: Authority = text.parse().map_err(|_| INVALID)?;
+        if text.contains('@') {
+            return Err("a host with user information");
+        }
+        Ok(Host {
+            header: HeaderValue::from_str(text).map_err(|_| INVALID)?,
+            name: authority.host().trim_end_matches('.').to_ascii_lowercase(),
+            // A parsed authority holds neither quotes nor backslashes that would need escaping.
+            forwarded: self.forwarded(&format!(";host=\"{text}\"")).ok_or(INVALID)?,
+        })
     }
-    let name = authority.host().trim_end_matches('.').to_ascii_lowercase();
-    let header = HeaderValue::from_str(text).map_err(|_| "an invalid `Host` field")?;
-    Ok(Some(Host { header, name }))
+
+    fn forwarded(&self, host_parameter: &str) -> Option<HeaderValue> {
+        let element = match self.ip {
+            IpAddr::V4(v4) => format!("for={v4}{host_parameter};proto=http"),
+            IpAddr::V6(v6) => format!("for=\"[{v6}]\"{host_parameter};proto=http"),
+        };
+        element.try_into().ok()
+    }
 }
 
 fn lists_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
@@ -94,11 +139,16 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
 
 /// Removes what concerns one connection only.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
+    // Most messages have none of these fields, and one pass over the names costs less than a lookup of each.
+    if !headers.keys().any(|name| name == header::TE || HOP_BY_HOP.contains(name)) {
+        return;
+    }
     let named: Vec<HeaderName> = headers
         .get_all(header::CONNECTION)
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
+        .filter(|token| *token != "keep-alive")
         .filter_map(|token| token.trim().parse().ok())
         // Naming these in `Connection` is a known way to make a proxy and a server disagree.
         .filter(|name| !matches!(*name, header::HOST | header::CONTENT_LENGTH | header::CACHE_CONTROL | header::TE))
@@ -118,46 +168,29 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
 
 /// Turns a client's header fields into those for an instance. What a client says of whom it forwards for is dropped unless
 /// `trust_forwarded`.
-pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: SocketAddr, host: Option<&Host>, trust_forwarded: bool) {
+pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: &Peer, host: Option<&Host>, trust_forwarded: bool) {
     strip_hop_by_hop(headers);
-    // The gateway answers `100-continue` itself, when it begins to read the body.
-    headers.remove(header::EXPECT);
-    // No standard has it, and CGI makes it `HTTP_PROXY`, through which a service would send its own requests (httpoxy).
-    headers.remove("proxy");
+    // The gateway answers `100-continue` itself, when it begins to read the body. No standard has `Proxy`, and CGI makes it
+    // `HTTP_PROXY`, through which a service would send its own requests (httpoxy).
+    let is_dropped = |name: &&HeaderName| matches!(name.as_str(), "expect" | "proxy") || !trust_forwarded && is_of_a_proxy(name);
+    for name in headers.keys().filter(is_dropped).cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
     if version == Version::HTTP_2 {
         join_cookies(headers);
     }
+
+    // What is left of the forwarding fields is trusted.
+    if let Some(address) = &peer.address {
+        append_to_list(headers, X_FORWARDED_FOR, address.clone());
+    }
+    headers.entry(X_FORWARDED_PROTO).or_insert(const { HeaderValue::from_static("http") });
     if let Some(host) = host {
         headers.insert(header::HOST, host.header.clone());
+        headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.header.clone());
     }
-
-    if !trust_forwarded {
-        let claims: Vec<HeaderName> = headers.keys().filter(|name| is_of_a_proxy(name)).cloned().collect();
-        for name in claims {
-            headers.remove(name);
-        }
-    }
-    let ip = peer.ip().to_canonical();
-    if let Ok(address) = HeaderValue::from_str(&ip.to_string()) {
-        append_to_list(headers, X_FORWARDED_FOR, address);
-    }
-    let mut forwarded = match ip {
-        IpAddr::V4(v4) => format!("for={v4}"),
-        IpAddr::V6(v6) => format!("for=\"[{v6}]\""),
-    };
-    if !(trust_forwarded && headers.contains_key(X_FORWARDED_PROTO)) {
-        headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static("http"));
-    }
-    if let Some(host) = host {
-        if !(trust_forwarded && headers.contains_key(X_FORWARDED_HOST)) {
-            headers.insert(X_FORWARDED_HOST, host.header.clone());
-        }
-        // A parsed authority holds neither quotes nor backslashes that would need escaping.
-        forwarded.push_str(&format!(";host=\"{}\"", host.header.to_str().unwrap_or_default()));
-    }
-    forwarded.push_str(";proto=http");
-    if let Ok(value) = HeaderValue::from_str(&forwarded) {
-        append_to_list(headers, header::FORWARDED, value);
+    if let Some(forwarded) = host.map_or_else(|| peer.forwarded(""), |host| Some(host.forwarded.clone())) {
+        append_to_list(headers, header::FORWARDED, forwarded);
     }
 }
 
@@ -189,10 +222,16 @@ fn join_with(values: &[HeaderValue], separator: &[u8]) -> Option<HeaderValue> {
 }
 
 fn append_to_list(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
-    let mut values: Vec<HeaderValue> = headers.get_all(&name).iter().cloned().collect();
-    values.push(value);
-    if let Some(joined) = join_with(&values, b", ") {
-        headers.insert(name, joined);
+    match headers.entry(name) {
+        Entry::Vacant(field) => {
+            field.insert(value);
+        }
+        Entry::Occupied(mut field) => {
+            let values: Vec<HeaderValue> = field.iter().cloned().chain([value]).collect();
+            if let Some(joined) = join_with(&values, b", ") {
+                field.insert(joined);
+            }
+        }
     }
 }
 
@@ -212,6 +251,24 @@ mod tests {
 
     fn request(fields: &[(&str, &str)]) -> Request<()> {
         fields.iter().fold(Request::builder(), |builder, (name, value)| builder.header(*name, *value)).body(()).unwrap()
+    }
+
+    fn peer() -> Peer {
+        Peer::new("[::1]:5".parse().unwrap())
+    }
+
+    fn host_of(request: &Request<()>) -> Result<Option<Host>, &'static str> {
+        Ok(peer().host_of(request)?.map(Cow::into_owned))
+    }
+
+    #[test]
+    fn each_request_of_a_connection_has_its_own_host() {
+        let peer = peer();
+        for (text, name) in [("a:1", "a"), ("b", "b"), ("a:1", "a"), ("A:1", "a")] {
+            let host = peer.host_of(&request(&[("host", text)])).unwrap().unwrap();
+            assert_eq!((host.header.to_str().unwrap(), host.name.as_str()), (text, name));
+            assert_eq!(host.forwarded, format!("for=\"[::1]\";host=\"{text}\";proto=http"));
+        }
     }
 
     #[test]
@@ -247,14 +304,13 @@ mod tests {
         ]);
         let host = host_of(&request).unwrap().unwrap();
         assert_eq!(host.name, "shop.example");
-        let peer = "[::1]:5".parse().unwrap();
         let own = "for=\"[::1]\";host=\"Shop.example:8080\";proto=http";
         let both = format!("for=9.9.9.9;proto=https, {own}");
         for (trust, proto, forwarded_for, forwarded) in
             [(false, "http", "::1", own), (true, "https", "9.9.9.9, ::1", both.as_str())]
         {
             let mut headers = request.headers().clone();
-            prepare_request(&mut headers, Version::HTTP_11, peer, Some(&host), trust);
+            prepare_request(&mut headers, Version::HTTP_11, &peer(), Some(&host), trust);
             assert_eq!(headers["host"], "Shop.example:8080");
             assert_eq!(headers["x-forwarded-for"], forwarded_for);
             assert_eq!(headers["x-forwarded-host"], "Shop.example:8080");
@@ -268,7 +324,7 @@ mod tests {
     fn field_that_becomes_the_proxy_variable_of_a_service_is_never_passed_on() {
         for trust in [false, true] {
             let mut headers = request(&[("proxy", "http://192.0.2.1:3128")]).headers().clone();
-            prepare_request(&mut headers, Version::HTTP_11, "[::1]:5".parse().unwrap(), None, trust);
+            prepare_request(&mut headers, Version::HTTP_11, &peer(), None, trust);
             assert!(!headers.contains_key("proxy"));
         }
     }
@@ -298,7 +354,7 @@ mod tests {
     #[test]
     fn http2_cookies_are_joined() {
         let mut headers = request(&[("cookie", "a=1"), ("cookie", "b=2")]).into_parts().0.headers;
-        prepare_request(&mut headers, Version::HTTP_2, "1.2.3.4:5".parse().unwrap(), None, false);
+        prepare_request(&mut headers, Version::HTTP_2, &peer(), None, false);
         assert_eq!(headers.get_all("cookie").iter().collect::<Vec<_>>(), ["a=1; b=2"]);
     }
 }

@@ -1,8 +1,10 @@
 //! A reverse proxy for HTTP/1.1, HTTP/2 and upgrades that routes by a table of its own.
 //! Must not know how tables are derived, nor need a server to keep serving.
 //!
-//! The life of a request: `listen` and `activity` (connection) → `proxy` (service, attempts) → `visitor` and `trial` (user and arm) →
-//! `pools`, `balance` and `endpoint` (instance) → `headers` and `body` (what is passed on) → `upgrade` (tunnels) → `tally` (outcome).
+//! The life of a request: `listen`, `workers` and `activity` (connection and thread) → `proxy` (service, attempts) → `visitor` and `trial`
+//! (user and arm) → `pools`, `balance` and `endpoint` (instance) → `outgoing`, `headers` and `body` (what is passed on) → `upstream`
+//! (connection to the instance) → `upgrade` (tunnels) → `tally` (outcome).
+//!
 //! Beside it: `table` (the routes, swapped as a whole, in maps of `shared_map`), `retry`, `measure` (counts), `admin` (endpoints for
 //! probes and people), `hosts` (what is served), `session` (updates of the table, and reports) and `table_file` (the table on disk).
 
@@ -16,6 +18,7 @@ mod headers;
 mod hosts;
 mod listen;
 mod measure;
+mod outgoing;
 mod pools;
 mod problem;
 mod proxy;
@@ -27,7 +30,9 @@ mod table_file;
 mod tally;
 mod trial;
 mod upgrade;
+mod upstream;
 mod visitor;
+mod workers;
 
 pub use config::{GatewayConfig, Limits, Listener};
 pub use listen::{Gateway, GatewayError};

@@ -23,6 +23,7 @@ use hyper_util::{
 };
 use tokio::{
     net::{TcpListener, TcpStream},
+    runtime::Handle,
     sync::{Semaphore, watch},
     task::JoinSet,
     time::{Instant, sleep, timeout},
@@ -40,6 +41,9 @@ use super::{
     session::{self, Identity},
     table::TableHandle,
     table_file::{self, SavedTable, TableFile},
+    upgrade::Tunnels,
+    upstream::Upstream,
+    workers::Workers,
 };
 use swell_model::{
     rollout::assignment::StateVersion,
@@ -60,6 +64,9 @@ pub enum GatewayError {
     /// The configuration cannot be used.
     #[error("the gateway's configuration cannot be used: {0}")]
     Configured(String),
+    /// The threads that forward requests could not be started.
+    #[error("failed to start the gateway's threads: {0}; raise the limits on tasks and open files")]
+    Threads(io::Error),
 }
 
 /// A gateway that listens; it answers once it runs.
@@ -75,13 +82,14 @@ pub struct Gateway {
     /// State version of the table on the disk, if there is one.
     saved: watch::Sender<Option<StateVersion>>,
     meters: Arc<Meters>,
+    workers: Workers,
 }
 
 impl Gateway {
-    /// Binds the addresses and loads the saved table. A damaged one is left out with a warning.
+    /// Binds the addresses, starts the threads and loads the saved table. A damaged table is left out with a warning.
     ///
     /// # Errors
-    /// When an address cannot be bound or the configuration cannot be used.
+    /// When an address cannot be bound, a thread cannot be started, or the configuration cannot be used.
     pub async fn bind(config: GatewayConfig) -> Result<Self, GatewayError> {
         config.check().map_err(GatewayError::Configured)?;
         let meters = Arc::new(Meters::default());
@@ -109,7 +117,8 @@ impl Gateway {
             Some(address) => Some(listen(address)?),
             None => None,
         };
-        Ok(Self { id, config, listeners, admin, table, unsaved, saved: on_disk, meters })
+        let workers = Workers::start().await.map_err(GatewayError::Threads)?;
+        Ok(Self { id, config, listeners, admin, table, unsaved, saved: on_disk, meters, workers })
     }
 
     #[cfg(test)]
@@ -136,16 +145,26 @@ impl Gateway {
     /// [`Limits::drain_timeout`], and closes what is left. The admin endpoints answer until the end.
     pub async fn run(self, shutdown: CancellationToken) {
         let addresses = self.addresses();
-        let Self { id, config, listeners, admin, table, unsaved, saved, meters } = self;
+        let Self { id, config, listeners, admin, table, unsaved, saved, meters, workers } = self;
         let serves = config.serves();
         let stopping = Arc::new(AtomicBool::new(false));
-        let proxy = Arc::new(Proxy::new(table.clone(), config.limits.clone(), config.trust_forwarded, Arc::clone(&meters)));
+        let tunnels = Tunnels::default();
+        let proxy_on = |runtime: &Handle| {
+            let upstream = Upstream::new(config.limits.clone(), workers.runtimes().len());
+            runtime.spawn(upstream.sweep());
+            (runtime.clone(), Arc::new(Proxy::new(table.clone(), &config, Arc::clone(&meters), upstream, tunnels.clone())))
+        };
+        let proxies: Vec<_> = workers.runtimes().iter().map(proxy_on).collect();
         let permits = Arc::new(Semaphore::new(config.limits.connections_max));
 
         let mut accepting = JoinSet::new();
         for (listener, _, service) in listeners {
-            let front = Front::new(Arc::clone(&proxy), Arc::clone(&meters), service, config.limits.clone());
-            accepting.spawn(accept(listener, front, Arc::clone(&permits), shutdown.clone()));
+            let front = |(runtime, proxy)| {
+                Arc::new(Front::new(runtime, proxy, Arc::clone(&meters), service.clone(), config.limits.clone()))
+            };
+            let (fronts, drain_timeout) =
+                (proxies.iter().cloned().map(front).collect(), config.limits.drain_timeout.as_duration());
+            accepting.spawn(accept(listener, fronts, Arc::clone(&permits), drain_timeout, shutdown.clone()));
         }
         let until_end = CancellationToken::new();
         let mut beside = JoinSet::new();
@@ -166,7 +185,8 @@ impl Gateway {
         stopping.store(true, Relaxed);
         let drain_deadline = Instant::now() + config.limits.drain_timeout.as_duration();
         accepting.join_all().await;
-        proxy.close_tunnels(drain_deadline).await;
+        tunnels.close(drain_deadline).await;
+        workers.stop().await;
         until_end.cancel();
         beside.join_all().await;
     }
@@ -197,8 +217,9 @@ fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), GatewayError
     Ok((listener, bound))
 }
 
-/// State shared by the connections of one listener.
+/// State shared by the connections of one listener on one thread.
 struct Front {
+    runtime: Handle,
     proxy: Arc<Proxy>,
     meters: Arc<Meters>,
     service: Option<Arc<ServiceKey>>,
@@ -208,7 +229,7 @@ struct Front {
 }
 
 impl Front {
-    fn new(proxy: Arc<Proxy>, meters: Arc<Meters>, service: Option<Arc<ServiceKey>>, limits: Limits) -> Self {
+    fn new(runtime: Handle, proxy: Arc<Proxy>, meters: Arc<Meters>, service: Option<Arc<ServiceKey>>, limits: Limits) -> Self {
         let mut builder = auto::Builder::new(TokioExecutor::new());
         builder
             .http1()
@@ -222,16 +243,17 @@ impl Front {
             .keep_alive_interval(limits.header_read_timeout.as_duration())
             .max_concurrent_streams(limits.http2_streams_max)
             .max_header_list_size(u32::try_from(limits.header_bytes_max.0).unwrap_or(u32::MAX));
-        Self { proxy, meters, service, http1: builder.clone().http1_only(), http2: builder.http2_only(), limits }
+        Self { runtime, proxy, meters, service, http1: builder.clone().http1_only(), http2: builder.http2_only(), limits }
     }
 
     async fn serve(
         &self,
-        stream: TcpStream,
+        stream: std::net::TcpStream,
         inbound: Arc<Inbound>,
         graceful: Watcher,
         stop: &CancellationToken,
     ) -> Result<(), BoxError> {
+        let stream = TcpStream::from_std(stream)?;
         prepare(&stream, self.limits.idle())?;
         let limit = self.limits.header_read_timeout.as_duration();
         match stop.run_until_cancelled(speaks(&stream, limit)).await.transpose()? {
@@ -272,9 +294,14 @@ impl Front {
     }
 }
 
-/// Accepts connections until `stop`, then lets open ones finish within [`Limits::drain_timeout`].
-async fn accept(listener: TcpListener, front: Front, permits: Arc<Semaphore>, stop: CancellationToken) {
-    let front = Arc::new(front);
+/// Accepts connections and hands each to one of `fronts` until `stop`, then lets open ones finish within `drain_timeout`.
+async fn accept(
+    listener: TcpListener,
+    fronts: Vec<Arc<Front>>,
+    permits: Arc<Semaphore>,
+    drain_timeout: Duration,
+    stop: CancellationToken,
+) {
     let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
     loop {
@@ -287,22 +314,26 @@ async fn accept(listener: TcpListener, front: Front, permits: Arc<Semaphore>, st
             next = next => next,
         };
         while connections.try_join_next().is_some() {}
+        let accepted = accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer)));
         let (Ok(permit), Ok((stream, peer))) = (permit, accepted) else {
             // Out of descriptors or memory: others must end first.
             tracing::warn!(retry_in_ms = 50, "failed to accept a connection");
             sleep(Duration::from_millis(50)).await;
             continue;
         };
+        // Each connection holds a reference, so this is the thread with the fewest.
+        let Some(least_used) = fronts.iter().min_by_key(|front| Arc::strong_count(front)) else { break };
+        let (front, watcher, stop) = (Arc::clone(least_used), graceful.watcher(), stop.clone());
         let inbound = Inbound::new(peer, front.service.clone(), Arc::clone(&front.meters), permit);
-        let (front, watcher, stop) = (Arc::clone(&front), graceful.watcher(), stop.clone());
-        connections.spawn(async move {
+        let serve = async move {
             if let Err(error) = front.serve(stream, Arc::new(inbound), watcher, &stop).await {
                 tracing::debug!(%peer, %error, "connection broke");
             }
-        });
+        };
+        connections.spawn_on(serve, &least_used.runtime);
     }
     drop(listener);
-    if timeout(front.limits.drain_timeout.as_duration(), graceful.shutdown()).await.is_err() {
+    if timeout(drain_timeout, graceful.shutdown()).await.is_err() {
         tracing::warn!(connections = connections.len(), "drain timed out, closing connections with requests in flight");
     }
 }

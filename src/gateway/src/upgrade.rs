@@ -13,7 +13,9 @@ use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::Notify,
+    time::Instant,
 };
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::endpoint::now_ms;
 
@@ -22,6 +24,30 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long one side may stall once the other has ended: it only has its last data to send.
 const HALF_CLOSED_IDLE_LIMIT: Duration = Duration::from_secs(10);
+
+/// The open tunnels of a gateway. All clones are the same set.
+#[derive(Debug, Clone, Default)]
+pub struct Tunnels {
+    open: TaskTracker,
+    cut: CancellationToken,
+}
+
+impl Tunnels {
+    /// Runs a tunnel on this thread.
+    pub fn spawn(&self, tunnel: impl Future<Output = ()> + Send + 'static) {
+        self.open.spawn(self.cut.clone().run_until_cancelled_owned(tunnel));
+    }
+
+    /// Waits for open tunnels until `deadline`, then cuts them.
+    pub async fn close(&self, deadline: Instant) {
+        self.open.close();
+        if tokio::time::timeout_at(deadline, self.open.wait()).await.is_err() {
+            tracing::warn!(tunnels = self.open.len(), "drain timed out, cutting tunnels");
+            self.cut.cancel();
+            self.open.wait().await;
+        }
+    }
+}
 
 /// Passes bytes both ways until both sides have ended, or nothing moved for `idle_limit`. `_guard` is dropped at the end.
 pub async fn tunnel<T>(client: OnUpgrade, instance: OnUpgrade, idle_limit: Duration, _guard: T) {

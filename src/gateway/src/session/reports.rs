@@ -4,7 +4,7 @@ use swell_model::routing::messages::GatewayToServer;
 
 use crate::table::TableHandle;
 
-/// Reports in one message. A full one takes at most 160 KiB, so a message stays below a third of a frame.
+/// Reports in one message. A full one takes about 150 KiB, so a message stays below a third of a frame.
 const TRIALS_MAX: usize = 8;
 
 /// Releases in one message. One takes at most 3 KiB.

@@ -1,0 +1,100 @@
+//! A client's request in the form that instances get, kept for as many attempts as it may have. Knows nothing of connections.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::{
+    HeaderMap, Method, Request, Uri, Version, header,
+    http::uri::{Parts, PathAndQuery, Scheme},
+};
+
+use super::{
+    body::{BodyError, ClientBody, RequestBody},
+    endpoint::Endpoint,
+    retry::BodyLeft,
+};
+
+/// A request that is ready to be sent to an instance.
+#[derive(Debug)]
+pub struct Outgoing {
+    pub method: Method,
+    pub path: PathAndQuery,
+    /// Empty after an attempt that no retry may follow.
+    pub headers: HeaderMap,
+    pub body: OutgoingBody,
+    pub is_grpc: bool,
+    /// Whether the client named a host, which HTTP/1.0 does not require.
+    pub has_host: bool,
+}
+
+impl Outgoing {
+    /// The request for one attempt at `endpoint`.
+    pub fn for_attempt(&mut self, endpoint: &Endpoint) -> Request<RequestBody> {
+        let mut request = Request::new(self.body.for_attempt());
+        *request.method_mut() = self.method.clone();
+        *request.headers_mut() = if self.keeps_headers() { self.headers.clone() } else { std::mem::take(&mut self.headers) };
+        if !self.has_host
+            && let Ok(host) = endpoint.authority.as_str().parse()
+        {
+            request.headers_mut().insert(header::HOST, host);
+        }
+        if self.is_grpc {
+            let mut parts = Parts::default();
+            parts.scheme = Some(Scheme::HTTP);
+            parts.authority = Some(endpoint.authority.clone());
+            parts.path_and_query = Some(self.path.clone());
+            *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
+            *request.version_mut() = Version::HTTP_2;
+        } else if self.path != "/" {
+            // An empty path compares equal to `/`, but would be written as nothing.
+            *request.uri_mut() = self.path.clone().into();
+        }
+        request
+    }
+
+    /// Takes back a request of which nothing was written.
+    pub fn take_back(&mut self, request: Request<RequestBody>) {
+        if !self.keeps_headers() {
+            self.headers = request.into_parts().0.headers;
+        }
+    }
+
+    /// Whether an attempt gets a copy of the fields. An idempotent request may be repeated after it was written, the client for gRPC never
+    /// gives a request back, and a missing host is filled in for each instance.
+    fn keeps_headers(&self) -> bool {
+        self.method.is_idempotent() || self.is_grpc || !self.has_host
+    }
+}
+
+/// The body of an [`Outgoing`].
+#[derive(Debug)]
+pub enum OutgoingBody {
+    Empty,
+    Buffered(Bytes),
+    Streamed(Arc<ClientBody>),
+}
+
+impl OutgoingBody {
+    fn for_attempt(&self) -> RequestBody {
+        match self {
+            Self::Empty => RequestBody::Empty,
+            Self::Buffered(bytes) => RequestBody::Buffered(Some(bytes.clone())),
+            Self::Streamed(source) => RequestBody::streamed(Arc::clone(source)),
+        }
+    }
+
+    /// The client's body, if it is passed on as it arrives.
+    pub fn upload(&self) -> Option<&Arc<ClientBody>> {
+        if let Self::Streamed(source) = self { Some(source) } else { None }
+    }
+
+    /// What another attempt could send.
+    pub fn left(&self) -> BodyLeft {
+        if self.upload().is_none_or(|upload| upload.is_untouched()) { BodyLeft::Whole } else { BodyLeft::Spent }
+    }
+
+    /// Why the client's body ended early, if it did.
+    pub fn failure(&self) -> Option<BodyError> {
+        self.upload()?.failure()
+    }
+}

@@ -1,0 +1,217 @@
+//! One thread's connections to instances: makes them, sends an attempt over one, and keeps it for the next request.
+//! Knows nothing of routes or of retries at other instances.
+
+use std::{
+    collections::HashMap,
+    error::Error,
+    io,
+    net::SocketAddr,
+    pin::{Pin, pin},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use hyper::{Response, body::Incoming, client::conn::http1};
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, Sleep, sleep, sleep_until, timeout},
+};
+
+use super::{
+    body::RequestBody,
+    config::Limits,
+    endpoint::{Endpoint, now_ms},
+    measure::lock,
+    outgoing::{Outgoing, OutgoingBody},
+    retry::Failure,
+};
+use swell_system::sockets::prepare;
+
+/// The most header fields of an instance's answer.
+const ANSWER_HEADERS_MAX: usize = 256;
+
+/// The shortest time between two looks for connections that were idle for too long.
+const SWEEP_EVERY_MIN: Duration = Duration::from_millis(100);
+
+/// Sends requests to instances. Use it from one thread only: its connections run on the thread that made them.
+#[derive(Debug)]
+pub struct Upstream {
+    limits: Limits,
+    idle: Arc<IdleConnections>,
+    /// gRPC needs HTTP/2 end to end: with prior knowledge, as there is no TLS to negotiate it.
+    grpc: Client<HttpConnector, RequestBody>,
+}
+
+/// An HTTP/1.1 connection. It closes once this is dropped and its last answer has ended.
+#[derive(Debug)]
+struct Connection {
+    sender: http1::SendRequest<RequestBody>,
+    /// Serves all its requests, since postponing a timer costs less than starting one.
+    deadline: Pin<Box<Sleep>>,
+}
+
+#[derive(Debug)]
+struct IdleConnections {
+    /// With the time at which each became idle, the oldest first.
+    by_address: Mutex<HashMap<SocketAddr, Vec<(Connection, Instant)>>>,
+    /// For each address.
+    count_max: usize,
+    timeout: Duration,
+}
+
+impl Upstream {
+    /// One of `threads`, which share the bound on idle connections equally.
+    pub fn new(limits: Limits, threads: usize) -> Self {
+        let (count_max, timeout) = (limits.upstream_idle_max.div_ceil(threads), limits.upstream_idle_timeout.as_duration());
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(Some(limits.connect_timeout.as_duration()));
+        connector.set_keepalive(Some(limits.idle()));
+        let grpc = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .timer(TokioTimer::new())
+            .pool_idle_timeout(timeout)
+            .pool_max_idle_per_host(count_max)
+            .http2_only(true)
+            .http2_adaptive_window(true)
+            .set_host(false)
+            .build(connector);
+        Self { limits, idle: Arc::new(IdleConnections { by_address: Mutex::default(), count_max, timeout }), grpc }
+    }
+
+    /// Makes one attempt, which begins `now`, and returns the head of the answer.
+    ///
+    /// # Errors
+    /// Why no answer came.
+    pub async fn send(&self, endpoint: &Endpoint, outgoing: &mut Outgoing, now: Instant) -> Result<Response<Incoming>, Failure> {
+        let due = now + self.limits.response_timeout.as_duration();
+        if outgoing.is_grpc {
+            // Boxed, so that other requests need not move its large future.
+            return Box::pin(self.send_grpc(endpoint, outgoing, due)).await;
+        }
+        let address = endpoint.address;
+        loop {
+            let (mut connection, is_reused) = match self.idle.take(address, now) {
+                Some(connection) => (connection, true),
+                None => (Box::pin(self.connect(address, due)).await.map_err(|_| Failure::NotConnected)?, false),
+            };
+            connection.deadline.as_mut().reset(due);
+            let answer = connection.sender.try_send_request(outgoing.for_attempt(endpoint));
+            let mut error = match self.in_time(answer, connection.deadline.as_mut(), &outgoing.body).await? {
+                Ok(response) => {
+                    self.idle.put_when_ready(address, connection);
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
+            let Some(unwritten) = error.take_message() else { return Err(failure_of(&error.into_error(), &outgoing.body)) };
+            outgoing.take_back(unwritten);
+            // An instance may close an idle connection at any time, which is no failure.
+            if !is_reused {
+                return Err(Failure::NotConnected);
+            }
+        }
+    }
+
+    async fn send_grpc(&self, endpoint: &Endpoint, outgoing: &mut Outgoing, due: Instant) -> Result<Response<Incoming>, Failure> {
+        let answer = self.grpc.request(outgoing.for_attempt(endpoint));
+        let answer = self.in_time(answer, pin!(sleep_until(due)), &outgoing.body).await?;
+        answer.map_err(|error| if error.is_connect() { Failure::NotConnected } else { failure_of(&error, &outgoing.body) })
+    }
+
+    async fn connect(&self, address: SocketAddr, due: Instant) -> io::Result<Connection> {
+        let stream = timeout(self.limits.connect_timeout.as_duration(), TcpStream::connect(address)).await??;
+        prepare(&stream, self.limits.idle())?;
+        let handshake = http1::Builder::new().max_headers(ANSWER_HEADERS_MAX).handshake(TokioIo::new(stream));
+        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+        // Its errors also reach the request or the body that they concern.
+        tokio::spawn(connection.with_upgrades());
+        Ok(Connection { sender, deadline: Box::pin(sleep_until(due)) })
+    }
+
+    /// Waits for `answer` until `deadline`, or `response_timeout` from the last byte of the request that was sent, so that a long upload does
+    /// not time out.
+    async fn in_time<T>(
+        &self,
+        answer: impl Future<Output = T>,
+        mut deadline: Pin<&mut Sleep>,
+        body: &OutgoingBody,
+    ) -> Result<T, Failure> {
+        let mut answer = pin!(answer);
+        loop {
+            tokio::select! {
+                biased;
+                answer = &mut answer => return Ok(answer),
+                () = &mut deadline => {}
+            }
+            let due_ms = body.upload().map_or(0, |upload| upload.sent_ms() + self.limits.response_timeout.0);
+            match due_ms.saturating_sub(now_ms()) {
+                0 => return Err(Failure::TimedOut),
+                left_ms => deadline.as_mut().reset(Instant::now() + Duration::from_millis(left_ms)),
+            }
+        }
+    }
+
+    /// Closes connections that were idle for too long. Never returns.
+    pub fn sweep(&self) -> impl Future<Output = ()> + use<> {
+        let idle = Arc::clone(&self.idle);
+        async move {
+            loop {
+                sleep((idle.timeout / 4).max(SWEEP_EVERY_MIN)).await;
+                let now = Instant::now();
+                lock(&idle.by_address).retain(|_, connections| {
+                    connections.retain(|kept| idle.is_usable(kept, now));
+                    !connections.is_empty()
+                });
+            }
+        }
+    }
+}
+
+impl IdleConnections {
+    fn is_usable(&self, (connection, since): &(Connection, Instant), now: Instant) -> bool {
+        connection.sender.is_ready() && now.saturating_duration_since(*since) < self.timeout
+    }
+
+    /// Takes the connection that was used last, so that surplus ones time out.
+    fn take(&self, address: SocketAddr, now: Instant) -> Option<Connection> {
+        let mut by_address = lock(&self.by_address);
+        let connections = by_address.get_mut(&address)?;
+        std::iter::from_fn(|| connections.pop()).find(|kept| self.is_usable(kept, now)).map(|(connection, _)| connection)
+    }
+
+    /// Keeps a connection once its answer has ended. A short answer has ended by the time its head arrives.
+    fn put_when_ready(self: &Arc<Self>, address: SocketAddr, mut connection: Connection) {
+        if connection.sender.is_ready() {
+            return self.put(address, connection);
+        }
+        let idle = Arc::clone(self);
+        tokio::spawn(async move {
+            if connection.sender.ready().await.is_ok() {
+                idle.put(address, connection);
+            }
+        });
+    }
+
+    fn put(&self, address: SocketAddr, connection: Connection) {
+        let mut by_address = lock(&self.by_address);
+        let connections = by_address.entry(address).or_default();
+        if connections.len() < self.count_max {
+            connections.push((connection, Instant::now()));
+        }
+    }
+}
+
+/// Whose fault it was that a request that may have been written got no answer.
+fn failure_of(error: &(dyn Error + 'static), body: &OutgoingBody) -> Failure {
+    if body.failure().is_some() {
+        return Failure::Client;
+    }
+    let causes = std::iter::successors(Some(error), |error| (*error).source());
+    let is_garbled = causes.filter_map(|error| error.downcast_ref::<hyper::Error>()).any(hyper::Error::is_parse);
+    if is_garbled { Failure::Garbled } else { Failure::Reset }
+}
