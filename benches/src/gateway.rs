@@ -1,6 +1,8 @@
-//! Requests a second through the gateway, beside HAProxy and nginx: the same upstream, the same clients, keep-alive on both sides.
+//! Requests a second through the gateway, beside HAProxy and nginx: the same upstream, the same clients, the same forwarding headers, and
+//! keep-alive on both sides.
 //!
-//! Our gateway gets its routes as it always does, from a server: one simulated agent reports an instance at the upstream's port.
+//! Our gateway gets its routes as it always does, from a server with two simulated agents. A canary is being judged all the while, so it
+//! also hashes each request's user and records the outcome. The peers do neither.
 
 use std::{
     convert::Infallible,
@@ -20,7 +22,7 @@ use swell_loadgen::{
     api::Api,
     fleet::{Fleet, FleetOptions},
 };
-use swell_model::principal::Role;
+use swell_model::{principal::Role, rollout::Round, routing::table::RouteTable};
 use tokio::{
     net::TcpListener,
     process::Command,
@@ -44,6 +46,10 @@ const ROUNDS: usize = 5;
 const CONNECTIONS: usize = 64;
 const BODY_BYTES: usize = 128;
 
+/// The header that identifies a user, and the number of users.
+const USER_HEADER: &str = "x-user-id";
+const USERS: usize = 1000;
+
 /// The peer that sets the goals.
 const HAPROXY: &str = "HAProxy";
 
@@ -58,24 +64,36 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         ("wrk", version(&wrk, &["-v"]).await?),
     ]);
     let folder = folder()?;
-    let upstream = Upstream::start().await?;
-    let ours = Ours::start(setup, folder.path(), upstream.address.port()).await?;
-    let haproxy = start_haproxy(&haproxy, folder.path(), upstream.address).await?;
-    let nginx = start_nginx(&nginx, folder.path(), upstream.address).await?;
+    let ours = Ours::start(setup, folder.path()).await?;
+    let (round, instances) = ours.judged_round().await?;
+    let mut upstreams = Vec::new();
+    for address in &instances {
+        upstreams.push(Upstream::start(*address).await?);
+    }
+    let upstream = *instances.first().context("the gateway has no instance")?;
+    let haproxy = start_haproxy(&haproxy, folder.path(), upstream).await?;
+    let nginx = start_nginx(&nginx, folder.path(), upstream).await?;
     for address in [ours.address, haproxy.address, nginx.address] {
         serves(address).await?;
     }
+    let script = folder.path().join("users.lua");
+    fs::write(&script, users_script())?;
+    if !setup.quick {
+        // Until then the gateway records no latencies, which is less work.
+        sleep(round.warm_up.as_duration()).await;
+    }
     let mut rounds = Vec::new();
     for round in 0..setup.rounds(ROUNDS) {
-        let of = async |address| load(&wrk, address, setup.quick).await;
+        let of = async |address| load(&wrk, &script, address, setup.quick).await;
         let (ours, haproxy, nginx) = (of(ours.address).await?, of(haproxy.address).await?, of(nginx.address).await?);
         let [a, b, c] = [ours, haproxy, nginx].map(|load| load.per_second);
         eprintln!("round {}: swell {a:.0}/s, haproxy {b:.0}/s, nginx {c:.0}/s", round + 1);
         rounds.push(Proxies { ours, haproxy, nginx });
     }
+    ensure!(ours.judged_round().await?.0 == round, "the bake ended during the measurement");
     for (peer, of) in [(HAPROXY, Proxies::haproxy as fn(&Proxies) -> Load), ("nginx", Proxies::nginx)] {
         let goal = |goal| (peer == HAPROXY).then_some(goal);
-        let note = format!("{peer}; {CONNECTIONS} connections, {BODY_BYTES} bytes");
+        let note = format!("{peer}; {CONNECTIONS} connections, {BODY_BYTES} bytes; ours judges a canary");
         let pairs = |value: fn(Load) -> f64| -> Vec<Paired> {
             rounds.iter().map(|round| Paired { ours: value(round.ours), peer: value(of(round)) }).collect()
         };
@@ -118,7 +136,6 @@ impl Proxies {
 
 /// A server that answers every request at once.
 struct Upstream {
-    address: SocketAddr,
     accepting: AbortHandle,
 }
 
@@ -129,9 +146,9 @@ impl Drop for Upstream {
 }
 
 impl Upstream {
-    async fn start() -> Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("failed to listen as the upstream")?;
-        let address = listener.local_addr()?;
+    async fn start(address: SocketAddr) -> Result<Self> {
+        let listener =
+            TcpListener::bind(address).await.with_context(|| format!("failed to listen as the upstream on {address}"))?;
         let accepting = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             loop {
@@ -146,7 +163,7 @@ impl Upstream {
                 }
             }
         });
-        Ok(Self { address, accepting: accepting.abort_handle() })
+        Ok(Self { accepting: accepting.abort_handle() })
     }
 }
 
@@ -154,28 +171,31 @@ async fn answer(_: hyper::Request<hyper::body::Incoming>) -> Result<Response<Ful
     Ok(Response::new(Full::new(Bytes::from_static(&[b'x'; BODY_BYTES]))))
 }
 
-/// A server, an agent and a gateway.
+/// A server, two agents and a gateway, with a canary on one of the two.
 struct Ours {
     address: SocketAddr,
+    admin: SocketAddr,
     gateway: Process,
     fleet: Fleet,
     server: Server,
 }
 
 impl Ours {
-    async fn start(setup: &Setup, folder: &Path, upstream_port: u16) -> Result<Self> {
+    async fn start(setup: &Setup, folder: &Path) -> Result<Self> {
         let server = Server::start(setup).await?;
-        let mut options = FleetOptions::new(server.listen, 1);
+        let mut options = FleetOptions::new(server.listen, 2);
         options.first_address = Ipv4Addr::LOCALHOST;
         let fleet = Fleet::start(options.enrolled(&server.api()?).await?)?;
         fleet.connected(SERVES_WITHIN).await?;
         server.api()?.post("/v1/environments", &json!({ "name": "production" })).await?;
         server.create_pipeline("shop").await?;
-        let file = format!(
-            "[service.web]\ncommand = [\"web\"]\nports = {{ http = {upstream_port} }}\nhealth = {{ http = \"/\" }}\n\
-             [deploy.production]\nstrategy = \"rolling\"\nmax_unavailable = \"100%\"\n"
-        );
-        let release = server.push("shop", &file, "content").await?;
+        let file = |deploy: &str| {
+            format!(
+                "[service.web]\ncommand = [\"web\"]\nports = {{ http = \"auto\" }}\nhealth = {{ http = \"/\" }}\n\
+                 [deploy.production]\n{deploy}"
+            )
+        };
+        let release = server.push("shop", &file("strategy = \"rolling\"\nmax_unavailable = \"100%\"\n"), "old").await?;
         let rollout = server.deploy("shop", "production", &release).await?;
         let state = server.ended(&rollout, SERVES_WITHIN).await?;
         ensure!(state == "deployed", "the rollout ended as {state}");
@@ -188,7 +208,32 @@ impl Ours {
         command.arg("--data").arg(folder.join("gateway"));
         let mut gateway = Process::start("swell gateway", command, &folder.join("gateway.log"))?;
         gateway.listens(address).await?;
-        Ok(Self { address, gateway, fleet, server })
+
+        let canary =
+            format!("strategy = \"canary\"\nwaves = [1, \"100%\"]\nbake = \"1h\"\nsticky = {{ header = \"{USER_HEADER}\" }}\n");
+        let release = server.push("shop", &file(&canary), "new").await?;
+        server.deploy("shop", "production", &release).await?;
+        Ok(Self { address, admin, gateway, fleet, server })
+    }
+
+    /// Waits until the gateway measures for a round. Returns that round and the addresses of all instances.
+    async fn judged_round(&self) -> Result<(Round, Vec<SocketAddr>)> {
+        let deadline = Instant::now() + SERVES_WITHIN;
+        let admin = Api { server: self.admin, token: "none".to_owned() };
+        loop {
+            let routes: RouteTable = serde_json::from_value(admin.get("/routes").await?)?;
+            let judged = routes.services().values().find_map(|route| {
+                let split = route.split.as_deref()?;
+                let round = split.at_gateway("").round?.clone();
+                let addresses = route.releases.values().flatten().map(|instance| instance.address).collect();
+                [&split.old, &split.new].iter().all(|release| route.releases.contains_key(*release)).then_some((round, addresses))
+            });
+            if let Some(judged) = judged {
+                return Ok(judged);
+            }
+            ensure!(Instant::now() < deadline, "the gateway judges no canary: {routes:?}");
+            sleep(Duration::from_millis(50)).await;
+        }
     }
 
     async fn stop(self) -> Result<()> {
@@ -218,6 +263,10 @@ async fn start_haproxy(program: &Path, folder: &Path, upstream: SocketAddr) -> R
         "global\n  maxconn 4096\n\
          defaults\n  mode http\n  timeout connect 5s\n  timeout client 30s\n  timeout server 30s\n  http-reuse always\n\
          frontend in\n  bind {address}\n  default_backend out\n\
+         http-request set-header X-Forwarded-For %[src]\n\
+         http-request set-header X-Forwarded-Proto http\n\
+         http-request set-header X-Forwarded-Host %[req.hdr(host)]\n\
+         http-request set-header Forwarded 'for=%[src];host=\"%[req.hdr(host)]\";proto=http'\n\
          backend out\n  server upstream {upstream}\n"
     );
     fs::write(&config, text)?;
@@ -236,7 +285,13 @@ async fn start_nginx(program: &Path, folder: &Path, upstream: SocketAddr) -> Res
         "{user}daemon off;\npid {home}/nginx.pid;\nerror_log stderr error;\nworker_processes auto;\nevents {{ worker_connections 1024; }}\n\
          http {{\naccess_log off;\nkeepalive_requests 1000000000;\n{temporary}\
          upstream out {{ server {upstream}; keepalive {CONNECTIONS}; keepalive_requests 1000000000; }}\n\
-         server {{ listen {address}; location / {{ proxy_pass http://out; proxy_http_version 1.1; proxy_set_header Connection \"\"; }} }}\n}}\n"
+         server {{ listen {address}; location / {{ proxy_pass http://out; proxy_http_version 1.1; proxy_set_header Connection \"\";\n\
+         proxy_set_header Host $http_host;\n\
+         proxy_set_header X-Forwarded-For $remote_addr;\n\
+         proxy_set_header X-Forwarded-Proto http;\n\
+         proxy_set_header X-Forwarded-Host $http_host;\n\
+         proxy_set_header Forwarded 'for=$remote_addr;host=\"$http_host\";proto=http';\n\
+         }} }}\n}}\n"
     );
     fs::write(&config, text)?;
     let mut command = Command::new(program);
@@ -266,10 +321,24 @@ struct Load {
     p99_ms: f64,
 }
 
-async fn load(wrk: &Path, address: SocketAddr, quick: bool) -> Result<Load> {
+/// Lets wrk send the requests of [`USERS`] users in turn. They are built once, so that wrk takes little of the processor.
+fn users_script() -> String {
+    format!(
+        "local requests, turn = {{}}, 0\n\
+         function init()\n\
+         for user = 1, {USERS} do requests[user] = wrk.format(nil, nil, {{ [\"{USER_HEADER}\"] = \"user-\" .. user }}) end\n\
+         end\n\
+         function request()\n\
+         turn = turn % {USERS} + 1\n\
+         return requests[turn]\n\
+         end\n"
+    )
+}
+
+async fn load(wrk: &Path, script: &Path, address: SocketAddr, quick: bool) -> Result<Load> {
     let seconds = if quick { 1 } else { 8 };
     let mut command = Command::new(wrk);
-    command.args(["--threads", "2", "--connections", &CONNECTIONS.to_string(), "--latency"]);
+    command.args(["--threads", "2", "--connections", &CONNECTIONS.to_string(), "--latency", "--script"]).arg(script);
     command.args(["--duration", &format!("{seconds}s"), &format!("http://{address}/")]).kill_on_drop(true);
     let output = timeout(Duration::from_secs(seconds + 30), command.output()).await.context("wrk does not end")??;
     let text = String::from_utf8_lossy(&output.stdout);
