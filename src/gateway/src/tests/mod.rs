@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod clients;
+mod connections;
 mod correctness;
 mod resilience;
+mod split;
 mod state;
 pub(super) mod support;
