@@ -90,6 +90,7 @@ impl FakeServer {
             unpacked_size: ByteSize(1),
             manifest: Digest::of(b"m"),
             services: [("web".parse().unwrap(), DesiredService { settings, ports: Default::default() })].into(),
+            beside: None,
         };
         self.release.send_replace(Some((index, desired)));
         release.parse().unwrap()

@@ -493,6 +493,7 @@ pub fn release(pipeline: &str, number: u64, packed: &Packed, services: &[(&str, 
         unpacked_size: ByteSize(packed.manifest.unpacked_size),
         manifest: Digest::of(&packed.manifest.to_bytes()),
         services: services.iter().map(|(name, service)| (name.parse().unwrap(), service.clone())).collect(),
+        beside: None,
     }
 }
 

@@ -42,6 +42,7 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
         unpacked_size: ByteSize(1),
         manifest: Digest::of(b"m"),
         services: [("web".parse().unwrap(), DesiredService { settings, ports })].into(),
+        beside: None,
     };
     DesiredTarget {
         state_version: StateVersion { cluster: 1, index },

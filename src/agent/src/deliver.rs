@@ -335,6 +335,7 @@ mod tests {
             unpacked_size: ByteSize(manifest.unpacked_size),
             manifest: Digest::of(&manifest.to_bytes()),
             services: Default::default(),
+            beside: None,
         };
         let place = Place { release: root.path().join("release"), archives: root.path().join("fetch"), reserve: ByteSize(0) };
         deliver(&origin, &release, &place, &CancellationToken::new()).await.unwrap();

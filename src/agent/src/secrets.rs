@@ -216,6 +216,7 @@ mod tests {
             unpacked_size: ByteSize(1),
             manifest: Digest::default(),
             services: [(name("api"), service)].into(),
+            beside: None,
         };
         let steps = [None, Some(AssignedBy::TakeOver(RolloutId(2))), Some(AssignedBy::Change(RolloutId(2)))];
         assert_eq!(steps.map(|step| secrets().lacks(&desired, step)), [false, false, true]);

@@ -52,6 +52,7 @@ fn release(number: u64, with_worker: bool) -> DesiredRelease {
         unpacked_size: ByteSize(1),
         manifest: Digest([0; 32]),
         services,
+        beside: None,
     }
 }
 

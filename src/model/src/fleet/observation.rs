@@ -66,6 +66,8 @@ pub enum InstanceState {
     Unhealthy,
     /// Finishes its requests and takes no new ones.
     Draining,
+    /// Passes its probes, and is kept beside the assigned release. Takes only the traffic that a split sends to its release.
+    Warm,
 }
 
 impl InstanceState {
@@ -76,6 +78,7 @@ impl InstanceState {
             InstanceState::Serving => "serving",
             InstanceState::Unhealthy => "unhealthy",
             InstanceState::Draining => "draining",
+            InstanceState::Warm => "warm",
         }
     }
 }

@@ -140,6 +140,17 @@ pub struct DesiredRelease {
     /// Digest of the manifest, which lists the archive's pieces and their hashes.
     pub manifest: Digest,
     pub services: BTreeMap<ServiceName, DesiredService>,
+    /// The earlier release that keeps running beside this one, so that gateways can split traffic between the two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub beside: Option<Beside>,
+}
+
+/// Services of an earlier release that a target keeps running. An agent keeps the instances that it has, and never fetches or starts others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Beside {
+    pub release: ReleaseId,
+    /// In both releases they speak HTTP, start beside their predecessors, and have only `auto` ports.
+    pub services: BTreeSet<ServiceName>,
 }
 
 impl DesiredRelease {
@@ -158,6 +169,7 @@ impl DesiredRelease {
             unpacked_size: artifact.unpacked_size,
             manifest: artifact.manifest,
             services,
+            beside: None,
         }
     }
 

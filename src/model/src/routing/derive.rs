@@ -102,7 +102,7 @@ fn route(instance: &InstanceObserved, target: &Target, release: Option<&Release>
     let state = match instance.state {
         InstanceState::Serving => Routed::Serving,
         InstanceState::Draining => Routed::Draining,
-        InstanceState::Starting | InstanceState::Unhealthy => return None,
+        InstanceState::Starting | InstanceState::Unhealthy | InstanceState::Warm => return None,
     };
     let settings = release.and_then(|release| release.file.service.get(&instance.service));
     let named = settings.and_then(Service::traffic_port).and_then(|port| instance.ports.get(port));

@@ -63,7 +63,7 @@ impl PipelineInstances {
             let state = match instance.state {
                 Reported::Serving => InstanceState::Serving,
                 Reported::Draining => InstanceState::Draining,
-                Reported::Starting | Reported::Unhealthy => continue,
+                Reported::Starting | Reported::Unhealthy | Reported::Warm => continue,
             };
             let ports = instance.ports.iter().map(|(name, port)| (name.clone(), *port)).collect();
             let of_release = reported.entry(&instance.service).or_default().entry(&instance.release).or_default();
