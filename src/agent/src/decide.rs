@@ -7,12 +7,17 @@
 //! place; when every service is proven one switch makes the new instances current and the others leave. Should a new instance fail
 //! before that, those that started beside leave again and what was current stays.
 //!
+//! The switch keeps the old instances warm that the release names as running beside it. When their release is desired again they count
+//! as its new instances, except that they are proven already, take traffic at once, and stay when a sibling fails.
+//!
 //! - `view`: what a decision depends on
 //! - `step`: what it may be
 //! - `departure`: how instances leave
+//! - `kept`: what becomes of instances that run beside their successors
 //! - `status`: whether instances are proven, and what is reported of them
 
 mod departure;
+mod kept;
 mod status;
 mod step;
 mod view;
@@ -28,6 +33,7 @@ pub(super) use self::{
 };
 use self::{
     departure::{departures, must_run, returns},
+    kept::{give_way, kept_instances},
     status::{fault, is_ready},
     view::{Alarm, starts_beside},
 };
@@ -75,6 +81,9 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     if let Some(instance) = view.leaving().find(|instance| returns(view, instance)) {
         return Some(Step::Return(instance.id));
     }
+    if let Some(step) = kept_instances(view, release, alarm) {
+        return Some(step);
+    }
     // Of a release that is desired no more. In place the next one takes its place.
     let stale = |instance: &&Instance| instance.role == Role::New && !is_desired(instance) && starts_beside(&instance.settings);
     if let Some(instance) = view.staying().find(stale) {
@@ -85,7 +94,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
             if view.journal.attempt.as_ref().is_none_or(|attempt| !attempt.reported_runs.contains(&instance.run)) {
                 return Some(Step::Fail { id: instance.id, fault });
             }
-            // In place and reported already: stopped, so that it is started again.
+            // In place or taken back, and reported already: stopped, so that it is started again.
             if let Process::Up { stopping: false, .. } = view.process(instance) {
                 return Some(Step::Stop(instance.id));
             }
@@ -100,7 +109,11 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     let ready: BTreeSet<&ServiceName> = release.services.keys().filter(|service| ready(service)).collect();
     let is_complete = !release.services.is_empty() || view.on_disk.contains(&release.artifact);
     if ready.len() == release.services.len() && is_complete {
-        let is_switched = view.staying().all(|instance| instance.role == Role::Current && is_desired(instance));
+        // The secrets may show that an instance which was taken back is outdated.
+        if view.lacks_secrets && !view.is_refused && view.staying().any(|instance| instance.is_kept() && is_desired(instance)) {
+            return None;
+        }
+        let is_switched = view.assigned().all(|instance| instance.role == Role::Current && is_desired(instance));
         let is_recorded = view.journal.active.as_ref().is_some_and(|active| active.is_of(release));
         return (!is_switched || !is_recorded).then_some(Step::Switch);
     }
@@ -133,8 +146,11 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         let must_wait = view.leaving().any(|instance| is_in_the_way(instance, release, service));
         match free_ports(view, service, settings) {
             Ok(Some(ports)) if !must_wait => return Some(Step::Start { service: service.clone(), ports }),
-            // Those that leave have the ports.
-            Ok(_) => {
+            // Those that leave have the ports, or one that is warm.
+            Ok(ports) => {
+                if let Some(leave) = give_way(view, service).filter(|_| ports.is_none()) {
+                    return Some(leave);
+                }
                 let waits_for = |instance: &Instance| instance.service == *service || is_in_the_way(instance, release, service);
                 if let Some(blocked) = blocked(view, service, waits_for) {
                     return Some(blocked);

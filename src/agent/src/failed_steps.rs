@@ -3,6 +3,7 @@
 use super::{
     decide::{Observed, STUCK_AFTER_FAILED_STEPS},
     failure_details::failure_without_instance,
+    journal::Role,
     options::backoff_ms,
     pipeline::{FAILED_STEP_PAUSE, Pipeline, StepError},
 };
@@ -31,7 +32,10 @@ impl Pipeline {
 
     /// The failure to report while a step keeps failing. It says nothing of the release, and the journal may be what cannot be written.
     pub(super) fn step_failure(&self) -> Option<TargetFailure> {
-        let most = self.observed.values().map(|observed| observed.failed_steps).fold(self.failed_steps, u32::max);
+        // A warm instance that cannot be restarted holds nothing up, and is reported as unhealthy.
+        let is_warm = |id: u64| self.journal.instance(id).is_some_and(|instance| instance.role == Role::Warm);
+        let others = self.observed.iter().filter(|(id, _)| !is_warm(**id));
+        let most = others.map(|(_, observed)| observed.failed_steps).fold(self.failed_steps, u32::max);
         let hint = "the agent keeps trying; check this target's disk and the agent's log";
         (most >= STUCK_AFTER_FAILED_STEPS).then(|| failure_without_instance(self.last_step_error.clone(), hint.to_owned()))
     }

@@ -9,6 +9,7 @@ use swell_model::{
     digest::Digest,
     fleet::observation::{AssignedBy, TargetFailure},
     ids::{EnvironmentName, PortName, ReleaseId, ServiceName},
+    pipeline_file::Start,
     rollout::assignment::{DesiredRelease, DesiredService},
 };
 
@@ -83,7 +84,7 @@ pub(super) struct Instance {
     pub served: bool,
     /// How often it was started again.
     pub restarts: u32,
-    /// Whether a restart was asked for since it was added: it is then replaced as one of another release is.
+    /// Whether it is to be replaced as one of another release is: a restart was asked for, or it returned with secrets that have changed.
     pub is_outdated: bool,
 }
 
@@ -94,6 +95,8 @@ pub(super) enum Role {
     New,
     /// Of the release that was switched to.
     Current,
+    /// Of an earlier release, and kept running beside the current instance.
+    Warm,
     /// Drains, stops and is forgotten.
     Leaving,
 }
@@ -132,7 +135,38 @@ impl Attempt {
 
 impl Instance {
     pub fn is_of(&self, release: &DesiredRelease) -> bool {
-        !self.is_outdated && is_release(&self.release, &self.environment, self.artifact, release)
+        !self.is_outdated && self.was_started_for(release)
+    }
+
+    /// Like [`Self::is_of`], but also true of an outdated instance.
+    pub fn was_started_for(&self, release: &DesiredRelease) -> bool {
+        is_release(&self.release, &self.environment, self.artifact, release)
+    }
+
+    /// Whether `release` asks that this instance keeps running beside its own.
+    pub fn is_kept_by(&self, release: &DesiredRelease) -> bool {
+        let is_named = (release.beside.as_ref())
+            .is_some_and(|beside| beside.release == self.release && beside.services.contains(&self.service));
+        is_named
+            && self.served
+            && self.starts_beside()
+            && self.environment == release.environment
+            && release.services.contains_key(&self.service)
+    }
+
+    /// Whether it was current before and runs beside its successor: it is warm, or was taken back and waits for the switch. Gateways may send
+    /// it all of the traffic.
+    pub fn is_kept(&self) -> bool {
+        matches!(self.role, Role::Warm | Role::New) && self.served && self.starts_beside()
+    }
+
+    /// Whether it leaves when an instance of its release fails before the switch: it takes no traffic, and its predecessor still runs.
+    pub fn leaves_on_failure(&self) -> bool {
+        self.role == Role::New && self.starts_beside() && !self.served
+    }
+
+    fn starts_beside(&self) -> bool {
+        self.settings.settings.start == Start::Beside
     }
 
     /// The name of its present process on this target, below its pipeline.
@@ -226,12 +260,30 @@ impl Journal {
         }
     }
 
-    /// Makes the instances of `release` current; everything else leaves, after what `departure_of` says.
+    /// Gives an instance another role than leaving, for which there is [`Self::leave`].
+    pub fn set_role(&mut self, id: u64, role: Role) {
+        if let Some(instance) = self.instance_mut(id) {
+            instance.role = role;
+        }
+    }
+
+    /// Makes a kept instance current again. The current instance of its service leaves, after what `departure_of` says.
+    pub fn reinstate(&mut self, id: u64, departure_of: impl Fn(&Instance) -> Departure) {
+        let Some(kept) = self.instance(id) else { return };
+        let current = self.instances.iter().filter(|other| other.role == Role::Current && other.service == kept.service);
+        let leaving: Vec<_> = current.map(|other| (other.id, departure_of(other))).collect();
+        leaving.into_iter().for_each(|(id, departure)| self.leave(id, departure));
+        self.set_role(id, Role::Current);
+    }
+
+    /// Makes the instances of `release` current, and those that it keeps warm; everything else leaves, after what `departure_of` says.
     pub fn switch(&mut self, release: &DesiredRelease, departure_of: impl Fn(&Instance) -> Departure) {
         for id in self.staying() {
             let Some(instance) = self.instance_mut(id) else { continue };
             if instance.is_of(release) {
                 (instance.role, instance.served) = (Role::Current, true);
+            } else if instance.is_kept_by(release) {
+                instance.role = Role::Warm;
             } else {
                 let departure = departure_of(instance);
                 self.leave(id, departure);

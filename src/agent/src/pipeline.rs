@@ -264,7 +264,8 @@ impl Pipeline {
         self.assigned_by = by;
         // On disk that goes with the next change; after a restart before that, `recover` does the same.
         self.journal.follow(desired.release(), by);
-        if self.desired == desired && !is_new_attempt {
+        if self.desired.is_same_release(&desired) && !is_new_attempt {
+            self.desired = desired;
             return;
         }
         let artifact = desired.release().map(|release| release.artifact);

@@ -90,6 +90,14 @@ impl Secrets {
         count(desired) > 0 && !self.deliveries.iter().any(|delivery| delivery.is_of(desired) && is_fresh(delivery))
     }
 
+    /// Whether `delivery` has other values for `instance` than those that it was started with: a version was revoked since.
+    pub fn is_changed_by(&self, delivery: &Delivery, instance: &Instance) -> bool {
+        let known = self.deliveries.iter().find(|known| known.is_for(instance));
+        let differs =
+            |used: &SecretUse| known.and_then(|known| known.values.get(used.name())) != delivery.values.get(used.name());
+        delivery.is_for(instance) && instance.settings.settings.secrets.values().any(differs)
+    }
+
     pub fn insert(&mut self, desired: &DesiredRelease, delivery: Delivery) {
         self.deliveries.retain(|older| !older.is_of(desired));
         self.deliveries.push(delivery);
@@ -204,11 +212,10 @@ mod tests {
         Secrets { deliveries: vec![delivery], is_unsaved: false }
     }
 
-    #[test]
-    fn values_are_fetched_again_for_a_new_step_but_not_for_a_takeover() {
+    fn desired() -> DesiredRelease {
         let secrets_used = [("DB".to_owned(), SecretUse::Value("db".to_owned()))].into();
         let service = DesiredService { settings: Service { secrets: secrets_used, ..Service::default() }, ports: [].into() };
-        let desired = DesiredRelease {
+        DesiredRelease {
             release: name("shop@1"),
             environment: name("live"),
             artifact: Digest::default(),
@@ -217,10 +224,28 @@ mod tests {
             manifest: Digest::default(),
             services: [(name("api"), service)].into(),
             beside: None,
-        };
+        }
+    }
+
+    #[test]
+    fn values_are_fetched_again_for_a_new_step_but_not_for_a_takeover() {
+        let desired = desired();
         let steps = [None, Some(AssignedBy::TakeOver(RolloutId(2))), Some(AssignedBy::Change(RolloutId(2)))];
         assert_eq!(steps.map(|step| secrets().lacks(&desired, step)), [false, false, true]);
         assert_eq!(steps.map(|step| Secrets::default().lacks(&desired, step)), [true; 3]);
+    }
+
+    #[test]
+    fn delivery_changes_only_instances_that_use_a_changed_value() {
+        let mut journal = crate::journal::Journal::default();
+        let desired = desired();
+        journal.add(&desired, &name("api"), desired.services.values().next().unwrap(), [].into());
+        let is_changed = |secret: &str| {
+            let mut delivery = secrets().deliveries.remove(0);
+            delivery.values.insert(secret.to_owned(), SecretValue(b"rotated".to_vec()));
+            secrets().is_changed_by(&delivery, &journal.instances[0])
+        };
+        assert_eq!(["db", "mail"].map(is_changed), [true, false]);
     }
 
     #[test]

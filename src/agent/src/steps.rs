@@ -43,6 +43,16 @@ impl Pipeline {
             Step::Switch => return self.switch().await,
             Step::Leave(id) => return self.leave(id).await,
             Step::Return(id) => return self.take_back(id).await,
+            Step::KeepWarm(id) => {
+                let mut journal = self.journal.clone();
+                journal.set_role(id, Role::Warm);
+                return self.commit(journal).await;
+            }
+            Step::Reinstate(id) => {
+                let mut journal = self.journal.clone();
+                journal.reinstate(id, |instance| decide::departure_of(instance, &self.desired));
+                return self.commit(journal).await;
+            }
             Step::Drain(id) => self.drain(id).await,
             Step::Stop(id) => self.stop(id),
             Step::Forget(id) => return self.forget(id).await,
@@ -88,12 +98,25 @@ impl Pipeline {
     pub(super) async fn on_secrets_fetched(&mut self, release: &DesiredRelease, result: Result<Delivery, DeliverError>) {
         self.fetching = None;
         match result {
-            _ if self.desired.release() != Some(release) => {}
+            _ if !self.desired.is_release(release) => {}
             Ok(delivery) => {
+                // Before the former values are gone, so that a crash in between forgets nothing.
+                self.outdate_kept_instances(&delivery).await;
                 self.secrets.insert(release, delivery);
                 self.on_fetched();
             }
             Err(error) => self.on_fetch_failed(error).await,
+        }
+    }
+
+    /// A rollback must not bring a revoked secret back: kept instances that have one serve only until they are replaced.
+    async fn outdate_kept_instances(&mut self, delivery: &Delivery) {
+        let mut journal = self.journal.clone();
+        for instance in journal.instances.iter_mut().filter(|instance| instance.is_kept()) {
+            instance.is_outdated |= self.secrets.is_changed_by(delivery, instance);
+        }
+        if journal != self.journal {
+            self.commit_best_effort(journal).await;
         }
     }
 
@@ -125,9 +148,7 @@ impl Pipeline {
         let (release, desired) = (instance.release.clone(), self.desired.clone());
         let departure_of = move |other: &Instance| decide::departure_of(other, &desired);
         self.failed(Some(instance.run), failure, move |journal| {
-            let beside = |other: &&Instance| {
-                other.role == Role::New && other.release == release && other.settings.settings.start == Start::Beside
-            };
+            let beside = |other: &&Instance| other.release == release && other.leaves_on_failure();
             let leaving: Vec<_> = journal.instances.iter().filter(beside).map(|other| (other.id, departure_of(other))).collect();
             leaving.into_iter().for_each(|(id, departure)| journal.leave(id, departure));
         })
@@ -211,13 +232,11 @@ impl Pipeline {
 
     async fn take_back(&mut self, id: u64) -> Result<(), StepError> {
         let mut journal = self.journal.clone();
-        if let Some(instance) = journal.instance_mut(id) {
-            instance.role = Role::New;
-        }
+        journal.set_role(id, Role::New);
         self.commit(journal).await?;
         self.departures.remove(&id);
         if let Some(observed) = self.observed.get_mut(&id) {
-            observed.confirmed = false;
+            observed.take_back(self.context.now());
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ pub(super) fn fault(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> 
         Process::Up { passed: false, since, .. } => {
             alarm.is_due(since.saturating_add(health.start_timeout.0)).then_some(Fault::NeverAnswered)
         }
-        Process::Up { since, .. } if !is_ready(view, instance, alarm) => {
+        Process::Up { since, .. } if !instance.is_kept() && !is_ready(view, instance, alarm) => {
             // After the last moment for the first answer: `min_healthy`, and as many probes more as may fail.
             let grace = health.min_healthy.0 + u64::from(UNHEALTHY_AFTER_FAILURES) * (health.interval.0 + health.timeout.0);
             alarm.is_due(since.saturating_add(health.start_timeout.0).saturating_add(grace)).then_some(Fault::Unsteady)
@@ -32,12 +32,13 @@ pub(super) fn fault(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> 
     }
 }
 
-/// Whether an instance has proven itself; one that is current has.
+/// Whether an instance has proven itself. One that is current has; one that was kept need only answer, unless it has just died.
 pub(super) fn is_ready(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool {
     if instance.role == Role::Current {
         return true;
     }
     match view.process(instance) {
+        Process::Up { passing_since: Some(_), stopping: false, .. } if instance.is_kept() => is_proven(view, instance, alarm),
         Process::Up { passing_since: Some(since), stopping: false, .. } => {
             alarm.is_due(since.saturating_add(instance.settings.settings.health.min_healthy.0))
         }
@@ -60,15 +61,16 @@ pub(in super::super) fn instance_state(view: &View<'_>, instance: &Instance) -> 
     Some(match instance.role {
         Role::Leaving => InstanceState::Draining,
         _ if stopping => InstanceState::Unhealthy,
-        // Until the switch traffic goes to the old one; in place there is no other.
-        Role::New if starts_beside(&instance.settings) => InstanceState::Starting,
+        // Until the switch traffic goes to the old one. In place there is no other, and one that was kept may have the traffic already.
+        Role::New if starts_beside(&instance.settings) && !instance.is_kept() => InstanceState::Starting,
+        Role::Warm if answers => InstanceState::Warm,
         _ if answers => InstanceState::Serving,
         _ if failures >= UNHEALTHY_AFTER_FAILURES && passed => InstanceState::Unhealthy,
         _ => InstanceState::Starting,
     })
 }
 
-/// Whether an instance of each service answers, whichever its release.
+/// Whether an instance of each service answers, whichever its release. Warm instances do not count.
 pub(in super::super) fn is_serving(view: &View<'_>) -> bool {
     let serving: BTreeSet<&ServiceName> = (view.journal.instances.iter())
         .filter(|instance| instance_state(view, instance) == Some(InstanceState::Serving))
@@ -84,14 +86,19 @@ pub(in super::super) fn is_serving(view: &View<'_>) -> bool {
 
 /// Whether a current instance serves, and has proven itself since it was last started.
 fn is_healthy(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool {
-    let proven = match view.process(instance) {
+    let proven = is_proven(view, instance, alarm);
+    instance_state(view, instance) == Some(InstanceState::Serving) && proven
+}
+
+/// Whether an instance that has served before has answered since it was last started, and has lasted if it died before that.
+fn is_proven(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> bool {
+    match view.process(instance) {
         Process::Up { since, passed: true, .. } => {
             view.observed(instance).deaths == 0
                 || alarm.is_due(since.saturating_add(instance.settings.settings.health.min_healthy.0))
         }
         _ => false,
-    };
-    instance_state(view, instance) == Some(InstanceState::Serving) && proven
+    }
 }
 
 /// Whether a current instance is on its way back after its process was killed, or the machine was restarted: that it does not answer yet
@@ -115,11 +122,15 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
         return (if gone { Progress::Stopped } else { Progress::Stopping }, None);
     };
     let mut alarm = Alarm::new(view);
+    // For the alarm alone: without a probe, the state of one that died changes when it has lasted.
+    for warm in view.staying().filter(|instance| instance.role == Role::Warm) {
+        is_proven(view, warm, &mut alarm);
+    }
     let is_switched = view.journal.active.as_ref().is_some_and(|active| active.is_of(release))
-        && view.staying().all(|instance| instance.role == Role::Current && !instance.is_outdated)
-        && release.services.keys().all(|service| view.staying().any(|instance| instance.service == *service));
+        && view.assigned().all(|instance| instance.role == Role::Current && instance.is_of(release))
+        && release.services.keys().all(|service| view.assigned().any(|instance| instance.service == *service));
     if is_switched {
-        let unhealthy: Vec<&Instance> = view.staying().filter(|instance| !is_healthy(view, instance, &mut alarm)).collect();
+        let unhealthy: Vec<&Instance> = view.assigned().filter(|instance| !is_healthy(view, instance, &mut alarm)).collect();
         let progress = if unhealthy.is_empty() {
             Progress::Healthy
         } else if unhealthy.into_iter().all(|instance| is_resuming(view, instance, &mut alarm)) {
@@ -135,5 +146,5 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
         (false, false) => Progress::Fetching,
         (false, true) => Progress::Starting,
     };
-    (progress, None)
+    (progress, alarm.at)
 }

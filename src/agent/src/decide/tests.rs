@@ -3,6 +3,7 @@
 mod departures;
 mod failures;
 mod histories;
+mod kept;
 mod releases;
 
 use super::*;
@@ -17,6 +18,7 @@ use swell_model::{
     },
     ids::EnvironmentName,
     pipeline_file::{Health, Service, Start, Stop},
+    rollout::assignment::Beside,
     units::{ByteSize, Millis},
 };
 
@@ -63,6 +65,12 @@ fn release_with_two_in_place(number: u64) -> DesiredRelease {
     release
 }
 
+/// `release`, with the `api` of release `earlier` beside it.
+fn beside(release: DesiredRelease, earlier: u64) -> DesiredRelease {
+    let beside = Beside { release: format!("shop@{earlier}").parse().unwrap(), services: ["api".parse().unwrap()].into() };
+    DesiredRelease { beside: Some(beside), ..release }
+}
+
 fn digest(number: u64) -> Digest {
     Digest([number as u8; 32])
 }
@@ -81,6 +89,7 @@ struct World {
     on_disk: BTreeSet<Digest>,
     fetching: Option<Digest>,
     hold_until: u64,
+    lacks_secrets: bool,
     /// Releases whose instances never answer.
     broken: BTreeSet<u64>,
     /// Instances whose processes hang in the kernel.
@@ -104,6 +113,7 @@ impl World {
             on_disk: BTreeSet::new(),
             fetching: None,
             hold_until: 0,
+            lacks_secrets: false,
             broken: BTreeSet::new(),
             undead: BTreeSet::new(),
             has_server: true,
@@ -122,7 +132,7 @@ impl World {
             observed: &self.observed,
             on_disk: &self.on_disk,
             is_refused: false,
-            lacks_secrets: false,
+            lacks_secrets: self.lacks_secrets,
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
@@ -131,7 +141,10 @@ impl World {
     }
 
     fn desire(&mut self, desired: Desired) {
-        (self.desired, self.hold_until) = (desired, 0);
+        if !self.desired.is_same_release(&desired) {
+            self.hold_until = 0;
+        }
+        self.desired = desired;
         let release = self.desired.release();
         if self.journal.attempt.as_ref().is_some_and(|attempt| !release.is_some_and(|release| attempt.is_of(release))) {
             self.journal.attempt = None;
@@ -148,11 +161,26 @@ impl World {
             .any(|instance| instance_state(&view, instance) == Some(InstanceState::Serving))
     }
 
+    /// Whether gateways may send requests to an instance.
+    fn is_routable(&self, instance: &Instance) -> bool {
+        matches!(instance_state(&self.view(), instance), Some(InstanceState::Serving | InstanceState::Warm))
+    }
+
+    /// The instances of `api` that answer and that the desired release needs: its own, and those beside it.
+    fn needed_apis(&self) -> BTreeSet<u64> {
+        let Some(release) = self.desired.release() else { return BTreeSet::new() };
+        let apis = self.journal.instances.iter().filter(|instance| instance.service.as_str() == "api");
+        // A restart needs the port of the warm one.
+        let is_restarting = apis.clone().any(|instance| instance.is_outdated);
+        let is_needed = |instance: &Instance| instance.is_of(release) || (instance.is_kept_by(release) && !is_restarting);
+        apis.filter(|instance| is_needed(instance) && self.is_routable(instance)).map(|instance| instance.id).collect()
+    }
+
     /// Servers and gateways hear how things stand, and confirm it.
     fn publish(&mut self) -> bool {
         let view = self.view();
-        let is_serving = |instance: &&Instance| instance_state(&view, instance) == Some(InstanceState::Serving);
-        let serving = self.journal.instances.iter().filter(is_serving).map(|instance| instance.id).collect();
+        let serving =
+            self.journal.instances.iter().filter(|instance| self.is_routable(instance)).map(|instance| instance.id).collect();
         let confirmed: Vec<u64> = unconfirmed(&view).map(|instance| instance.id).collect();
         self.routed = serving;
         confirmed.iter().for_each(|id| self.observed.get_mut(id).unwrap().confirmed = true);
@@ -181,7 +209,9 @@ impl World {
             (observed.retry_at, observed.failed_steps) = (self.now + 60_000, observed.failed_steps + 1);
             return self.steps.push(step);
         }
-        let was_serving = self.serving_api();
+        let (was_serving, needed) = (self.serving_api(), self.needed_apis());
+        // One that was taken back and is no longer desired yields to the current one, whether that answers or not.
+        let yields = matches!(step, Step::Leave(id) | Step::KeepWarm(id) if self.journal.instance(id).unwrap().is_kept());
         match step.clone() {
             Step::Fetch => {
                 assert!(self.fetching.is_none());
@@ -208,9 +238,12 @@ impl World {
             Step::Fail { id, .. } => {
                 let instance = self.journal.instance(id).unwrap().clone();
                 self.journal.failed(self.desired.release().unwrap(), Some(instance.run), true, failure());
-                let failed = self.journal.instances.clone().into_iter().filter(|other| {
-                    other.release == instance.release && other.role == Role::New && other.settings.settings.start == Start::Beside
-                });
+                let failed = self
+                    .journal
+                    .instances
+                    .clone()
+                    .into_iter()
+                    .filter(|other| other.release == instance.release && other.leaves_on_failure());
                 for other in failed {
                     self.journal.leave(other.id, departure_of(&other, &self.desired));
                 }
@@ -228,9 +261,11 @@ impl World {
                 self.journal.leave(id, departure);
             }
             Step::Return(id) => {
-                self.journal.instance_mut(id).unwrap().role = Role::New;
-                self.observed.get_mut(&id).unwrap().confirmed = false;
+                self.journal.set_role(id, Role::New);
+                self.observed.get_mut(&id).unwrap().take_back(self.now);
             }
+            Step::KeepWarm(id) => self.journal.set_role(id, Role::Warm),
+            Step::Reinstate(id) => self.journal.reinstate(id, |instance| departure_of(instance, &self.desired)),
             Step::Drain(id) => {
                 self.journal.instance_mut(id).unwrap().departure = Departure::Confirmed;
                 self.observed.get_mut(&id).unwrap().draining_since = self.now;
@@ -252,7 +287,8 @@ impl World {
             Step::Remove(digest) => assert!(self.on_disk.remove(&digest)),
         }
         // Only what nobody wants any more may cost an api that serves.
-        let may_stop = self.desired == Desired::Nothing || matches!(step, Step::Stop(_));
+        let may_stop = self.desired == Desired::Nothing || matches!(step, Step::Stop(_)) || yields;
+        assert!(needed.is_subset(&self.needed_apis()), "{step:?} took an instance out of the routes that may have traffic");
         assert!(!was_serving || self.serving_api() || may_stop, "{step:?} stopped what serves");
         self.steps.push(step);
     }

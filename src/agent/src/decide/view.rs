@@ -31,6 +31,19 @@ impl Desired {
             _ => None,
         }
     }
+
+    /// Whether both ask for the same instances to be started, whatever they keep running beside those.
+    pub fn is_same_release(&self, other: &Self) -> bool {
+        match other {
+            Desired::Release(release) => self.is_release(release),
+            _ => self == other,
+        }
+    }
+
+    /// Whether it is `release`, whatever each keeps running beside it.
+    pub fn is_release(&self, release: &DesiredRelease) -> bool {
+        self.release().is_some_and(|own| *own == DesiredRelease { beside: own.beside.clone(), ..release.clone() })
+    }
 }
 
 /// State of an instance's process. Times are monotonic milliseconds.
@@ -80,6 +93,14 @@ impl Observed {
         let process = Process::Down { restart_at: now };
         Self { process, died: false, deaths: 0, confirmed: false, draining_since: now, retry_at: now, failed_steps: 0 }
     }
+
+    /// Forgets the departure of an instance that is taken back. One without a process is started now, and its end is not held against it.
+    pub fn take_back(&mut self, now: u64) {
+        self.confirmed = false;
+        if let Process::Down { .. } = self.process {
+            (self.process, self.died) = (Process::Down { restart_at: now }, false);
+        }
+    }
 }
 
 /// All that a decision depends on.
@@ -110,6 +131,11 @@ impl<'a> View<'a> {
     /// The instances that are not leaving.
     pub fn staying(&self) -> impl Iterator<Item = &'a Instance> + use<'a> {
         self.journal.instances.iter().filter(|instance| instance.role != Role::Leaving)
+    }
+
+    /// The instances that are neither leaving nor warm: progress is about these alone.
+    pub fn assigned(&self) -> impl Iterator<Item = &'a Instance> + use<'a> {
+        self.staying().filter(|instance| instance.role != Role::Warm)
     }
 
     /// The instances that are to be stopped.

@@ -1,6 +1,6 @@
 //! Generated histories: instances die, probes fail, agents restart, servers go away and come back, and what is desired changes. Whatever
 //! happened, in the end just what is desired runs; what serves is not stopped before its successor is proven; and nothing is stopped that
-//! a gateway may send requests to.
+//! a gateway may send requests to. An instance that is to run beside the desired release stays in the routes while it answers.
 
 use proptest::prelude::*;
 
@@ -8,7 +8,15 @@ use super::*;
 
 #[derive(Debug, Clone)]
 enum Happens {
-    Desired(Option<(u64, bool)>),
+    /// The number of a release, whether it has a worker, and what is to run beside it.
+    Desired(Option<(u64, bool, Earlier)>),
+    /// Only what is to run beside the desired release changes.
+    Beside(Earlier),
+    /// The release of a warm instance is desired again.
+    GoesBack(Earlier),
+    /// The secrets of kept instances have changed.
+    SecretRevoked,
+    RestartAsked,
     Broken(u64),
     Mended,
     Dies(usize),
@@ -16,14 +24,38 @@ enum Happens {
     Hangs(usize),
     Obeys,
     TimePasses,
+    /// Enough for a switch.
+    MuchTimePasses,
     AgentRestarts,
     ServersGo,
     ServersReturn,
 }
 
+/// The release of the instance at this place in the journal, if there is one.
+type Earlier = Option<usize>;
+
+fn earlier() -> impl Strategy<Value = Earlier> {
+    proptest::option::weighted(0.7, 0..3_usize)
+}
+
+/// Desires release `number`, which never changes: whether it has a worker is part of its number.
+fn desire(world: &mut World, number: u64, earlier: Earlier) {
+    let release = match number % 2 == 1 {
+        true if number > 5 => release_with_two_in_place(number),
+        with_worker => release(number, with_worker),
+    };
+    let earlier = earlier.and_then(|index| world.journal.instances.get(index)).map(|instance| instance.release.number);
+    let release = earlier.filter(|earlier| *earlier != number).into_iter().fold(release, beside);
+    world.desire(Desired::Release(Box::new(release)));
+}
+
 fn happens() -> impl Strategy<Value = Happens> {
     prop_oneof![
-        3 => proptest::option::weighted(0.9, (1..5_u64, any::<bool>())).prop_map(Happens::Desired),
+        3 => proptest::option::weighted(0.9, (1..5_u64, any::<bool>(), earlier())).prop_map(Happens::Desired),
+        1 => earlier().prop_map(Happens::Beside),
+        2 => earlier().prop_map(Happens::GoesBack),
+        1 => prop_oneof![Just(Happens::SecretRevoked), Just(Happens::RestartAsked)],
+        2 => Just(Happens::MuchTimePasses),
         1 => (2..10_u64).prop_map(Happens::Broken),
         1 => Just(Happens::Mended),
         1 => (0..4_usize).prop_map(Happens::Dies),
@@ -46,15 +78,25 @@ proptest! {
         for event in history {
             match event {
                 Happens::Desired(None) => world.desire(Desired::Nothing),
-                // A release never changes: whether it has a worker is part of its number.
-                Happens::Desired(Some((number, with_worker))) => {
-                    let number = number * 2 + u64::from(with_worker);
-                    let release = match with_worker {
-                        true if number > 5 => release_with_two_in_place(number),
-                        _ => release(number, with_worker),
-                    };
-                    world.desire(Desired::Release(Box::new(release)));
+                Happens::Desired(Some((number, with_worker, earlier))) => {
+                    desire(&mut world, number * 2 + u64::from(with_worker), earlier);
                 }
+                Happens::Beside(earlier) => {
+                    let number = world.desired.release().map(|release| release.release.number);
+                    if let Some(number) = number { desire(&mut world, number, earlier) }
+                }
+                Happens::GoesBack(earlier) => {
+                    let warm = world.journal.instances.iter().find(|instance| instance.role == Role::Warm);
+                    if let Some(number) = warm.map(|warm| warm.release.number) { desire(&mut world, number, earlier) }
+                }
+                Happens::SecretRevoked => {
+                    world.journal.instances.iter_mut().for_each(|instance| instance.is_outdated |= instance.is_kept());
+                }
+                Happens::RestartAsked => world.journal.begin_restart(1),
+                Happens::MuchTimePasses => for _ in 0..8 {
+                    world.obey();
+                    if let Some(at) = world.reconcile() { world.now = at }
+                },
                 Happens::Broken(number) => drop(world.broken.insert(number)),
                 Happens::Mended => world.mend(),
                 Happens::Dies(index) => {
@@ -89,9 +131,10 @@ proptest! {
             Desired::Release(release) => {
                 prop_assert_eq!(progress(&world.view()).0, Progress::Healthy, "{:#?}", world.journal);
                 prop_assert!(is_serving(&world.view()));
-                let running: Vec<_> = world.journal.instances.iter().map(|instance| &instance.service).collect();
+                let (warm, running): (Vec<_>, Vec<_>) = world.journal.instances.iter().partition(|instance| instance.role == Role::Warm);
+                prop_assert!(warm.len() <= 1 && warm.iter().all(|warm| warm.is_kept_by(&release) && world.is_routable(warm)));
                 prop_assert_eq!(running.len(), release.services.len());
-                prop_assert!(world.journal.instances.iter().all(|instance| instance.release == release.release));
+                prop_assert!(running.iter().all(|instance| instance.is_of(&release)));
                 prop_assert!(world.on_disk.len() <= 3 + 1);
             }
         }
