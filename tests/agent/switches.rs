@@ -1,4 +1,4 @@
-//! An instance that was replaced keeps running until servers and gateways know that it was.
+//! An instance that was replaced keeps running until servers and gateways know that it was, or for as long as it is to stay warm.
 
 use std::{
     fs,
@@ -7,8 +7,9 @@ use std::{
 
 use serde_json::json;
 use swell_model::{
-    fleet::observation::{InstanceState, Report},
-    rollout::assignment::{DesiredRelease, DesiredService},
+    fleet::observation::{AssignedBy, InstanceState, Progress, Report},
+    ids::RolloutId,
+    rollout::assignment::{Beside, DesiredRelease, DesiredService},
 };
 
 use super::support::*;
@@ -151,6 +152,53 @@ async fn rollback_reuses_instance_whose_departure_is_not_routed() {
     server.until_healthy("shop", 1).await;
     assert_eq!((get(ports[0]).as_deref(), get(ports[1])), (Some("1"), None));
     assert_eq!(ends.versions(), ["2"]);
+    target.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn warm_instance_is_supervised_and_taken_back_and_leaves_when_its_time_ends() {
+    if !can_run() {
+        return;
+    }
+    let server = FakeServer::start().await;
+    let mut target = Target::new(&[&server]);
+    let (ports, ends) = (free_ports(), Ends::new(&target));
+    let pack = packed(&[("bin/web", WEB)]);
+    server.keep(&pack);
+    let [old, new] = [1, 2].map(|version| shop(version, &pack, &ports, &ends.file()));
+    let beside = Beside { release: old.release.clone(), services: old.services.keys().cloned().collect() };
+    let new_beside_old = DesiredRelease { beside: Some(beside), ..new.clone() };
+    let both = [(1, InstanceState::Warm), (2, InstanceState::Serving)];
+    server.assign_by(&target.name, &old, AssignedBy::Change(RolloutId(1)));
+    target.start();
+    server.until_healthy("shop", 1).await;
+    let (_, pid) = target.running("shop").pop_first().unwrap();
+    server.assign_by(&target.name, &new_beside_old, AssignedBy::Change(RolloutId(2)));
+    until_states(&server, &both).await;
+
+    let reports_before = server.history("shop").len();
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
+    let is_restarted = |report: &Report| states(report) == both && report.instances.iter().any(|one| one.restarts == 1);
+    server.until("shop", "warm again", is_restarted).await;
+    let is_unaffected = |report: &Report| report.progress == Progress::Healthy && report.serving && report.failure.is_none();
+    assert!(server.history("shop")[reports_before..].iter().all(is_unaffected));
+
+    let (running, reports_before) = (target.running("shop"), server.history("shop").len());
+    target.kill();
+    target.start();
+    eventually("the agent is back", || server.hellos().len() > 1).await;
+    server.assign_by(&target.name, &old, AssignedBy::Revert(RolloutId(2)));
+    server.until_healthy("shop", 1).await;
+    let (name, pid) = target.running("shop").pop_first().unwrap();
+    assert_eq!(running.get(&name), Some(&pid), "going back starts no process");
+
+    server.assign_by(&target.name, &new_beside_old, AssignedBy::Change(RolloutId(3)));
+    until_states(&server, &both).await;
+    let is_routed = |report: &Report| matches!(states(report)[0], (1, InstanceState::Serving | InstanceState::Warm));
+    assert!(server.history("shop")[reports_before..].iter().all(is_routed));
+    server.assign_by(&target.name, &new, AssignedBy::Change(RolloutId(3)));
+    server.until_healthy("shop", 2).await;
+    assert_eq!(ends.versions(), ["2", "1"]);
     target.stop();
 }
 
