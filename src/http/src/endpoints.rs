@@ -14,9 +14,9 @@ use super::{
     request_classes::RequestClass,
     resources::{
         artifact_imports, artifacts, attempt_logins, attempts, audit, authority, backup, blobs, builds, caches, cluster,
-        environments, events, forges, git, health, hooks, images, joins, lifecycle, log_excerpts, logs, members, pipelines,
-        plans, provenance, reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners, secret_deliveries,
-        secrets, service_logs, sessions, targets, test_results, tokens, triggers, why,
+        discovery, environments, events, forges, git, health, hooks, images, joins, lifecycle, log_excerpts, logs, members,
+        pipelines, plans, previews, provenance, reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners,
+        secret_deliveries, secrets, service_logs, sessions, targets, test_results, tokens, triggers, why,
     },
 };
 use swell_model::principal::Role;
@@ -66,6 +66,7 @@ pub fn documented() -> Vec<Documented> {
         on(RequestClass::Change, Needs::Nothing, routes!(health::live)),
         on(RequestClass::Change, Needs::Nothing, routes!(health::ready)),
         of(READ, routes!(health::figures)),
+        of(READ, routes!(discovery::prometheus)),
         of(Needs::OneOf(&Role::WITH_TOKEN), routes!(cluster::whoami)),
         of(ADMIN, routes!(tokens::list)),
         of(ADMIN, routes!(tokens::create)),
@@ -166,6 +167,8 @@ pub fn documented() -> Vec<Documented> {
         of(WORK, routes!(rollouts::create)),
         of(WORK, routes!(reconfigurations::create)),
         of(READ, routes!(rollouts::get)),
+        // Its token reaches a release that users do not get yet.
+        of(WORK, routes!(previews::get)),
         of(WORK, routes!(rollouts::pause)),
         of(WORK, routes!(rollouts::resume)),
         of(WORK, routes!(rollouts::abort)),

@@ -85,11 +85,12 @@ pub async fn deployments(
 ) -> Result<Json<Page<DeploymentView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<PipelineName> = page::cursor(&query.cursor)?;
+    let recent = app.sessions.recent_traffic(None).await;
     app.read(move |view| {
         let _: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
         let scan = page::scan(key(name.as_str()), after.map(|pipeline| deployment_key(&name, &pipeline)));
         let (deployments, last) = page::collect::<_, Deployment>(view, scan, limit, |_| true)?;
-        let items = DeploymentView::all(view, deployments)?;
+        let items = DeploymentView::all(view, deployments, &recent)?;
         Ok(Json(Page { items, next: last.map(|last| last.pipeline.to_string()), as_of: view.applied() }))
     })
     .await
@@ -134,6 +135,7 @@ pub async fn all_deployments(
 ) -> Result<Json<Page<DeploymentView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<Position> = page::cursor(&query.cursor)?;
+    let recent = app.sessions.recent_traffic(query.pipeline.clone()).await;
     app.read(move |view| {
         let (deployments, last) = if let Some(pipeline) = query.pipeline {
             let prefix = key(pipeline.as_str());
@@ -148,7 +150,7 @@ pub async fn all_deployments(
             (deployments, last.map(|last| (last.environment, last.pipeline)))
         };
         let next = last.map(|(environment, pipeline)| format!("{environment}/{pipeline}"));
-        Ok(Json(Page { items: DeploymentView::all(view, deployments)?, next, as_of: view.applied() }))
+        Ok(Json(Page { items: DeploymentView::all(view, deployments, &recent)?, next, as_of: view.applied() }))
     })
     .await
 }
@@ -163,12 +165,15 @@ pub struct CreateEnvironment {
     /// Labels that its targets have. Without any, it has every target.
     #[serde(default)]
     selector: BTreeMap<String, String>,
-    /// Least bake time of every wave but the last, such as `5m`.
+    /// Least time of every bake, such as `5m`.
     #[schema(value_type = Option<String>)]
     min_bake: Option<Millis>,
     /// Largest first wave: a number of targets such as `3`, or a share such as `10%`.
     #[schema(value_type = Option<String>)]
     max_first_wave: Option<Amount>,
+    /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says. Also turns shadow mode off.
+    #[serde(default)]
+    pause_inconclusive: bool,
 }
 
 /// Creates an environment.
@@ -183,8 +188,12 @@ pub async fn create(
     guards: Guards,
     Body(wanted): Body<CreateEnvironment>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let CreateEnvironment { name, selector, min_bake, max_first_wave } = wanted;
-    let action = EnvironmentAction::Create { name: name.clone(), selector, policy: PolicyLimits { min_bake, max_first_wave } };
+    let CreateEnvironment { name, selector, min_bake, max_first_wave, pause_inconclusive } = wanted;
+    let action = EnvironmentAction::Create {
+        name: name.clone(),
+        selector,
+        policy: PolicyLimits { min_bake, max_first_wave, pause_inconclusive },
+    };
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/environments/{name}");
     Ok(with_names(&app, name).await?.after(&outcome).created(location))

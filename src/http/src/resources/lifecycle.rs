@@ -106,12 +106,14 @@ fn forbidden(detail: &str) -> Problem {
 pub struct EditEnvironment {
     /// Labels that its targets have. Without any, it has every target.
     selector: Option<BTreeMap<String, String>>,
-    /// Least bake time of every wave but the last; `0s` lifts the limit.
+    /// Least time of every bake; `0s` lifts the limit.
     #[schema(value_type = Option<String>)]
     min_bake: Option<Millis>,
     /// Largest first wave, such as `3` or `10%`; `100%` lifts the limit.
     #[schema(value_type = Option<String>)]
     max_first_wave: Option<Amount>,
+    /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says. Also turns shadow mode off.
+    pause_inconclusive: Option<bool>,
 }
 
 /// Changes the selector or the policy of an environment. Targets that come and go start and stop at once.
@@ -120,8 +122,13 @@ pub struct EditEnvironment {
     params(("name" = String, Path), DryRun), request_body = EditEnvironment, responses((status = OK, body = ImpactView)),
 )]
 pub async fn edit_environment(change: Change, At(name): At<EnvironmentName>, Body(edit): Body<EditEnvironment>) -> Impact {
-    let EditEnvironment { selector, min_bake, max_first_wave } = edit;
-    change.make(EnvironmentAction::Edit { name, edit: EnvironmentEdit { selector, min_bake, max_first_wave } }.into()).await
+    let EditEnvironment { selector, min_bake, max_first_wave, pause_inconclusive } = edit;
+    change
+        .make(
+            EnvironmentAction::Edit { name, edit: EnvironmentEdit { selector, min_bake, max_first_wave, pause_inconclusive } }
+                .into(),
+        )
+        .await
 }
 
 /// Renames an environment that runs nothing.

@@ -11,6 +11,7 @@ pub mod blobs;
 pub mod builds;
 pub mod caches;
 pub mod cluster;
+pub mod discovery;
 pub mod environments;
 pub mod events;
 pub mod forges;
@@ -25,6 +26,7 @@ pub mod logs;
 pub mod members;
 pub mod pipelines;
 pub mod plans;
+pub mod previews;
 pub mod provenance;
 pub mod triggers;
 

@@ -13,6 +13,7 @@ use swell_model::{
     pipeline::{Pipeline, Source},
     repository::CommitId,
     rollout::{Purpose, planning::planned},
+    routing::traffic::RecentTotals,
     tables::{ReadTables as _, key},
 };
 
@@ -45,6 +46,8 @@ pub struct CreatePlan {
 )]
 pub async fn create(State(app): State<App>, Body(wanted): Body<CreatePlan>) -> Result<Json<PlanView>, Problem> {
     let CreatePlan { pipeline, environment, release, rollback } = wanted;
+    // A rollback judges no traffic, so its plan does not wait for other servers.
+    let recent = if rollback { RecentTotals::default() } else { app.sessions.recent_traffic(Some(pipeline.clone())).await };
     let read = app.read_latest(move |view| {
         let (purpose, environment, release) = match environment {
             environment if rollback => {
@@ -59,7 +62,7 @@ pub async fn create(State(app): State<App>, Body(wanted): Body<CreatePlan>) -> R
         let planned = planned(view, &environment, &release, purpose)?;
         let release = releases::of(view, &release)?;
         let pipeline: Option<Pipeline> = view.get(&key(pipeline.as_str()))?;
-        Ok((PlanView::new(view, &planned, &environment, &release, purpose)?, pipeline, release.commit))
+        Ok((PlanView::new(view, &planned, &environment, &release, purpose, &recent)?, pipeline, release.commit))
     });
     let (mut plan, pipeline, commit) = read.await?;
     plan.subject = tokio::time::timeout(SUBJECT_WITHIN, subject(&app, pipeline, &commit)).await.ok().flatten();

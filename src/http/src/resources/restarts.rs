@@ -50,9 +50,10 @@ pub async fn create(
     let chosen = app.read_latest(move |view| chosen_deployment(view, &pipeline, environment)).await?;
     let (name, pipeline) = (chosen.environment.clone(), chosen.pipeline.clone());
     let outcome = app.propose(caller, guards, EnvironmentAction::Restart { name, pipeline, target, why }).await?;
+    let recent = app.sessions.recent_traffic(Some(chosen.pipeline.clone())).await;
     app.read(move |view| {
         let deployment = chosen_deployment(view, &chosen.pipeline, Some(chosen.environment))?;
-        Ok(Answer::read(view, DeploymentView::new(view, deployment, &connected(view)?)?, None).after(&outcome))
+        Ok(Answer::read(view, DeploymentView::new(view, deployment, &connected(view)?, &recent)?, None).after(&outcome))
     })
     .await
 }

@@ -28,9 +28,11 @@ use swell_model::{
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     rejection::Rejection,
     rollout::{
-        OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead, RolloutState,
+        Deployment, OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead, RolloutState, TrafficEvidence, checks,
+        deployment_key,
         planning::{check_plannable, planned},
     },
+    routing::traffic::TrialKey,
     tables::{ReadTables, Scan, TablesError, key},
 };
 use swell_raft::View;
@@ -109,7 +111,9 @@ pub async fn list(State(app): State<App>, Params(query): Params<RolloutFilter>) 
         let Part { items: rollouts, more_below: last } = part;
         let mut items = Vec::with_capacity(rollouts.len());
         for rollout in &rollouts {
-            items.push(RolloutView::brief(rollout, waits.of_listed_rollout(view, rollout)?));
+            let mut item = RolloutView::brief(rollout, waits.of_listed_rollout(view, rollout)?);
+            item.add_split(rollout, view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?.as_ref());
+            items.push(item);
         }
         Ok(Json(Page { items, next: last.map(|last| RolloutId(last).to_string()), as_of: view.applied() }))
     })
@@ -139,7 +143,7 @@ fn open_rollouts(
     Ok((heads, None))
 }
 
-/// Shows a rollout with its waves, gate, reason for waiting, verdicts and failures, also one that is in the archive.
+/// Shows a rollout with its waves, gate, reason for waiting, traffic, verdicts and failures, also one that is in the archive.
 #[utoipa::path(
     get, path = "/v1/rollouts/{id}", operation_id = "getRollout", tag = "rollouts",
     params(("id" = String, Path)),
@@ -187,14 +191,33 @@ pub fn check_unfrozen(view: &View, name: &EnvironmentName, way_out: &str) -> Res
     Err(Problem::new(StatusCode::CONFLICT, "frozen", detail, hint))
 }
 
+/// The deployment that `rollout` changes, if it still exists.
+pub fn deployment_of(app: &App, rollout: &RolloutHead) -> Result<Option<Deployment>, Problem> {
+    app.read_here(|view| Ok(view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?))
+}
+
+/// What the gateways have measured in the present bake of `rollout`, for its most telling service. None between two bakes.
+pub async fn measured(app: &App, rollout: &RolloutHead) -> Result<Option<TrafficEvidence>, Problem> {
+    let Some(deployment) = deployment_of(app, rollout)? else { return Ok(None) };
+    let baking = deployment.split.as_ref().filter(|split| split.trial().is_some_and(|trial| trial.round.is_some()));
+    let Some((split, key)) = baking.zip(TrialKey::of(&deployment).filter(|key| key.rollout == rollout.id)) else {
+        return Ok(None);
+    };
+    let traffic = app.sessions.trial_traffic(key).await;
+    Ok(checks::assess(rollout, split, &traffic).into_iter().next())
+}
+
 /// The view of a rollout with all there is to it.
-pub fn full(view: &View, waits: &Waits, rollout: &Rollout) -> Result<RolloutView, Problem> {
-    Ok(RolloutView::full(view, rollout, waits.of_rollout(view, rollout)?)?)
+pub fn full(view: &View, waits: &Waits, rollout: &Rollout, measured: Option<&TrafficEvidence>) -> Result<RolloutView, Problem> {
+    let mut shown = RolloutView::full(view, rollout, waits.of_rollout(view, rollout)?)?;
+    shown.add_figures(rollout, measured);
+    Ok(shown)
 }
 
 async fn shown(app: &App, id: RolloutId) -> Result<Answer<RolloutView>, Problem> {
     let (rollout, waits) = (live_or_archived(app, id).await?, Arc::clone(&app.waits));
-    app.read(move |view| Ok(Answer::read(view, full(view, &waits, &rollout)?, Some(rollout.revision)))).await
+    let measured = measured(app, &rollout).await?;
+    app.read(move |view| Ok(Answer::read(view, full(view, &waits, &rollout, measured.as_ref())?, Some(rollout.revision)))).await
 }
 
 /// A rollout to start.

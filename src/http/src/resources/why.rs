@@ -19,7 +19,7 @@ use swell_model::{
     build::{Build, BuildState},
     event::Subject,
     ids::{BuildId, RolloutId},
-    rollout::{EndReason, Rollout, TargetSample},
+    rollout::{EndReason, Rollout, TargetSample, TrafficEvidence},
 };
 use swell_raft::View;
 
@@ -58,7 +58,8 @@ pub async fn get(State(app): State<App>, At(id): At<String>) -> Result<Json<WhyV
     if let Ok(id) = id.parse::<RolloutId>() {
         let rollout = rollouts::live_or_archived(&app, id).await?;
         let events = events::about(&app, Subject::Rollout(id), rollout.created_at, rollout.ended_at).await?;
-        return app.read(move |view| Ok(Json(of_rollout(view, &waits, events, &rollout)?))).await;
+        let measured = rollouts::measured(&app, &rollout).await?;
+        return app.read(move |view| Ok(Json(of_rollout(view, &waits, events, &rollout, measured.as_ref())?))).await;
     }
     Err(Problem::invalid(format!("`{id}` is not the id of a build or rollout"), "write an id such as `b42` or `r7`"))
 }
@@ -82,16 +83,23 @@ fn of_build(view: &View, waits: &Waits, newest: NewestEvents, build: Build) -> R
     })
 }
 
-fn of_rollout(view: &View, waits: &Waits, newest: NewestEvents, rollout: &Rollout) -> Result<WhyView, Problem> {
+fn of_rollout(
+    view: &View,
+    waits: &Waits,
+    newest: NewestEvents,
+    rollout: &Rollout,
+    measured: Option<&TrafficEvidence>,
+) -> Result<WhyView, Problem> {
     let id = rollout.id;
-    let shown = rollouts::full(view, waits, rollout)?;
+    let shown = rollouts::full(view, waits, rollout, measured)?;
     let failing = shown.why.as_ref().filter(|_| rollout.has_failed_a_gate());
     let is_stuck = matches!(rollout.end_reason, Some(EndReason::NotRestored { .. }));
     let stuck = is_stuck.then(|| TargetSample::of(view, &rollout.sets.restore_failed)).transpose()?;
     let not_restored = stuck.map(|stuck| reason::not_restored(rollout, &stuck));
     let because = not_restored.as_ref().or(failing).or(shown.waits_for.as_ref()).or(shown.why.as_ref());
     let first_hint = || shown.failures.first().map(|failed| failed.failure.hint.clone());
-    let hint = if is_stuck { Some(reason::not_restored_hint(rollout)) } else { first_hint() };
+    let hint = is_stuck.then(|| reason::not_restored_hint(rollout)).or_else(|| reason::verdict_hint(rollout));
+    let hint = hint.or_else(|| shown.health.as_ref()?.hint.clone()).or_else(first_hint);
     let now = shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));
     Ok(WhyView {
         id: id.to_string(),

@@ -123,17 +123,23 @@ async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
         let (rollout, gate, verdict) = (RolloutId(2), Gate::Convergence, Verdict::Fail);
         server.apply(RolloutAction::AssignTargets { rollout, targets: [0].into(), left_out: Default::default() }).await;
         report_failure(&server, "shop@2", AssignedBy::Change(rollout), "correct the release").await;
-        server.apply(RolloutAction::RecordVerdict { rollout, wave: 0, gate, verdict, evidence: evidence(verdict) }).await;
+        server
+            .apply(RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate, verdict, evidence: evidence(verdict) })
+            .await;
         server.apply(RolloutAction::RevertTargets { rollout, targets: [0].into() }).await;
         if is_reported {
             report_failure(&server, "shop@1", AssignedBy::Revert(rollout), hint).await;
         }
         let elapsed = Millis::from_secs(86_400);
-        server.apply(RolloutAction::RecordElapsed { rollout, wave: 0, gate, targets_assigned: 2, elapsed }).await;
+        server.apply(RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned: 2, elapsed }).await;
         server.apply(RolloutAction::FinishRollback { rollout, unreachable: Default::default() }).await;
         let (_, why) = server.get("/v1/why/r2").await;
         let summary = why["summary"].as_str().unwrap();
-        assert!(summary.starts_with("r2 is failed: web-0 could not go back") && summary.contains("at most 0 may"), "{summary}");
+        assert!(
+            summary.starts_with("r2 is failed: web-0 could not go back")
+                && summary.contains("reason of the rollback: 1 targets failed"),
+            "{summary}"
+        );
         assert!(why["hint"].as_str().unwrap().contains(hint), "{}", why["hint"]);
     }
 }

@@ -14,6 +14,7 @@ mod service_logs;
 mod streams;
 mod tls;
 mod tokens;
+mod traffic;
 
 use std::{
     path::Path,
@@ -34,11 +35,12 @@ use swell_model::{
     build::messages::{RunnerToServer, ServerToRunner},
     command::{Action, Outcome},
     fleet::TargetInfo,
-    ids::{BuildId, RunnerName},
+    ids::{BuildId, PipelineName, RunnerName},
     interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer, SessionSink},
     principal::{Principal, Role},
     routing::{
         messages::{GatewayHello, GatewayToServer, ServerToGateway},
+        traffic::{RecentTotals, TrialKey, TrialTraffic},
         update::RouteUpdate,
     },
     service_logs::LogRequest,
@@ -198,6 +200,10 @@ pub struct Sessions {
     pub log_requests: Mutex<Option<tokio::sync::mpsc::Sender<(u32, LogRequest)>>>,
     /// Routes for the next gateway.
     pub routes: Mutex<Option<RouteUpdate>>,
+    /// What gateways have measured in the last minute.
+    pub recent: Mutex<RecentTotals>,
+    /// What gateways have measured in any round.
+    pub trial: Mutex<TrialTraffic>,
 }
 
 impl SessionSink for Sessions {
@@ -207,6 +213,14 @@ impl SessionSink for Sessions {
 
     fn available_runners(&self) -> std::collections::BTreeSet<RunnerName> {
         ["r1".parse().unwrap()].into()
+    }
+
+    fn recent_traffic(&self, _: Option<PipelineName>) -> BoxFuture<'_, RecentTotals> {
+        Box::pin(async { self.recent.lock().unwrap().clone() })
+    }
+
+    fn trial_traffic(&self, _: TrialKey) -> BoxFuture<'_, TrialTraffic> {
+        Box::pin(async { self.trial.lock().unwrap().clone() })
     }
 
     fn runner<'s>(&'s self, _: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {

@@ -12,7 +12,7 @@ use swell_model::{
     fleet::observation::{AssignedBy, Progress, Report, ReportOrigin, TargetReports},
     ids::{ReleaseId, RolloutId},
     interfaces::LogChunk,
-    rollout::{Gate, RolloutHead, Verdict, decide},
+    rollout::{Gate, Rollout, RolloutHead, Verdict, decide},
     tables::{ReadTables, key},
     units::Timestamp,
     wire::AgentId,
@@ -61,39 +61,31 @@ pub async fn release(server: &Server, number: u32) -> String {
 pub async fn start_or_reject(server: &Server, id: &str) -> Value {
     let view = server.node.view();
     let rollout: RolloutHead = view.get(&key(id.parse::<RolloutId>().unwrap().0)).unwrap().unwrap();
-    let action = decide::start_or_reject(&view, &rollout).unwrap();
+    let action = decide::start_or_reject(&view, &rollout, swell_model::digest::Digest::of(id.as_bytes())).unwrap();
     server.apply(action).await;
     server.get(&format!("/v1/rollouts/{id}")).await.1
 }
 
 /// Drives a rollout to its end, as its actor would: every target healthy at once.
 pub async fn carry_out(server: &Server, id: &str) {
-    let rollout: RolloutId = id.parse().unwrap();
     start_or_reject(server, id).await;
-    loop {
-        let (_, shown) = server.get(&format!("/v1/rollouts/{id}")).await;
-        if shown["ended"] == true {
-            return;
-        }
-        // The API counts waves from 1, the model from 0.
-        let number = shown["wave"].as_u64().unwrap() as u32 - 1;
-        let names = shown["waves"][number as usize]["targets"]["names"].as_array().unwrap().clone();
-        let mut targets = roaring::RoaringBitmap::new();
-        for name in names {
-            let (_, target) = server.get(&format!("/v1/targets/{}", name.as_str().unwrap())).await;
-            targets.insert(target["index"].as_u64().unwrap() as u32);
-        }
-        if shown["gate"]["gate"] == "convergence" {
-            let left_out = Default::default();
-            server.apply(RolloutAction::AssignTargets { rollout, targets: targets.clone(), left_out }).await;
-            let release: ReleaseId = shown["release"].as_str().unwrap().parse().unwrap();
-            let report =
-                |target| TargetReports { target, origin: next_origin(target), reports: vec![healthy(rollout, &release)] };
-            server.apply(FleetAction::RecordReports { targets: targets.iter().map(report).collect() }).await;
-        }
-        let gate = if shown["gate"]["gate"] == "bake" { Gate::Bake } else { Gate::Convergence };
-        let evidence = evidence(Verdict::Pass);
-        server.apply(RolloutAction::RecordVerdict { rollout, wave: number, gate, verdict: Verdict::Pass, evidence }).await;
+    while server.get(&format!("/v1/rollouts/{id}")).await.1["ended"] == false {
+        pass_step(server, id).await;
+    }
+}
+
+/// Passes the present step of a rollout, after its checks.
+pub async fn pass_step(server: &Server, id: &str) {
+    let rollout = Rollout::load(&server.node.view(), id.parse().unwrap()).unwrap().unwrap();
+    if rollout.gate == Gate::Convergence {
+        let (targets, left_out) = (&rollout.plan.waves[rollout.wave as usize].targets, Default::default());
+        server.apply(RolloutAction::AssignTargets { rollout: rollout.id, targets: targets.clone(), left_out }).await;
+        let report =
+            |target| TargetReports { target, origin: next_origin(target), reports: vec![healthy(rollout.id, &rollout.release)] };
+        server.apply(FleetAction::RecordReports { targets: targets.iter().map(report).collect() }).await;
+    }
+    for gate in rollout.pending.iter().chain([&rollout.gate]) {
+        server.apply(rollout.verdict_of(*gate, Verdict::Pass, evidence(Verdict::Pass))).await;
     }
 }
 

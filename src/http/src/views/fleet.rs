@@ -9,7 +9,9 @@ use utoipa::ToSchema;
 use super::{
     failure::TargetFailureView,
     health::{HealthView, RestartView, RunningView},
+    judgment::Compared,
     targets::TargetSet,
+    traffic::{RecentTrafficView, SplitView},
 };
 use swell_model::{
     build::{Runner, RunnerState},
@@ -18,6 +20,7 @@ use swell_model::{
         observation::Observation,
     },
     rollout::{Deployment, default_goal},
+    routing::traffic::RecentTotals,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
@@ -32,10 +35,12 @@ pub struct EnvironmentView {
     pub members: TargetSet,
     /// The freeze, if deploys are forbidden.
     pub frozen: Option<FreezeView>,
-    /// Least bake time of every wave but the last.
+    /// Least time of every bake.
     pub min_bake_ms: Option<u64>,
     /// Largest first wave: a number of targets or a share.
     pub max_first_wave: Option<String>,
+    /// Whether a bake with too few requests pauses the rollout, whatever the pipeline file says.
+    pub pause_inconclusive: bool,
     /// Time of its creation.
     pub created_at: u64,
     /// Revision, also sent as `ETag`.
@@ -67,6 +72,7 @@ impl EnvironmentView {
             frozen: environment.frozen.map(|f| FreezeView { why: f.why, by: f.by.to_string(), at: f.at.0 }),
             min_bake_ms: environment.policy.min_bake.map(|bake| bake.0),
             max_first_wave: environment.policy.max_first_wave.map(|most| most.to_string()),
+            pause_inconclusive: environment.policy.pause_inconclusive,
             created_at: environment.created_at.0,
             revision: environment.revision,
         })
@@ -84,6 +90,10 @@ pub struct DeploymentView {
     pub stable: Option<String>,
     /// Health of its targets, by their last reports.
     pub health: HealthView,
+    /// Users' requests of the last minute; null if the gateways have reported none.
+    pub traffic: Option<RecentTrafficView>,
+    /// Division of the traffic during a rollout and after it; null while one release has all of it and no other is kept.
+    pub split: Option<SplitView>,
     /// The restart that is under way, or else the last one.
     pub restart: Option<RestartView>,
     /// Id of the open rollout.
@@ -126,13 +136,18 @@ pub struct QuarantinedView {
 
 impl DeploymentView {
     /// The deployments with their health.
-    pub fn all<T: ReadTables>(tables: &T, deployments: Vec<Deployment>) -> Result<Vec<Self>, TablesError> {
+    pub fn all<T: ReadTables>(tables: &T, deployments: Vec<Deployment>, recent: &RecentTotals) -> Result<Vec<Self>, TablesError> {
         let connected = connected(tables)?;
-        deployments.into_iter().map(|deployment| Self::new(tables, deployment, &connected)).collect()
+        deployments.into_iter().map(|deployment| Self::new(tables, deployment, &connected, recent)).collect()
     }
 
     /// One deployment. `connected` has all targets whose agents are connected.
-    pub fn new<T: ReadTables>(tables: &T, deployment: Deployment, connected: &RoaringBitmap) -> Result<Self, TablesError> {
+    pub fn new<T: ReadTables>(
+        tables: &T,
+        deployment: Deployment,
+        connected: &RoaringBitmap,
+        recent: &RecentTotals,
+    ) -> Result<Self, TablesError> {
         let past = |past: swell_model::rollout::PastRollout| PastView {
             release: past.release.to_string(),
             rollout: past.rollout.to_string(),
@@ -142,11 +157,13 @@ impl DeploymentView {
         let quarantined = |kept: swell_model::rollout::Quarantined| QuarantinedView {
             release: kept.release.to_string(),
             rollout: kept.rollout.to_string(),
-            why: super::reason::rollback(&kept.reason),
+            why: super::reason::rollback(&kept.reason, &Compared::with_new(&kept.release)),
             at: kept.at.0,
         };
         Ok(Self {
             health: HealthView::of(tables, &deployment, connected)?,
+            traffic: RecentTrafficView::of(&deployment, recent),
+            split: deployment.split.as_ref().map(SplitView::of),
             restart: deployment.restart.as_ref().map(|restart| RestartView::of(tables, restart)).transpose()?,
             former: default_goal(tables, &deployment)?.map(|release| release.to_string()),
             environment: deployment.environment.to_string(),
@@ -223,7 +240,7 @@ pub struct InstanceView {
     pub release: String,
     /// Ports by name.
     pub ports: BTreeMap<String, u16>,
-    /// `starting`, `serving`, `unhealthy` or `draining`.
+    /// `starting`, `serving`, `unhealthy`, `draining`, or `warm` while it is kept beside a newer release.
     pub state: String,
     /// Number of restarts.
     pub restarts: u32,

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 
 use super::{
     failure::FailedTargetView,
-    reason,
+    judgment, reason,
     targets::{TargetSet, name_of},
 };
 use swell_model::{
@@ -14,7 +14,7 @@ use swell_model::{
         ObservedTargets, connected,
         observation::{Observation, observation_key},
     },
-    health::{DeploymentHealth, TargetHealth},
+    health::{DeploymentHealth, FailingRequests, TargetHealth},
     ids::PipelineName,
     rollout::{Deployment, Restart, RestartState, RolloutHead, RolloutState, SAMPLE_NAMES_MAX, TargetSample, deployment_key},
     tables::{ReadTables, TablesError},
@@ -27,6 +27,8 @@ pub struct HealthView {
     pub state: String,
     /// The figures below, in a phrase.
     pub summary: String,
+    /// What to do while it fails its users' requests.
+    pub hint: Option<String>,
     /// Number of targets that should run the pipeline.
     pub total: u64,
     /// Number of targets on which every service answers.
@@ -74,6 +76,12 @@ impl HealthView {
         if health.restarts > 0 {
             summary += &format!("; {} restart{}", health.restarts, if health.restarts == 1 { "" } else { "s" });
         }
+        if let Some(FailingRequests { requests, errors }) = health.failing {
+            summary += &format!("; it fails its users: {} failed in one minute", judgment::failed_of(errors, requests));
+        }
+        let Deployment { pipeline, environment, .. } = deployment;
+        let hint =
+            health.failing.map(|_| format!("if the release is at fault, run `swell rollback {pipeline} --env {environment}`"));
         let versions = health.releases.iter().rev().map(|(release, of)| VersionView {
             release: release.to_string(),
             targets: of.targets,
@@ -82,6 +90,7 @@ impl HealthView {
         Ok(Self {
             state: health.state().name().to_owned(),
             summary,
+            hint,
             total,
             healthy,
             starting,

@@ -3,15 +3,16 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::targets::TargetSet;
+use super::{judgment, plan_traffic, targets::TargetSet, traffic::StepView};
 use swell_model::{
     pipeline_file::Strategy,
-    release::Release,
+    release::{Release, release_key},
     rollout::{
-        Purpose,
+        Deployment, Purpose, deployment_key,
         plan::{Timing, least_duration, least_rollback_duration, wave_deadline},
         planning::PlannedRollout,
     },
+    routing::traffic::RecentTotals,
     tables::{ReadTables, TablesError},
 };
 
@@ -53,6 +54,14 @@ pub struct PlanView {
     pub connected: u64,
     /// Waves in order.
     pub waves: Vec<PlannedWaveView>,
+    /// Gates that run during every bake, as text.
+    pub checks: Vec<String>,
+    /// Sentence that says which services run twice, where and for how long; null where traffic is not split.
+    pub capacity: Option<String>,
+    /// Sentence that says why traffic would not be judged; null if it would, and for a rollback.
+    pub not_judged: Option<String>,
+    /// Sentence that says what the first bake can find at the traffic of the last minute.
+    pub sensitivity: Option<String>,
     /// Settings of the rollout.
     pub settings: SettingsView,
     /// Least durations of the rollout and of reverting it.
@@ -68,7 +77,9 @@ pub struct PlannedWaveView {
     pub region: Option<String>,
     /// Targets of the wave.
     pub targets: TargetSet,
-    /// Gates that the wave must pass, as text.
+    /// Steps in order.
+    pub steps: Vec<StepView>,
+    /// The same steps, as text.
     pub gates: Vec<String>,
 }
 
@@ -81,7 +92,7 @@ pub struct SettingsView {
     pub in_place: bool,
     /// Whether a wave is changed in batches of `max_unavailable`.
     pub batched: bool,
-    /// How long each wave but the last must stay healthy.
+    /// How long each bake lasts.
     pub bake_ms: u64,
     /// How long a batch may take to become healthy.
     pub batch_deadline_ms: u64,
@@ -101,6 +112,7 @@ impl PlanView {
         environment: &swell_model::ids::EnvironmentName,
         release: &Release,
         purpose: Purpose,
+        recent: &RecentTotals,
     ) -> Result<Self, TablesError> {
         let (plan, settings) = (&planned.plan, &planned.settings);
         let deploy = release.file.deploy_to(environment);
@@ -109,18 +121,21 @@ impl PlanView {
         let mut connected = 0;
         for (place, wave) in plan.waves.iter().enumerate() {
             let deadline = wave_deadline(plan, place, &timing);
-            let mut gates = vec![match wave.max_failures {
-                0 => format!("convergence: healthy within {deadline}"),
-                most => format!("convergence: healthy within {deadline}, all but {most} of those changed by then"),
-            }];
-            if settings.bakes(place, plan.waves.len()) {
-                gates.push(format!("bake: healthy for {}", settings.bake));
-            }
+            let gates = wave.steps.iter().map(|step| plan_traffic::step(step, wave, deadline, settings)).collect();
+            let steps = StepView::all(&wave.steps, settings);
             connected += wave.targets.intersection_len(&planned.connected);
             let targets = TargetSet::of(tables, &wave.targets, super::targets::NAMED_MAX)?;
-            waves.push(PlannedWaveView { number: place as u32 + 1, region: wave.region.clone(), targets, gates });
+            waves.push(PlannedWaveView { number: place as u32 + 1, region: wave.region.clone(), targets, steps, gates });
         }
+        let stable: Option<Release> = planned.stable.as_ref().map(|id| tables.get(&release_key(id))).transpose()?.flatten();
+        let deployment: Option<Deployment> = tables.get(&deployment_key(environment, &release.id.pipeline))?;
+        let traffic = deployment.map(|deployment| recent.of(&deployment).figures()).unwrap_or_default();
+        let unjudged = judgment::unjudged_because(settings);
         Ok(Self {
+            checks: plan_traffic::checks(planned, &deploy, release, environment),
+            capacity: stable.and_then(|stable| plan_traffic::capacity(planned, &deploy, release, &stable)),
+            not_judged: unjudged.map(|why| format!("{} will not be judged by its traffic, because {why}", release.id)),
+            sensitivity: plan_traffic::sensitivity(planned, traffic),
             pipeline: release.id.pipeline.to_string(),
             environment: environment.to_string(),
             release: release.id.to_string(),

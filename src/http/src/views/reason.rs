@@ -1,5 +1,6 @@
 //! Sentences for people, made of the typed reasons of the rules. Pure: reads no state. Waves are numbered from 1 for people.
 
+use super::judgment::{self, Compared};
 use swell_model::{
     actor_failure::ActorFailure,
     build::{ACKNOWLEDGE_WITHIN, LossReason, RUNNER_GRACE},
@@ -16,6 +17,8 @@ use swell_model::{
 const PROMOTE_OR_ABORT: &str = "promote or abort";
 /// No promotion goes beyond `max_unavailable`.
 const REPAIR_OR_ABORT: &str = "repair or drain the unavailable targets and resume, or abort";
+/// The ways out of a pause that a check caused.
+const AFTER_A_CHECK: &str = "resume repeats the bake, promote skips it, and abort rolls back";
 
 /// `web-1, web-2 and 7 more`.
 pub fn targets(sample: &TargetSample) -> String {
@@ -28,7 +31,7 @@ pub fn targets(sample: &TargetSample) -> String {
 }
 
 /// What a rollout waits for, in a phrase that goes on after "waits for". For a blocked one, the clause of [`block`].
-pub fn wait(reason: &WaitReason) -> String {
+pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
     match reason {
         WaitReason::Blocked(blocked) => block(blocked),
         WaitReason::NextStep => "its next step".to_owned(),
@@ -37,11 +40,13 @@ pub fn wait(reason: &WaitReason) -> String {
             with_text(format!("somebody to resume it; paused by {}", by.name), text.as_deref())
         }
         WaitReason::Paused { reason: PauseReason::Irreversible(reason @ Evidence::UnavailabilityExhausted { .. }), .. } => {
-            format!("somebody to {REPAIR_OR_ABORT}: {}; the release is irreversible", evidence(reason))
+            format!("somebody to {REPAIR_OR_ABORT}: {}; the release is irreversible", evidence(reason, compared))
         }
         WaitReason::Paused { reason: PauseReason::Irreversible(reason), .. } => {
-            format!("somebody to promote or abort it: {}; the release is irreversible", evidence(reason))
+            format!("somebody to promote or abort it: {}; the release is irreversible", evidence(reason, compared))
         }
+        WaitReason::Paused { reason, .. } => format!("a person: {}", pause(reason, compared).unwrap_or_default()),
+        WaitReason::Checks { gates } => judgment::awaited(gates),
         WaitReason::Convergence { targets: sample, remaining } => {
             format!("{} to become healthy (at most {remaining} more)", targets(sample))
         }
@@ -67,13 +72,15 @@ pub fn wait(reason: &WaitReason) -> String {
 
 /// What a rollout waits for that has failed: no rule goes on by itself.
 pub fn failed(rollout: &RolloutHead) -> String {
-    let reason = rollout.end_reason.as_ref().map(end).unwrap_or_else(|| "not everything could go back".to_owned());
+    let reason = rollout.end_reason.as_ref().map(|reason| end(reason, &Compared::of(rollout)));
+    let reason = reason.unwrap_or_else(|| "not everything could go back".to_owned());
     format!("a person: {reason}")
 }
 
 /// Names the `stuck` targets, which could not go back, and then why they had to.
 pub fn not_restored(rollout: &RolloutHead, stuck: &TargetSample) -> String {
-    let cause = rollout.rollback_reason.as_ref().map(|reason| format!("; reason of the rollback: {}", rollback(reason)));
+    let cause = rollout.rollback_reason.as_ref().map(|reason| rollback(reason, &Compared::of(rollout)));
+    let cause = cause.map(|cause| format!("; reason of the rollback: {cause}"));
     format!("{} could not go back{}", targets(stuck), cause.unwrap_or_default())
 }
 
@@ -120,38 +127,57 @@ fn with_text(sentence: String, text: Option<&str>) -> String {
 }
 
 /// Why a rollout is paused. None where the person who paused it gave no reason.
-pub fn pause(reason: &PauseReason) -> Option<String> {
+pub fn pause(reason: &PauseReason, compared: &Compared) -> Option<String> {
     match reason {
         PauseReason::Requested(text) => text.clone(),
         PauseReason::Irreversible(reason) => {
             let way_out =
                 if matches!(reason, Evidence::UnavailabilityExhausted { .. }) { REPAIR_OR_ABORT } else { PROMOTE_OR_ABORT };
-            Some(format!("{}; the release is irreversible: {way_out}", evidence(reason)))
+            Some(format!("{}; the release is irreversible: {way_out}", evidence(reason, compared)))
         }
+        PauseReason::Suspect(reason) => {
+            let is_split = compared.settings.is_none_or(|settings| settings.unsplit.is_none());
+            let traffic = if is_split { format!("; {} has all traffic for now", compared.old) } else { String::new() };
+            Some(format!("{}{traffic}; {AFTER_A_CHECK}", evidence(reason, compared)))
+        }
+        PauseReason::Inconclusive(reason) => Some(format!("{}; {AFTER_A_CHECK}", evidence(reason, compared))),
     }
 }
 
 /// Why a rollout was asked for, went back or ended: the last of these that is known. None where nobody gave a reason.
 pub fn why(rollout: &RolloutHead) -> Option<String> {
-    let ended = rollout.end_reason.as_ref().filter(|_| rollout.rollback_reason.is_none()).map(end);
+    let compared = &Compared::of(rollout);
+    let ended = rollout.end_reason.as_ref().filter(|_| rollout.rollback_reason.is_none()).map(|reason| end(reason, compared));
     let started = match &rollout.start_reason {
         StartReason::Requested(text) => text.clone(),
         StartReason::Branch(branch) => Some(format!("{branch} deploys by itself")),
     };
-    rollout.rollback_reason.as_ref().map(rollback).or(ended).or(started)
+    rollout.rollback_reason.as_ref().map(|reason| rollback(reason, compared)).or(ended).or(started)
+}
+
+/// What to do about the verdict of a check that paused a rollout or turned it back.
+pub fn verdict_hint(rollout: &RolloutHead) -> Option<String> {
+    match (&rollout.rollback_reason, rollout.paused.as_ref().map(|pause| &pause.reason)) {
+        (Some(RollbackReason::Verdict { evidence, .. }), _)
+        | (
+            None,
+            Some(PauseReason::Irreversible(evidence) | PauseReason::Suspect(evidence) | PauseReason::Inconclusive(evidence)),
+        ) => judgment::hint(evidence, rollout),
+        _ => None,
+    }
 }
 
 /// Why targets went back from a release.
-pub fn rollback(reason: &RollbackReason) -> String {
+pub fn rollback(reason: &RollbackReason, compared: &Compared) -> String {
     match reason {
-        RollbackReason::Verdict { evidence: reason, .. } => evidence(reason),
+        RollbackReason::Verdict { evidence: reason, .. } => evidence(reason, compared),
         RollbackReason::Aborted { by, why } => why.clone().unwrap_or_else(|| format!("aborted by {}", by.name)),
         RollbackReason::Requested { by, why } => why.clone().unwrap_or_else(|| format!("rolled back by {}", by.name)),
     }
 }
 
 /// Renders the reason why a rollout ended in another state than Deployed.
-pub fn end(reason: &EndReason) -> String {
+pub fn end(reason: &EndReason, compared: &Compared) -> String {
     match reason {
         EndReason::Aborted { by, why } => why.clone().unwrap_or_else(|| format!("aborted by {}", by.name)),
         EndReason::Superseded { by } => format!("{by} took its place in the queue"),
@@ -164,12 +190,12 @@ pub fn end(reason: &EndReason) -> String {
             format!("every changed target is back but {unreachable} unreachable ones, which converge when they return")
         }
         EndReason::NotRestored { targets } => format!("{targets} targets could not go back"),
-        EndReason::Verdict { evidence: reason, .. } => evidence(reason),
+        EndReason::Verdict { evidence: reason, .. } => evidence(reason, compared),
     }
 }
 
 /// On what evidence a gate was judged.
-pub fn evidence(evidence: &Evidence) -> String {
+pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
     match evidence {
         Evidence::Converged { healthy, failed, down_before, left_out } => {
             let mut text = format!("{healthy} of {} targets are healthy", healthy + failed + down_before);
@@ -184,6 +210,9 @@ pub fn evidence(evidence: &Evidence) -> String {
         Evidence::Baked { healthy, changed, duration } => {
             format!("{healthy} of {changed} targets stayed healthy for {duration}")
         }
+        Evidence::TooManyFailures { failed, max_failures: 0, cause } => {
+            format!("{} failed{}", targets(failed), because(cause.as_ref()))
+        }
         Evidence::TooManyFailures { failed, max_failures, cause } => {
             format!("{} failed, and at most {max_failures} may{}", targets(failed), because(cause.as_ref()))
         }
@@ -194,6 +223,13 @@ pub fn evidence(evidence: &Evidence) -> String {
             format!("{} cannot be changed: {} use up what may be unavailable at once", targets(unchanged), targets(unavailable))
         }
         Evidence::Promoted { by, why } => why.clone().unwrap_or_else(|| format!("promoted by {}", by.name)),
+        Evidence::Traffic(traffic) => judgment::traffic(traffic, compared),
+        Evidence::Fuse(fuse) => judgment::fuse(fuse, compared),
+        Evidence::GatewaysSilent { names, count } => judgment::silent_gateways(names, *count),
+        Evidence::Http { path, requests, failed, success, last_failure } => {
+            judgment::http(path, (*failed, *requests), *success, last_failure.as_deref(), &compared.new)
+        }
+        Evidence::Query { query, result } => judgment::query(query, result, compared),
     }
 }
 
@@ -259,8 +295,10 @@ pub fn event_why(event: &Event) -> Option<String> {
     if let Some(rejection) = &event.rejection {
         return Some(format!("{rejection}: {}", rejection.hint()));
     }
-    if let Some(sentence) =
-        fleet_sentence(event).or_else(|| super::secret::secret_sentence(event)).or_else(|| event_sentence(event))
+    if let Some(sentence) = fleet_sentence(event)
+        .or_else(|| super::secret::secret_sentence(event))
+        .or_else(|| event_sentence(event))
+        .or_else(|| judgment::event_sentence(event))
     {
         return Some(sentence);
     }
@@ -312,6 +350,7 @@ mod tests {
         assert_eq!(note(EventKind::PipelinePushSkipped, SkipReason::RefDeleted.name()), "the ref was deleted");
         assert_eq!(note(EventKind::BuildAttemptLost, LossReason::NotOnRunner.name()), "the runner no longer has the attempt");
         assert_eq!(note(EventKind::RolloutPaused, "none-healthy"), "none healthy");
+        assert_eq!(note(EventKind::RolloutGateJudged, "not-judged"), "not judged: 0 requests reached the new release");
         assert!(note(EventKind::ReleaseDeploySkipped, REF_MOVED).contains("deploy the release by hand"));
         assert!(note(EventKind::ReleaseDeploySkipped, SkipReason::RefDeleted.name()).contains("was deleted"));
         let frozen = Rejection::Frozen(Subject::Environment("production".parse().expect("a name")));
@@ -324,22 +363,26 @@ mod tests {
 
     #[test]
     fn waits_and_evidence_are_plain_sentences() {
+        let compared = &Compared::default();
         let sample = TargetSample { names: ["web-1", "web-2"].map(|name| name.parse().expect("a name")).to_vec(), count: 9 };
         assert_eq!(targets(&sample), "web-1, web-2 and 7 more");
-        assert_eq!(wait(&WaitReason::NoTargetsLeft { wave: 1 }), "a person: wave 2 has no targets left; promote or abort");
+        assert_eq!(
+            wait(&WaitReason::NoTargetsLeft { wave: 1 }, compared),
+            "a person: wave 2 has no targets left; promote or abort"
+        );
         let cause = Some(FailureCause::Deadline(Millis::from_secs(90)));
         assert_eq!(
-            evidence(&Evidence::TooManyFailures { failed: sample, max_failures: 2, cause }),
+            evidence(&Evidence::TooManyFailures { failed: sample, max_failures: 2, cause }, compared),
             "web-1, web-2 and 7 more failed, and at most 2 may: not healthy within 1m30s"
         );
         let (ada, lunch) = (Principal::new(Role::Developer, "ada"), Some("lunch".to_owned()));
-        let paused = |text| wait(&WaitReason::Paused { by: ada.clone(), reason: PauseReason::Requested(text) });
+        let paused = |text| wait(&WaitReason::Paused { by: ada.clone(), reason: PauseReason::Requested(text) }, compared);
         assert_eq!(paused(lunch), "somebody to resume it; paused by ada: lunch");
         assert_eq!(paused(None), "somebody to resume it; paused by ada");
-        assert_eq!(end(&EndReason::Aborted { by: ada.clone(), why: None }), "aborted by ada");
+        assert_eq!(end(&EndReason::Aborted { by: ada.clone(), why: None }, compared), "aborted by ada");
         let evidence_ = Evidence::Converged { healthy: 4, failed: 1, down_before: 1, left_out: 2 };
         assert_eq!(
-            evidence(&evidence_),
+            evidence(&evidence_, compared),
             "4 of 6 targets are healthy; 1 already down before; 2 left out (disconnected or cordoned), updated later"
         );
     }

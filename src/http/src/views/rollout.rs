@@ -8,15 +8,18 @@ use super::{
     build::millis,
     failure::FailedTargetView,
     health::HealthView,
+    judgment::{self, Compared},
     plan::TimingView,
     reason,
     targets::{TargetSet, name_of},
+    traffic::{ArmView, RolloutTrafficView, SplitView, StepView, TrafficEvidenceView},
 };
 use crate::waits::RolloutWait;
 use swell_model::{
     release::{Release, release_key},
     rollout::{
-        Deployment, FailedTarget, Rollout, RolloutCounts, RolloutState, VerdictRecord, deployment_key,
+        Deployment, Evidence, FailedTarget, Gate, Purpose, Rollout, RolloutCounts, RolloutHead, RolloutState, SplitPhase,
+        TrafficEvidence, VerdictRecord, deployment_key,
         plan::{Timing, least_duration, least_rollback_duration},
     },
     tables::{ReadTables, TablesError},
@@ -64,8 +67,18 @@ pub struct RolloutView {
     pub quarantined: Option<bool>,
     /// Number of the current wave, from 1.
     pub wave: u32,
-    /// Current gate; null after the last.
+    /// Number of the current step of that wave, from 1.
+    pub step: u32,
+    /// Gate that leads the current step; null after the last.
     pub gate: Option<GateView>,
+    /// Gates of the current step that have not passed yet: `analysis`, `http` or `prometheus`.
+    pub checks: Vec<String>,
+    /// Sentence that says what was not judged, and why; null if nothing was left out.
+    pub not_judged: Option<String>,
+    /// Split of the traffic; null unless the deployment's present split is that of this rollout.
+    pub traffic: Option<RolloutTrafficView>,
+    /// Whether it is a rollback whose release has all traffic already, however far its targets are.
+    pub traffic_returned: bool,
     /// Waves in order; empty in lists.
     pub waves: Vec<WaveView>,
     /// Verdicts of the gates so far.
@@ -168,11 +181,11 @@ impl Counts {
 /// Condition for the next wave.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct GateView {
-    /// `convergence` or `bake`.
+    /// `convergence`, `check` or `bake`.
     pub gate: String,
     /// Time at this gate as last recorded: whenever it has grown by 5 s and by a tenth, while a bake or deadline runs.
     pub elapsed_ms: u64,
-    /// Bake time, or time allowed to become healthy.
+    /// Bake time, or time allowed to become healthy; 0 for a check.
     pub limit_ms: u64,
 }
 
@@ -191,6 +204,8 @@ pub struct WaveView {
     pub counts: Counts,
     /// Targets that failed.
     pub failed: TargetSet,
+    /// Steps in order.
+    pub steps: Vec<StepView>,
 }
 
 /// Verdict of a gate.
@@ -198,12 +213,16 @@ pub struct WaveView {
 pub struct VerdictView {
     /// Number of the wave, from 1.
     pub wave: u32,
-    /// `convergence` or `bake`.
+    /// Number of the step of that wave, from 1.
+    pub step: u32,
+    /// `convergence`, `check`, `bake`, `analysis`, `http` or `prometheus`.
     pub gate: String,
-    /// `pass`, `fail` or `overridden`.
+    /// `pass`, `fail`, `suspect`, `inconclusive` or `overridden`.
     pub verdict: String,
     /// Evidence for the verdict, as text.
     pub evidence: String,
+    /// Figures of both releases, if the evidence is users' requests.
+    pub traffic: Option<TrafficEvidenceView>,
     /// Principal that recorded it.
     pub by: String,
     /// Time of the verdict.
@@ -217,6 +236,7 @@ impl RolloutView {
         view.health = HealthView::after(tables, rollout)?;
         view.replaced_secrets = super::secret::replaced_secrets(tables, rollout)?;
         let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+        view.add_split(rollout, deployment.as_ref());
         view.quarantined = Some(deployment.is_some_and(|deployment| deployment.is_quarantined(&rollout.release)));
         for number in 0..rollout.plan.waves.len() as u32 {
             view.waves.push(wave(tables, rollout, number)?);
@@ -236,14 +256,29 @@ impl RolloutView {
         Ok(view)
     }
 
+    /// Adds where the traffic of `deployment` goes, as far as that is the doing of `rollout`.
+    pub fn add_split(&mut self, rollout: &RolloutHead, deployment: Option<&Deployment>) {
+        let Some(split) = deployment.and_then(|deployment| deployment.split.as_ref()) else { return };
+        self.traffic =
+            (split.rollout == rollout.id).then(|| RolloutTrafficView { split: SplitView::of(split), new: None, old: None });
+        self.traffic_returned = rollout.purpose == Purpose::Rollback
+            && rollout.id > split.rollout
+            && (&split.phase, &split.old) == (&SplitPhase::Withdrawn, &rollout.release);
+    }
+
+    /// Adds what gateways have measured in the present bake.
+    pub fn add_figures(&mut self, rollout: &RolloutHead, measured: Option<&TrafficEvidence>) {
+        if let Some((traffic, measured)) = self.traffic.as_mut().zip(measured) {
+            (traffic.new, traffic.old) = Some(ArmView::both(measured, &Compared::of(rollout))).unzip();
+        }
+    }
+
     /// The rollout without waves, failures and timing. Looks at none of its targets: see [`Rollout::without_targets`].
     pub fn brief(rollout: &Rollout, wait: Option<RolloutWait>) -> Self {
         let wait = Wait::of(rollout, wait);
         let at_gate = rollout.state.is_forward();
-        let limit = match rollout.gate {
-            swell_model::rollout::Gate::Convergence => rollout.settings.batch_deadline,
-            swell_model::rollout::Gate::Bake => rollout.settings.bake,
-        };
+        let limit = if rollout.gate == Gate::Convergence { rollout.settings.batch_deadline } else { rollout.step_duration() };
+        let compared = &Compared::of(rollout);
         Self {
             id: rollout.id.to_string(),
             pipeline: rollout.pipeline.to_string(),
@@ -257,7 +292,7 @@ impl RolloutView {
             needs_person: wait.as_ref().is_some_and(|wait| wait.needs_person),
             waits_for: wait.map(|wait| wait.text),
             paused: rollout.paused.as_ref().map(|pause| PauseView {
-                why: reason::pause(&pause.reason),
+                why: reason::pause(&pause.reason, compared),
                 by: pause.by.to_string(),
                 at: pause.at.0,
             }),
@@ -267,13 +302,18 @@ impl RolloutView {
             replaced_secrets: Vec::new(),
             quarantined: None,
             wave: rollout.wave + 1,
+            step: rollout.step + 1,
+            checks: rollout.pending.iter().filter(|_| at_gate).map(|check| check.name().to_owned()).collect(),
+            not_judged: judgment::not_judged(rollout),
+            traffic: None,
+            traffic_returned: false,
             gate: at_gate.then(|| GateView {
                 gate: rollout.gate.name().to_owned(),
                 elapsed_ms: rollout.elapsed.0,
                 limit_ms: limit.0,
             }),
             waves: Vec::new(),
-            verdicts: rollout.verdicts.iter().map(verdict).collect(),
+            verdicts: rollout.verdicts.iter().map(|kept| verdict(kept, compared)).collect(),
             failures: Vec::new(),
             max_unavailable: rollout.plan.max_unavailable,
             max_failures: rollout.max_failures(),
@@ -307,7 +347,9 @@ impl Wait {
             return Some(Self { text: reason::failed(rollout), code: "failed", needs_person: true });
         }
         Some(match wait? {
-            RolloutWait::Reason(wait) => Self { text: reason::wait(&wait), code: wait.code(), needs_person: wait.needs_person() },
+            RolloutWait::Reason(wait) => {
+                Self { text: reason::wait(&wait, &Compared::of(rollout)), code: wait.code(), needs_person: wait.needs_person() }
+            }
             RolloutWait::ActorFailing(failure) => {
                 Self { text: reason::actor_failure(&failure), code: "actor-failing", needs_person: false }
             }
@@ -326,15 +368,21 @@ fn wave<T: ReadTables>(tables: &T, rollout: &Rollout, number: u32) -> Result<Wav
         targets: TargetSet::of(tables, &planned.targets, WAVE_NAMED_MAX)?,
         counts,
         failed: TargetSet::of(tables, &failed, WAVE_NAMED_MAX)?,
+        steps: StepView::all(&planned.steps, &rollout.settings),
     })
 }
 
-fn verdict(kept: &VerdictRecord) -> VerdictView {
+fn verdict(kept: &VerdictRecord, compared: &Compared) -> VerdictView {
     VerdictView {
         wave: kept.wave + 1,
+        step: kept.step + 1,
         gate: kept.gate.name().to_owned(),
         verdict: kept.verdict.name().to_owned(),
-        evidence: reason::evidence(&kept.evidence),
+        evidence: reason::evidence(&kept.evidence, compared),
+        traffic: match &kept.evidence {
+            Evidence::Traffic(traffic) => Some(TrafficEvidenceView::of(traffic, compared)),
+            _ => None,
+        },
         by: kept.by.to_string(),
         at: kept.at.0,
     }
@@ -351,95 +399,4 @@ fn failed_target<T: ReadTables>(tables: &T, kept: &FailedTarget) -> Result<Faile
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-    use crate::waits::waits_for;
-    use swell_model::{
-        apply::testing::{FILE, World},
-        command::RolloutAction,
-        fleet::observation::Progress,
-        rollout::{Purpose, Verdict},
-    };
-
-    #[test]
-    fn rollout_view_counts_targets_and_says_what_it_waits_for() {
-        let (mut world, file) = World::with_fleet(6, FILE);
-        let release = world.release(1, &file);
-        let id = world.start(&release, Purpose::Deploy).unwrap();
-        let canary = world.rollout(id).plan.waves[0].targets.clone();
-        let change = RolloutAction::AssignTargets { rollout: id, targets: canary.clone(), left_out: RoaringBitmap::new() };
-        world.ok(change);
-
-        let shown = |world: &World| {
-            let (tables, rollout) = (&world.tables, world.rollout(id));
-            RolloutView::full(tables, &rollout, waits_for(tables, &rollout).unwrap()).unwrap()
-        };
-        let view = shown(&world);
-        assert_eq!((view.state.as_str(), view.total, view.waves.len()), ("deploying", 6, 3));
-        assert_eq!((view.counts.changing, view.counts.waiting), (1, 5));
-        assert_eq!(view.waves[0].state, "active");
-        let name = &view.waves[0].targets.names[0];
-        assert_eq!((view.wait_code.as_deref(), view.needs_person), (Some("convergence"), false));
-        let waits_for = view.waits_for.unwrap();
-        assert!(waits_for.starts_with(&format!("{name} to become healthy")), "{waits_for}");
-        assert!(view.timing.unwrap().min_duration_ms >= 20_000, "two bakes of 10 s");
-
-        world.report(canary.min().unwrap(), Some(&release), Progress::Healthy, true);
-        let view = shown(&world);
-        assert_eq!((view.counts.healthy, view.waves[0].counts.healthy), (1, 1));
-
-        assert_eq!(view.quarantined, Some(false));
-        world.ok(RolloutAction::Abort { rollout: id, why: None });
-        assert_eq!(shown(&world).quarantined, Some(true));
-    }
-
-    #[test]
-    fn target_that_an_aborted_rollback_took_over_counts_once() {
-        let (mut world, file) = World::with_fleet(6, FILE);
-        let first = world.deployed(1, &file);
-        world.deployed(2, &file);
-        let third = world.release(3, &file);
-        let deploy = world.start(&third, Purpose::Deploy).unwrap();
-        world.change_wave(deploy);
-        let id = world.start(&first, Purpose::Rollback).unwrap();
-        world.ok(RolloutAction::Abort { rollout: id, why: None });
-        let targets = world.rollout(id).touched();
-        world.ok(RolloutAction::RevertTargets { rollout: id, targets });
-        let view = RolloutView::full(&world.tables, &world.rollout(id), None).unwrap();
-        let expected = Counts { waiting: 5, reverting: 1, ..Counts::default() };
-        assert_eq!((&view.counts, &view.waves[0].counts), (&expected, &expected));
-    }
-
-    #[test]
-    fn counts_in_lists_are_those_of_the_targets() {
-        let (mut world, file) = World::with_fleet(6, FILE);
-        world.deployed(1, &file);
-        let release = world.release(2, &file);
-        let id = world.start(&release, Purpose::Deploy).unwrap();
-        let mut seen = Vec::new();
-        let mut compare = |world: &World| {
-            let rollout = world.rollout(id);
-            let listed = Rollout::without_targets(&world.tables, rollout.head.clone()).unwrap();
-            assert!(listed.sets.changed.is_empty(), "its targets were read");
-            let counts = RolloutView::brief(&listed, None).counts;
-            assert_eq!(counts, Counts::of(&rollout, &rollout.plan.targets()));
-            seen.push(counts);
-        };
-        compare(&world);
-        world.change_wave(id);
-        world.report(world.wave_targets(id).min().unwrap(), Some(&release), Progress::Healthy, true);
-        (0..2).for_each(|_| drop(world.judge(id, Verdict::Pass).unwrap()));
-        world.change_wave(id);
-        let failed = (world.wave_targets(id) & world.rollout(id).plan.waves[1].targets.clone()).min().unwrap();
-        world.report(failed, Some(&release), Progress::Failed, false);
-        compare(&world);
-        world.ok(RolloutAction::Abort { rollout: id, why: None });
-        let touched = world.rollout(id).touched();
-        world.ok(RolloutAction::RevertTargets { rollout: id, targets: touched.clone() });
-        compare(&world);
-        let stable = world.rollout(id).stable.clone();
-        world.report(touched.min().unwrap(), stable.as_ref(), Progress::Healthy, true);
-        compare(&world);
-        assert!(seen[1].failed == 1 && seen[1].healthy == 1 && seen[2].reverting > 1 && seen[3].restored == 1, "{seen:?}");
-    }
-}
+mod tests;

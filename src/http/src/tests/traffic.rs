@@ -1,0 +1,99 @@
+//! What the API shows of a release on trial, and of users' requests.
+
+use serde_json::json;
+
+use super::{
+    rollouts::{carry_out, fleet_with, pass_step, release, start_or_reject},
+    *,
+};
+use swell_analysis::{Limits, Outcome, Recorder, Shares, Totals, User, Weight};
+use swell_model::{
+    apply::testing::name,
+    command::EnvironmentAction,
+    health::FailingRequests,
+    routing::{table::ServiceKey, traffic::RecentTraffic},
+};
+
+/// A server with two targets on `shop@1`, and the rollout `r2` of `shop@2`, which has not started.
+async fn second_release() -> Server {
+    let server = fleet_with(Options::default(), 2).await;
+    let wanted = json!({ "pipeline": "shop", "environment": "production" });
+    release(&server, 1).await;
+    server.done("/v1/rollouts", wanted.clone()).await;
+    carry_out(&server, "r1").await;
+    release(&server, 2).await;
+    server.done("/v1/rollouts", wanted).await;
+    server
+}
+
+fn totals(requests: u64, errors: u64) -> Totals {
+    let mut totals = Totals::default();
+    (0..requests).for_each(|number| totals.record(Outcome { failed: number < errors, latency_us: Some(50_000) }));
+    totals
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn baking_rollout_shows_its_share_and_live_figures() {
+    let server = second_release().await;
+    let started = start_or_reject(&server, "r2").await;
+    assert_eq!((&started["traffic"]["share"], &started["traffic"]["new"]), (&json!(0.0), &Value::Null));
+    assert_eq!(started["waves"][0]["steps"][1], json!({ "gate": "bake", "checks": ["analysis"], "share": 5.0 }));
+    pass_step(&server, "r2").await;
+    let mut recorder =
+        Recorder::new(Shares { weight: Weight(50_000), paired: Weight(500_000) }, Limits::default(), 0, Totals::default(), 0);
+    (0..23).for_each(|user| recorder.record(User(user), Outcome { failed: user < 11, latency_us: Some(50_000) }, 1000));
+    server.sessions.trial.lock().unwrap().reports.insert((name("web"), None), recorder.report());
+    let (_, shown) = server.get("/v1/rollouts/r2").await;
+    assert_eq!((&shown["step"], &shown["checks"], &shown["not_judged"]), (&json!(2), &json!(["analysis"]), &Value::Null));
+    let traffic = &shown["traffic"];
+    assert_eq!((&traffic["share"], &traffic["phase"]), (&json!(5.0), &json!("trial")));
+    assert_eq!((&traffic["new"]["errors"], &traffic["old"]["release"]), (&json!(11), &json!("shop@1")), "{traffic}");
+
+    let rollback = server.done("/v1/rollbacks", json!({ "pipeline": "shop" })).await;
+    assert_eq!((&rollback["traffic_returned"], &rollback["traffic"]), (&json!(true), &Value::Null));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn preview_token_is_shown_only_to_those_who_may_deploy_and_only_on_trial() {
+    let server = second_release().await;
+    let preview = async |role| answer(server.request(Method::GET, "/v1/rollouts/r2/preview", role)).await;
+    let (status, problem) = preview(Role::Developer).await;
+    assert_problem(status, &problem, "not_on_trial");
+    start_or_reject(&server, "r2").await;
+    let (_, shown) = preview(Role::Developer).await;
+    assert_eq!(shown["header"], "x-swell-preview");
+    assert_eq!(preview(Role::Viewer).await.0, StatusCode::FORBIDDEN);
+    for path in ["/v1/rollouts/r2", "/v1/rollouts", "/v1/why/r2", "/v1/deployments", "/v1/events"] {
+        assert!(!server.get(path).await.1.to_string().contains(shown["token"].as_str().unwrap()), "{path}");
+    }
+    server.done("/v1/rollouts/r2/abort", json!({})).await;
+    assert_eq!(preview(Role::Developer).await.0, StatusCode::CONFLICT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back() {
+    let server = second_release().await;
+    carry_out(&server, "r2").await;
+    let deployment = async || server.get("/v1/deployments").await.1["items"][0].clone();
+    let idle = deployment().await;
+    assert_eq!((&idle["traffic"], &idle["split"]["phase"]), (&Value::Null, &json!("complete")));
+    let service = ServiceKey { pipeline: name("shop"), environment: name("production"), service: name("web") };
+    let recent = RecentTraffic { service, release: "shop@2".parse().unwrap(), totals: totals(471, 245) };
+    server.sessions.recent.lock().unwrap().add(&recent);
+    let failing = Some(FailingRequests { requests: 471, errors: 245 });
+    server.apply(EnvironmentAction::RecordFailingRequests { name: name("production"), pipeline: name("shop"), failing }).await;
+    let shown = deployment().await;
+    assert_eq!((&shown["traffic"]["errors"], &shown["health"]["state"]), (&json!(245), &json!("degraded")));
+    let (_, why) = server.get("/v1/why/r2").await;
+    assert!(why["summary"].as_str().unwrap().contains("it fails its users: 245 of 471 requests (52%)"), "{}", why["summary"]);
+    assert!(why["hint"].as_str().unwrap().contains("`swell rollback shop --env production`"), "{}", why["hint"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn environment_can_demand_a_pause_for_too_few_requests() {
+    let server = Server::start().await;
+    let created = server.done("/v1/environments", json!({ "name": "production", "pause_inconclusive": true })).await;
+    assert_eq!(created["pause_inconclusive"], true);
+    server.done("/v1/environments/production/edit", json!({ "pause_inconclusive": false })).await;
+    assert_eq!(server.get("/v1/environments/production").await.1["pause_inconclusive"], false);
+}
