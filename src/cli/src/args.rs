@@ -5,8 +5,8 @@ use clap::{Parser, Subcommand};
 use super::{
     commands::{
         act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, env, events, fleet, forge,
-        git_credential, history, image, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, secret, status,
-        test_results, token, trigger, undeploy, upgrade, validate, why,
+        git_credential, history, image, init, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, secret,
+        status, test_results, token, trigger, undeploy, upgrade, validate, why,
     },
     globals::Globals,
     roles::{AgentArgs, DevArgs, GatewayArgs, RunnerArgs, ServerArgs},
@@ -73,6 +73,8 @@ pub enum Command {
     Rollback(rollback::RollbackArgs),
     /// Stops a pipeline in an environment: its routes go first, then its instances
     Undeploy(undeploy::UndeployArgs),
+    /// Prints the request header with which testers reach a rollout's new release
+    Preview(preview::PreviewArgs),
     /// Skips the waiting time of a rollout's current gate
     Promote(act::PromoteArgs),
     /// Pauses a rollout before its next change

@@ -51,9 +51,9 @@ pub struct Pace {
     pub poll_every: Duration,
     /// The least time between two requests, however fast events come.
     pub events_pause: Duration,
-    /// How often to ask while there is no stream of events, or no server.
+    /// How often to ask while there is no stream of events or no server, and while a bake measures traffic.
     pub retry_every: Duration,
-    /// Without a terminal, how often to repeat what it waits for.
+    /// Without a terminal, how often to repeat what it waits for, and the figures of a bake.
     pub heartbeat_every: Duration,
     /// How long the server may be unreachable before following ends.
     pub away_max: Duration,

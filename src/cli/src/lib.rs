@@ -38,6 +38,7 @@ mod globals;
 mod human;
 mod interrupt;
 mod new_file;
+mod once;
 mod output;
 mod problem;
 pub mod recovery;
@@ -48,6 +49,7 @@ pub mod roles;
 mod sse;
 mod start;
 mod suggest;
+mod traffic;
 mod trust;
 mod views;
 

@@ -8,8 +8,8 @@ use super::{
     args::{Cli, Command},
     commands::{
         act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, forge,
-        git_credential, history, image, init, login, logs, pipeline, plan, reconfigure, repo, restart, rollback, runner, schema,
-        secret, status, test_results, token, trigger, undeploy, upgrade, validate, version, whoami, why,
+        git_credential, history, image, init, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, runner,
+        schema, secret, status, test_results, token, trigger, undeploy, upgrade, validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -168,6 +168,7 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Reconfigure(args) => reconfigure::run(context, args).await,
         Command::Undeploy(args) => undeploy::run(context, args).await,
         Command::Rollback(args) => rollback::run(context, args).await,
+        Command::Preview(args) => preview::run(context, args).await,
         Command::Promote(args) => act::promote(context, args).await,
         Command::Pause(args) => act::pause(context, args).await,
         Command::Resume(args) => act::resume(context, args).await,

@@ -118,8 +118,21 @@ views! {
         state: Named<RolloutState>, ended: bool, waits_for: Option<String>, paused: Option<Pause>, total: u64, counts: Counts, wave: u32,
         gate: Option<Gate>, waves: Vec<Wave>, verdicts: Vec<VerdictRecord>, failures: Vec<FailedTarget>, timing: Option<Timing>,
         preempted_by: Option<String>, why: Option<String>, by: String, created_at: u64, started_at: Option<u64>,
-        ended_at: Option<u64>,
+        ended_at: Option<u64>, traffic: Option<Split>, traffic_returned: bool, not_judged: Option<String>,
     }
+    /// The division of traffic between two releases, in percent. Only that of a single rollout has figures.
+    Split {
+        rollout: String, new_release: String, old_release: String, share: f64, phase: String, regions: BTreeMap<String, f64>,
+        warm_until: Option<u64>, new: Option<Arm>, old: Option<Arm>,
+    }
+    /// The requests that one release got.
+    Arm { release: String, requests: u64, errors: u64, p50_ms: Option<f64>, p99_ms: Option<f64>, }
+    /// The requests behind a verdict.
+    TrafficEvidence { share: f64, new: Arm, old: Arm, }
+    /// The requests of a deployment in the last minute.
+    RecentTraffic { requests: u64, errors: u64, p99_ms: Option<f64>, }
+    /// The header that reaches a release on trial.
+    Preview { header: String, token: String, }
     /// A secret, without values.
     Secret { name: String, entries: Vec<SecretEntry>, usages: Option<Vec<SecretUsage>>, }
     /// Versions for one environment or for all, newest first.
@@ -139,7 +152,9 @@ views! {
     /// A set of targets.
     TargetSet { count: u64, names: Vec<String>, }
     /// The verdict of a gate.
-    VerdictRecord { wave: u32, gate: String, verdict: Named<Verdict>, evidence: String, by: String, at: u64, }
+    VerdictRecord {
+        wave: u32, gate: String, verdict: Named<Verdict>, evidence: String, traffic: Option<TrafficEvidence>, by: String, at: u64,
+    }
     /// A failure that a target reported.
     FailedTarget {
         target: String, reverting: bool, at: u64, service: Option<String>, reason: String, hint: String, exit: Option<String>,
@@ -153,6 +168,7 @@ views! {
         git_ref: String, commit: String, subject: Option<String>,
         pipeline: String, environment: String, release: String, stable: Option<String>, purpose: Named<Purpose>, digest: String,
         blocked: Option<String>, total: u64, connected: u64, waves: Vec<PlannedWave>, settings: PlanSettings, timing: Timing,
+        checks: Vec<String>, capacity: Option<String>, not_judged: Option<String>, sensitivity: Option<String>,
     }
     /// A wave of a dry run.
     PlannedWave { number: u32, region: Option<String>, targets: TargetSet, gates: Vec<String>, }
@@ -226,17 +242,18 @@ views! {
     /// An environment with the targets that its selector matches.
     Environment {
         name: String, selector: BTreeMap<String, String>, members: TargetSet, frozen: Option<Pause>, min_bake_ms: Option<u64>,
-        max_first_wave: Option<String>, created_at: u64,
+        max_first_wave: Option<String>, pause_inconclusive: bool, created_at: u64,
     }
     /// A pipeline's releases in an environment.
     Deployment {
         environment: String, pipeline: String, stable: Option<String>, rollout: Option<String>, next: Option<String>,
         former: Option<String>, history: Vec<Past>, quarantined: Vec<Quarantined>, health: Health, restart: Option<Restart>,
+        traffic: Option<RecentTraffic>, split: Option<Split>,
     }
     /// The present health of a deployment.
     Health {
         state: Named<HealthState>, summary: String, total: u64, healthy: u64, restarts: u64, versions: Vec<Version>,
-        failure: Option<FailedTarget>,
+        failure: Option<FailedTarget>, hint: Option<String>,
     }
     /// The targets that a release has reached.
     Version { release: String, targets: u64, healthy: u64, }

@@ -105,7 +105,7 @@ async fn done(context: &Context, kind: ResourceKind, id: &str, action: &str, bod
     let resource = FollowedResource::read(kind, &value)?;
     context.output.result(&value, || {
         let waiting = resource.waiting().map(|waiting| format!("; {waiting}")).unwrap_or_default();
-        format!("{}{waiting}\n", resource.sentence())
+        if waiting.is_empty() { resource.result() } else { format!("{}{waiting}\n", resource.sentence()) }
     })?;
     // A promotion past the last gate ends the rollout. An abort that ends one has done what was asked.
     Ok(resource.exit().filter(|_| action == "promote").unwrap_or(Exit::Done))

@@ -83,12 +83,22 @@ pub struct CreateArgs {
     /// Label that its targets have; repeat it for each label [default: every target]
     #[arg(long = "select", value_name = "NAME=VALUE", value_parser = key_value)]
     pub select: Vec<(String, String)>,
-    /// Least bake time of every wave but the last, such as 5m
+    /// Least time of every bake, such as 5m
     #[arg(long, value_name = "TIME")]
     pub min_bake: Option<Millis>,
     /// Largest first wave: a number of targets such as 3, or a share such as 10%
     #[arg(long, value_name = "AMOUNT")]
     pub max_first_wave: Option<Amount>,
+    /// What follows a bake with too few requests to judge; `proceed` leaves it to the pipeline file
+    #[arg(long, value_name = "ACTION")]
+    pub inconclusive: Option<Inconclusive>,
+}
+
+/// Value of `--inconclusive`
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Inconclusive {
+    Pause,
+    Proceed,
 }
 
 /// `swell env edit NAME`
@@ -103,12 +113,15 @@ pub struct EditArgs {
     /// Select every target
     #[arg(long, group = "edits", conflicts_with = "select")]
     pub select_all: bool,
-    /// Least bake time of every wave but the last, such as 5m; 0s lifts the limit
+    /// Least time of every bake, such as 5m; 0s lifts the limit
     #[arg(long, group = "edits", value_name = "TIME")]
     pub min_bake: Option<Millis>,
     /// Largest first wave, such as 3 or 10%; 100% lifts the limit
     #[arg(long, group = "edits", value_name = "AMOUNT")]
     pub max_first_wave: Option<Amount>,
+    /// What follows a bake with too few requests to judge; `proceed` leaves it to the pipeline file
+    #[arg(long, group = "edits", value_name = "ACTION")]
+    pub inconclusive: Option<Inconclusive>,
     #[command(flatten)]
     pub flags: ChangeArgs,
 }
@@ -126,6 +139,7 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
                 ("selector", Some(json!(selector))),
                 ("min_bake", args.min_bake.map(|bake| json!(bake))),
                 ("max_first_wave", args.max_first_wave.map(|most| json!(most))),
+                ("pause_inconclusive", args.inconclusive.map(|action| json!(action == Inconclusive::Pause))),
             ]);
             done(context, client.post(&["v1", "environments"], &request).await?)
         }
@@ -135,6 +149,7 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
                 ("selector", (args.select_all || !selector.is_empty()).then(|| json!(selector))),
                 ("min_bake", args.min_bake.map(|bake| json!(bake))),
                 ("max_first_wave", args.max_first_wave.map(|most| json!(most))),
+                ("pause_inconclusive", args.inconclusive.map(|action| json!(action == Inconclusive::Pause))),
             ]);
             Change::edit(Kind::Environment, &args.name, request).run(context, args.flags).await
         }
@@ -219,5 +234,6 @@ fn text(environment: &Environment) -> String {
         ("frozen", environment.frozen.as_ref().map(Pause::sentence).unwrap_or_default()),
         ("min bake", environment.min_bake_ms.map(human::setting).unwrap_or_default()),
         ("first wave", environment.max_first_wave.as_ref().map(|most| format!("at most {most}")).unwrap_or_default()),
+        ("inconclusive", if environment.pause_inconclusive { "pause".to_owned() } else { String::new() }),
     ])
 }

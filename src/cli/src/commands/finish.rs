@@ -13,11 +13,11 @@ use crate::{
 pub async fn started(context: &Context, client: &Client, kind: ResourceKind, value: Value, args: &FollowArgs) -> Result<Exit> {
     if args.detach {
         let resource = FollowedResource::read(kind, &value)?;
-        context.output.result(&value, || resource.sentence() + "\n")?;
+        context.output.result(&value, || resource.result())?;
         context.output.progress(resource.how_to_resume());
         return Ok(Exit::Done);
     }
     let followed = follow(context, client, kind, value, args.timeout, false).await?;
-    context.output.result(&followed.value, || followed.resource.sentence() + "\n")?;
+    context.output.result(&followed.value, || followed.resource.result())?;
     Ok(followed.exit)
 }

@@ -1,7 +1,7 @@
 //! The present health of deployments as text, for every command that shows it. The server judges; this only words it.
 
 use super::or_dash;
-use crate::{context::Context, follow::failed_targets, human, views::Deployment};
+use crate::{context::Context, follow::failed_targets, human, traffic, views::Deployment};
 use swell_model::rollout::RolloutState;
 
 /// The columns RELEASE, HEALTH and RESTARTS. Where targets are not all on the stable release, each release has its number of them.
@@ -50,6 +50,7 @@ pub fn alerts(deployments: &[Deployment]) -> String {
         if let Some(failure) = &deployment.health.failure {
             out += &format!("  {}: {}\n", failure.target, human::one_line(&failure.reason, 200));
         }
+        out.extend(deployment.health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
         out += &format!("  details: swell why {}\n", deployment.pipeline);
     }
     for lines in deployments.iter().filter_map(failed_first_deploy_lines) {
@@ -59,15 +60,19 @@ pub fn alerts(deployments: &[Deployment]) -> String {
 }
 
 /// The health of a deployment with its releases, and the evidence of its first failure.
-pub fn explanation(deployment: &Deployment) -> String {
+pub fn explanation(deployment: &Deployment, now_ms: u64) -> String {
     if let Some(lines) = failed_first_deploy_lines(deployment) {
         return lines;
     }
     let Deployment { pipeline, environment, health, .. } = deployment;
     let mut out = sentence(deployment) + "\n";
+    out.extend(health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
     for version in &health.versions {
         out += &format!("  {} on {}, {} healthy\n", version.release, human::count(version.targets, "target"), version.healthy);
     }
+    let split =
+        deployment.split.as_ref().and_then(|split| if split.is_on_trial() { Some(split.sentence()) } else { split.warm(now_ms) });
+    out.extend(traffic::recent(deployment).into_iter().chain(split).map(|line| format!("  {line}\n")));
     for rollout in deployment.rollout.iter().chain(&deployment.next) {
         out += &format!("  open rollout: swell why {rollout}\n");
     }

@@ -6,6 +6,7 @@ pub mod build;
 pub mod deploy;
 pub mod init;
 pub mod plan;
+pub mod preview;
 pub mod reconfigure;
 pub mod recover;
 pub mod restart;

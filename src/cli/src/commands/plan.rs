@@ -91,6 +91,15 @@ fn text(plan: &Plan) -> String {
             put(format_args!("    then {gate}"));
         }
     }
+    if !plan.checks.is_empty() {
+        put(format_args!("gates of every bake:"));
+    }
+    for check in &plan.checks {
+        put(format_args!("  {check}"));
+    }
+    for sentence in [&plan.not_judged, &plan.sensitivity, &plan.capacity].into_iter().flatten() {
+        put(format_args!("{sentence}"));
+    }
     let settings = &plan.settings;
     put(format_args!("at most {} unavailable at once", settings.max_unavailable));
     if settings.in_place {
@@ -127,6 +136,7 @@ mod tests {
                 { "number": 1, "targets": { "count": 1, "names": ["web-3"] }, "gates": ["convergence: healthy within 1m40s", "bake: healthy for 5m"] },
                 { "number": 2, "targets": { "count": 5, "names": ["web-1", "web-2"] }, "gates": ["convergence: healthy within 5m"] },
             ],
+            "checks": ["prometheus: `up` must be above 0"], "capacity": "Service web runs twice",
             "settings": { "strategy": "canary", "max_unavailable": 1 },
             "timing": { "min_duration_ms": 400_000, "min_rollback_ms": 12_000 },
         });
@@ -140,6 +150,9 @@ mod tests {
             then bake: healthy for 5m
           wave 2: 5 targets: web-1, web-2 and 3 more
             then convergence: healthy within 5m
+        gates of every bake:
+          prometheus: `up` must be above 0
+        Service web runs twice
         at most 1 unavailable at once
         takes at least 6m40s; a rollback at least 12s
         deploy this plan: swell deploy shop --env production --release shop@12 --if-plan sha256:ab

@@ -6,9 +6,11 @@ use super::{overview, pipeline::skipped_pushes, skipped_deploys};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    follow::{FollowedResource, ResourceKind, counts, failure_details, follow},
+    follow::{FollowedResource, ResourceKind, counts, follow, other_details, verdict},
     human,
+    once::Once,
     output::info,
+    traffic,
     views::{self, Pause},
 };
 use swell_model::{ids::ReleaseId, rollout::RolloutState, units::Millis};
@@ -57,7 +59,7 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         if context.output.json {
             context.output.json_line("result", result)?;
         } else {
-            context.output.print(&(followed.resource.sentence() + "\n"))?;
+            context.output.print(&followed.resource.result())?;
         }
         return Ok(followed.exit);
     }
@@ -118,25 +120,33 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
         }
         FollowedResource::Rollout(rollout) => {
             let is_blocked = rollout.state.get() == Some(RolloutState::Blocked);
+            let pause = rollout.paused.as_ref().map(Pause::sentence).unwrap_or_default();
+            // A pause and the wait for its end have the same reason.
+            let reason = rollout.paused.as_ref().and_then(|pause| pause.why.as_ref()).map(|why| format!(": {why}"));
+            let waits_for = rollout.waits_for.as_deref().unwrap_or_default();
+            let waits_for = reason.and_then(|reason| waits_for.strip_suffix(&reason)).unwrap_or(waits_for).to_owned();
+            let warm = rollout.traffic.as_ref().and_then(|split| split.warm(now));
             out += &info([
                 ("requested", format!("{} by {}", human::ago(rollout.created_at, now), rollout.by)),
                 ("why", rollout.why.clone().unwrap_or_default()),
                 ("now", rollout.health.as_ref().map(|now| format!("{}: {}", now.state, now.summary)).unwrap_or_default()),
                 ("stable", rollout.stable.clone().unwrap_or_default()),
-                ("paused", rollout.paused.as_ref().map(Pause::sentence).unwrap_or_default()),
-                (if is_blocked { "blocked" } else { "waiting for" }, rollout.waits_for.clone().unwrap_or_default()),
+                ("traffic", traffic::position(rollout).into_iter().chain(warm).collect::<Vec<_>>().join("; ")),
+                ("note", rollout.not_judged.clone().unwrap_or_default()),
+                ("paused", pause),
+                (if is_blocked { "blocked" } else { "waiting for" }, waits_for),
             ]);
             for wave in &rollout.waves {
                 let at = counts(&wave.counts, wave.targets.count);
                 out += &format!("  wave {}/{}  {:8} {at}\n", wave.number, rollout.waves.len(), wave.state);
             }
-            for record in &rollout.verdicts {
-                out += &format!("  wave {} {}: {}: {}\n", record.wave, record.gate, record.verdict, record.evidence);
-            }
+            let mut once = Once::after(&out);
+            out.extend(rollout.verdicts.iter().map(|record| format!("  {}\n", verdict(record, &mut once))));
+            out.extend(traffic::arms(rollout).map(traffic::comparison));
         }
     }
     if resource.exit().is_none_or(|exit| exit != Exit::Done) {
-        out += &failure_details(resource).unwrap_or_default();
+        out += &other_details(resource, &mut Once::after(&out)).unwrap_or_default();
     }
     out
 }

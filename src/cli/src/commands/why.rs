@@ -6,10 +6,15 @@ use super::{choose, events, health, skipped_deploys, status};
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    follow::{FollowedResource, ResourceKind, failed_targets, failure_details},
-    views::{self, Pipeline, Why},
+    follow::{FollowedResource, ResourceKind, other_details, other_failed_targets, verdict},
+    once::Once,
+    traffic,
+    views::{self, Event, Pipeline, Rollout, Why},
 };
-use swell_model::ids::ReleaseId;
+use swell_model::{
+    event::{DataKey, EventKind},
+    ids::ReleaseId,
+};
 
 /// `swell why ID`
 #[derive(Debug, clap::Args)]
@@ -42,7 +47,10 @@ async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
     let (deployments, values): (Vec<_>, Vec<_>) = choose::deployments(&client, Some(name)).await?.into_iter().unzip();
     context.output.result(&json!({ "deployments": values }), || match deployments.as_slice() {
         [] => format!("{name} is not deployed; `swell history {name}` lists its builds\n{not_deployed}"),
-        deployments => deployments.iter().map(health::explanation).collect::<Vec<_>>().join("\n") + &not_deployed,
+        deployments => {
+            deployments.iter().map(|deployment| health::explanation(deployment, context.now_ms())).collect::<Vec<_>>().join("\n")
+                + &not_deployed
+        }
     })?;
     Ok(Exit::Done)
 }
@@ -56,16 +64,12 @@ fn text(context: &Context, why: Why, not_deployed: &str) -> String {
         .build
         .map(|build| FollowedResource::Build(Box::new(build)))
         .or(why.rollout.map(|rollout| FollowedResource::Rollout(Box::new(rollout))));
-    if let Some(resource) = &resource {
-        if let FollowedResource::Rollout(rollout) = resource {
-            out += &failed_targets(rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()));
-            for record in &rollout.verdicts {
-                out += &format!("wave {} {}: {}: {}\n", record.wave, record.gate, record.verdict, record.evidence);
-            }
-        }
-        if let Some(details) = failure_details(resource) {
-            out += &format!("\n{details}");
-        }
+    let mut once = Once::after(&out);
+    if let Some(FollowedResource::Rollout(rollout)) = &resource {
+        out += &evidence(rollout, &mut once);
+    }
+    if let Some(details) = resource.as_ref().and_then(|resource| other_details(resource, &mut once)) {
+        out += &format!("\n{details}");
     }
     if !why.events.is_empty() {
         out += "\n";
@@ -74,8 +78,43 @@ fn text(context: &Context, why: Why, not_deployed: &str) -> String {
         let kind = if matches!(resource, Some(FollowedResource::Build(_))) { "build" } else { "rollout" };
         out += &format!("older events are left out; list them with `swell events --subject {kind}/{} --after 0.0`\n", why.id);
     }
-    for event in &why.events {
-        out += &events::line(context, event);
+    let once = Once::after(&out);
+    out + &timeline(context, why.events, once)
+}
+
+/// The verdicts, and the figures of both releases: those of the present bake, or else those of the last verdict on traffic.
+fn evidence(rollout: &Rollout, once: &mut Once) -> String {
+    let mut out = rollout.not_judged.iter().fold(String::new(), |out, sentence| out + sentence + "\n");
+    out += &other_failed_targets(rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()), once);
+    let live = traffic::arms(rollout);
+    let last = rollout.verdicts.iter().rposition(|record| record.traffic.is_some()).filter(|_| live.is_none());
+    for (place, record) in rollout.verdicts.iter().enumerate() {
+        out += &format!("{}\n", verdict(record, once));
+        out.extend(record.traffic.iter().filter(|_| Some(place) == last).map(|it| traffic::comparison([&it.new, &it.old])));
+    }
+    if let Some((position, arms)) = traffic::position(rollout).zip(live) {
+        out += &format!("now {position}\n{}", traffic::comparison(arms));
     }
     out
+}
+
+/// The events, without the causes that were given before. Of equal events in a row only the first is shown.
+fn timeline(context: &Context, mut events: Vec<Event>, mut once: Once) -> String {
+    for event in &mut events {
+        let data = |key: DataKey| event.data.get(key.as_str());
+        event.why = match (data(DataKey::Wave), data(DataKey::Gate), data(DataKey::Verdict)) {
+            // The verdicts above have the evidence.
+            (Some(wave), Some(gate), Some(verdict)) => Some(format!("wave {wave} {gate}: {verdict}")),
+            (_, Some(_), _) | (_, _, Some(_)) => None,
+            _ if event.kind == EventKind::RolloutTrafficShifted.to_string() => event.why.clone(),
+            _ => event.why.as_ref().and_then(|why| once.new_clauses(why)),
+        };
+    }
+    let runs =
+        events.chunk_by(|one, next| (&one.kind, &one.to, &one.why, &one.by) == (&next.kind, &next.to, &next.why, &next.by));
+    let line = |run: &[Event]| match (events::line(context, &run[0]), run.len()) {
+        (line, 1) => line,
+        (line, count) => format!("{}, {count} times\n", line.trim_end()),
+    };
+    runs.map(line).collect()
 }

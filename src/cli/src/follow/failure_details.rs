@@ -3,6 +3,7 @@
 use super::resource::FollowedResource;
 use crate::{
     human,
+    once::{Once, folded},
     views::{Build, FailedTarget, Rollout},
 };
 use swell_model::{
@@ -17,53 +18,68 @@ const LINES_SHOWN_MAX: usize = 30;
 
 /// The details of a failure; none if nothing failed.
 pub fn failure_details(resource: &FollowedResource) -> Option<String> {
+    let text = other_details(resource, &mut Once::default())?;
+    Some(match resource {
+        FollowedResource::Build(_) => text,
+        FollowedResource::Rollout(rollout) => text + &format!("  details: swell why {}\n", rollout.id),
+    })
+}
+
+/// The details of a failure that a report has not given yet.
+pub fn other_details(resource: &FollowedResource, once: &mut Once) -> Option<String> {
     let text = match resource {
-        FollowedResource::Build(build) => of_build(build),
-        FollowedResource::Rollout(rollout) => of_rollout(rollout),
+        FollowedResource::Build(build) => of_build(build, once),
+        FollowedResource::Rollout(rollout) => of_rollout(rollout, once),
     };
     (!text.is_empty()).then_some(text)
 }
 
-fn of_build(build: &Build) -> String {
+fn of_build(build: &Build, once: &mut Once) -> String {
     // A lost attempt does not explain a build that was queued again.
     let last = build.attempts.last().filter(|_| build.state.get().is_none_or(BuildState::is_failure));
     let Some(failure) = last.and_then(|attempt| attempt.failure.as_ref()) else { return String::new() };
     let phase = failure.phase.as_ref().map(|phase| format!(" in {phase}")).unwrap_or_default();
-    let mut text = format!("{} failed{phase}: {}\n", build.id, failure.reason);
+    let mut text = format!("{} failed{phase}{}\n", build.id, once.cause(&failure.reason));
     text += &output(&failure.output);
-    text += &hint(&failure.hint);
+    text += &hint(&failure.hint, once);
     text + &format!("  full log: swell logs {}\n", build.id)
 }
 
-fn of_rollout(rollout: &Rollout) -> String {
+fn of_rollout(rollout: &Rollout, once: &mut Once) -> String {
     let mut text = String::new();
     for record in rollout.verdicts.iter().filter(|record| record.verdict.get() == Some(Verdict::Fail)) {
-        text += &format!("{} wave {} failed its {} gate: {}\n", rollout.id, record.wave, record.gate, record.evidence);
+        if let Some(evidence) = once.say(&record.evidence) {
+            text += &format!("{} wave {} failed its {} gate: {evidence}\n", rollout.id, record.wave, record.gate);
+        }
     }
     use RolloutState::{Canceled, Failed, Preempted, RolledBack};
     let stopped = matches!(rollout.state.get(), Some(RolledBack | Failed | Canceled | Preempted));
-    if let Some(why) = rollout.why.as_ref().filter(|_| stopped && text.is_empty()) {
+    if let Some(why) = rollout.why.as_ref().filter(|_| stopped && text.is_empty()).and_then(|why| once.say(why)) {
         text += &format!("{} {}: {why}\n", rollout.id, rollout.state);
     }
-    text += &failed_targets(&rollout.failures);
-    if !text.is_empty() {
-        text += &format!("  details: swell why {}\n", rollout.id);
-    }
-    text
+    text + &other_failed_targets(&rollout.failures, once)
 }
 
 /// The first failed targets: reason, exit status, last probe and last output.
 pub fn failed_targets(failures: &[FailedTarget]) -> String {
+    other_failed_targets(failures, &mut Once::default())
+}
+
+/// The same without the reasons and hints that a report has given already.
+pub fn other_failed_targets(failures: &[FailedTarget], once: &mut Once) -> String {
     let mut text = String::new();
-    for failed in failures.iter().take(TARGETS_SHOWN_MAX) {
+    for (place, failed) in failures.iter().enumerate().take(TARGETS_SHOWN_MAX) {
         let service = failed.service.as_ref().map(|service| format!(" ({service})")).unwrap_or_default();
         let when = if failed.reverting { " while being reverted" } else { "" };
-        text += &format!("{}{service} failed{when}: {}\n", failed.target, human::printable(&failed.reason));
+        text += &format!("{}{service} failed{when}{}\n", failed.target, human::printable(&once.cause(&failed.reason)));
         text += &failed.exit.as_ref().map(|exit| format!("  ended: {exit}\n")).unwrap_or_default();
-        text +=
-            &failed.probe.as_ref().map(|probe| format!("  last probe: {}\n", human::one_line(probe, 200))).unwrap_or_default();
-        text += &output(&failed.output);
-        text += &hint(&failed.hint);
+        let probe = failed.probe.as_ref().and_then(|probe| once.say(probe));
+        text += &probe.map(|probe| format!("  last probe: {}\n", human::one_line(probe, 200))).unwrap_or_default();
+        text += &match failures[..place].iter().find(|earlier| !failed.output.is_empty() && earlier.output == failed.output) {
+            Some(earlier) => format!("  | (the same output as on {})\n", earlier.target),
+            None => output(&failed.output),
+        };
+        text += &hint(&failed.hint, once);
     }
     if let more @ 1.. = failures.len().saturating_sub(TARGETS_SHOWN_MAX) {
         let bound = if failures.len() >= FAILURES_KEPT_MAX { "at least " } else { "" };
@@ -72,14 +88,14 @@ pub fn failed_targets(failures: &[FailedTarget]) -> String {
     text
 }
 
-fn hint(hint: &str) -> String {
-    if hint.is_empty() { String::new() } else { format!("  hint: {hint}\n") }
+fn hint(hint: &str, once: &mut Once) -> String {
+    once.say(hint).map(|hint| format!("  hint: {hint}\n")).unwrap_or_default()
 }
 
 /// The last lines of a program's output, each after a bar.
 fn output(text: &str) -> String {
     let text = human::printable(text);
-    let lines: Vec<&str> = text.trim_end().lines().collect();
+    let lines = folded(&text.trim_end().lines().collect::<Vec<_>>());
     let skipped = lines.len().saturating_sub(LINES_SHOWN_MAX);
     let mut shown = if skipped > 0 { format!("  | ({} omitted)\n", human::count(skipped as u64, "line")) } else { String::new() };
     for line in &lines[skipped..] {

@@ -3,9 +3,11 @@
 use super::resource::{FollowedResource, short_ref};
 use crate::{
     human,
-    views::{Attempt, Build, Counts, Rollout},
+    once::Once,
+    traffic,
+    views::{Attempt, Build, Counts, Rollout, VerdictRecord},
 };
-use swell_model::rollout::RolloutState;
+use swell_model::rollout::{RolloutState, Verdict};
 
 /// The changes from `old` (none at first) to `new`, a line each.
 pub fn changes(old: Option<&FollowedResource>, new: &FollowedResource) -> Vec<String> {
@@ -119,13 +121,30 @@ fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
             lines.push(format!("{id} {of}: {}", counts(&wave.counts, wave.targets.count)));
         }
     }
+    let mut once = Once::after(&lines.join("\n"));
     for record in new.verdicts.iter().skip(old.map_or(0, |old| old.verdicts.len())) {
-        lines.push(format!("{id} wave {} {}: {}: {}", record.wave, record.gate, record.verdict, record.evidence));
+        lines.push(format!("{id} {}", verdict(record, &mut once)));
+    }
+    let (before, now) = (old.and_then(traffic::position), traffic::position(new));
+    // Every split begins without traffic, which is no news.
+    let has_just_begun = before.is_none() && new.traffic.as_ref().is_some_and(|split| split.is_on_trial() && split.share == 0.0);
+    if before != now && !has_just_begun {
+        lines.extend(now.map(|position| format!("{id} {position}")));
     }
     for failed in new.failures.iter().skip(old.map_or(0, |old| old.failures.len())) {
         lines.push(format!("{id} {} failed: {}", failed.target, failed.reason));
     }
     lines
+}
+
+/// `wave 1 bake: pass: …`. The evidence of a verdict that stopped the rollout is left out if it was said before.
+pub fn verdict(record: &VerdictRecord, once: &mut Once) -> String {
+    let share = record.traffic.as_ref().map(|traffic| format!(" at {} of the traffic", traffic::share(traffic.share)));
+    let evidence = match record.verdict.get() {
+        Some(Verdict::Pass | Verdict::Overridden) => format!(": {}", record.evidence),
+        _ => once.cause(&record.evidence),
+    };
+    format!("wave {} {}{}: {}{evidence}", record.wave, record.gate, share.unwrap_or_default(), record.verdict)
 }
 
 fn is_blocked(rollout: &Rollout) -> bool {

@@ -17,6 +17,7 @@ use crate::{
     failure::{Exit, Failure, Result},
     output::Tone,
     sse::{Feed, Item},
+    traffic,
 };
 use swell_model::units::Millis;
 
@@ -87,6 +88,9 @@ pub async fn follow(
                 }
                 resource = FollowedResource::read(kind, &seen).map_err(|failure| give_up(&mut screen, &resource, failure))?;
                 value = seen;
+                if resource.is_baking() {
+                    ask_at = asked_at + context.pace.retry_every;
+                }
             }
             Err(failure) if failure.is_transient() => {
                 let since = *away_since.get_or_insert_with(|| {
@@ -145,13 +149,15 @@ struct Screen<'a> {
     as_lines: bool,
     shown: Option<FollowedResource>,
     heartbeat_at: Instant,
+    /// The earliest time for the next line with figures.
+    figures_at: Instant,
 }
 
 impl<'a> Screen<'a> {
     fn new(context: &'a Context, as_lines: bool) -> Self {
         let tree = (context.output.live && !as_lines).then(Tree::new);
         let heartbeat_at = Instant::now() + context.pace.heartbeat_every;
-        Self { context, tree, as_lines, shown: None, heartbeat_at }
+        Self { context, tree, as_lines, shown: None, heartbeat_at, figures_at: Instant::now() }
     }
 
     fn show(&mut self, resource: &FollowedResource, value: &Value) -> Result<()> {
@@ -167,7 +173,13 @@ impl<'a> Screen<'a> {
             let kind = resource.kind().name();
             output.json_line(kind, json!({ kind: value }))?;
         }
-        let lines = lines::changes(self.shown.as_ref(), resource);
+        let mut lines = lines::changes(self.shown.as_ref(), resource);
+        if let FollowedResource::Rollout(rollout) = resource
+            && let Some(figures) = traffic::figures(rollout).filter(|_| Instant::now() >= self.figures_at)
+        {
+            self.figures_at = Instant::now() + self.context.pace.heartbeat_every;
+            lines.push(format!("{} {figures}", rollout.id));
+        }
         if !lines.is_empty() {
             self.heartbeat_at = Instant::now() + self.context.pace.heartbeat_every;
         }

@@ -8,8 +8,8 @@ mod live;
 mod resource;
 mod tree;
 
-pub use failure_details::{failed_targets, failure_details};
-pub use lines::counts;
+pub use failure_details::{failed_targets, failure_details, other_details, other_failed_targets};
+pub use lines::{counts, verdict};
 pub use live::follow;
 pub use resource::{FollowedResource, ResourceKind, short_ref};
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::{
     failure::{Exit, Failure, Result},
-    human,
+    human, traffic,
     views::{self, Build, Rollout},
 };
 use swell_model::{
@@ -166,6 +166,22 @@ impl FollowedResource {
             Self::Build(build) => build_sentence(build),
             Self::Rollout(rollout) => rollout_sentence(rollout),
         }
+    }
+
+    /// The sentence as a command's result, with a second line if a deploy was not judged in full, or a rollback has moved the traffic ahead
+    /// of its targets.
+    pub fn result(&self) -> String {
+        let note = match self {
+            Self::Rollout(rollout) if rollout.state.get() == Some(RolloutState::Deployed) => rollout.not_judged.clone(),
+            Self::Rollout(rollout) if rollout.traffic_returned && !rollout.ended => traffic::position(rollout),
+            _ => None,
+        };
+        [self.sentence()].into_iter().chain(note).map(|line| line + "\n").collect()
+    }
+
+    /// Whether it has figures that change without an event.
+    pub fn is_baking(&self) -> bool {
+        matches!(self, Self::Rollout(rollout) if traffic::is_baking(rollout))
     }
 
     /// How to follow it again, and how to stop it.

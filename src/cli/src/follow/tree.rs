@@ -8,6 +8,7 @@ use super::{lines, resource::FollowedResource};
 use crate::{
     human,
     output::{Output, Tone, harmless, tone_of},
+    traffic,
     views::{Build, Rollout},
 };
 use swell_model::rollout::WaveStatus;
@@ -23,6 +24,7 @@ pub struct Tree {
     multi: MultiProgress,
     head: ProgressBar,
     branches: Vec<ProgressBar>,
+    traffic: Vec<ProgressBar>,
     foot: ProgressBar,
 }
 
@@ -42,7 +44,7 @@ impl Tree {
         let head = multi.add(ProgressBar::new_spinner().with_style(style(HEAD)));
         let foot = multi.add(ProgressBar::new_spinner().with_style(style(LINE)));
         head.enable_steady_tick(Duration::from_millis(120));
-        Self { multi, head, branches: Vec::new(), foot }
+        Self { multi, head, branches: Vec::new(), traffic: Vec::new(), foot }
     }
 
     /// Draws the state of a resource.
@@ -60,6 +62,7 @@ impl Tree {
                 let head = [format!("{} {way}  {state}  {passed}", rollout.id)];
                 self.head.set_message([&head[..], &rollout.replaced_secrets[..]].concat().join("\n  "));
                 self.waves(output, rollout);
+                self.traffic(rollout);
             }
         }
         let foot = resource.waiting().map(|waiting| output.paint(Tone::Faint, &harmless(&waiting, false)));
@@ -75,7 +78,7 @@ impl Tree {
     /// Stops redrawing and leaves the last state on the screen.
     pub fn finish(self) {
         self.foot.finish_and_clear();
-        for branch in &self.branches {
+        for branch in self.branches.iter().chain(&self.traffic) {
             branch.abandon();
         }
         self.head.abandon();
@@ -84,7 +87,7 @@ impl Tree {
     fn branch(&mut self, place: usize, template: &str) -> &ProgressBar {
         while self.branches.len() <= place {
             let bar = ProgressBar::new(1).with_style(style(template));
-            self.branches.push(self.multi.insert_before(&self.foot, bar));
+            self.branches.push(self.multi.insert_before(self.traffic.first().unwrap_or(&self.foot), bar));
         }
         &self.branches[place]
     }
@@ -103,15 +106,31 @@ impl Tree {
         }
     }
 
+    /// Draws the share of traffic and a line for each release, once the rollout has moved traffic.
+    fn traffic(&mut self, rollout: &Rollout) {
+        let arms = traffic::arms(rollout).into_iter().flatten().map(|arm| format!("  {}", traffic::arm(arm)));
+        let lines: Vec<String> = traffic::position(rollout).into_iter().chain(arms).collect();
+        for line in self.traffic.drain(lines.len().min(self.traffic.len())..) {
+            line.finish_and_clear();
+            self.multi.remove(&line);
+        }
+        while self.traffic.len() < lines.len() {
+            self.traffic.push(self.multi.insert_before(&self.foot, ProgressBar::new(1).with_style(style(LINE))));
+        }
+        self.traffic.iter().zip(lines).for_each(|(bar, line)| bar.set_message(harmless(&line, false).to_string()));
+    }
+
     fn waves(&mut self, output: &Output, rollout: &Rollout) {
         let many = rollout.waves.len();
         // The waves around the current one.
         let first = (rollout.wave as usize).saturating_sub(WAVES_SHOWN_MAX / 2).min(many.saturating_sub(WAVES_SHOWN_MAX));
         for (place, wave) in rollout.waves.iter().skip(first).take(WAVES_SHOWN_MAX).enumerate() {
             let region = wave.region.as_ref().map(|region| format!(" {region}")).unwrap_or_default();
-            let gate = rollout.gate.as_ref().filter(|_| wave.state == WaveStatus::Active.name()).map(|gate| {
-                format!("  {} {} of {}", gate.gate, human::duration(gate.elapsed_ms), human::duration(gate.limit_ms))
-            });
+            let gate =
+                rollout.gate.as_ref().filter(|_| wave.state == WaveStatus::Active.name()).map(|gate| match gate.limit_ms {
+                    0 => format!("  {}", gate.gate),
+                    limit => format!("  {} {} of {}", gate.gate, human::duration(gate.elapsed_ms), human::duration(limit)),
+                });
             let where_they_are = lines::counts(&wave.counts, wave.targets.count);
             let state = output.paint(tone_of(&wave.state), &wave.state);
             let message = format!("{where_they_are}  {state}{}", gate.unwrap_or_default());

@@ -10,6 +10,7 @@ mod incomplete;
 mod leaves;
 mod login;
 mod output;
+mod traffic;
 mod tree;
 mod unhealthy;
 mod units;

@@ -49,9 +49,9 @@ async fn overview_shows_releases_open_rollouts_and_builds() {
     .await;
     let said = typed(&server.addr, &["status"]).run().await;
     insta::assert_snapshot!(said.out, @r"
-    ENVIRONMENT  PIPELINE  RELEASE                   HEALTH       RESTARTS  IN PROGRESS                                                  LAST ROLLOUT     QUARANTINED
-    production   shop      shop@12 (1), shop@11 (5)  healthy 6/6  0         r7 canary-check to shop@12, waiting for the bake: 40s of 5m  deployed 2h ago  shop@10
-    production   billing   billing@3                 down 0/6     37        r8                                                           -                -
+    ENVIRONMENT  PIPELINE  RELEASE                   HEALTH       REQ/MIN  ERRORS  RESTARTS  IN PROGRESS                                                  LAST ROLLOUT     QUARANTINED
+    production   shop      shop@12 (1), shop@11 (5)  healthy 6/6  -        -       0         r7 canary-check to shop@12, waiting for the bake: 40s of 5m  deployed 2h ago  shop@10
+    production   billing   billing@3                 down 0/6     -        -       37        r8                                                           -                -
 
     billing in production is down: 0 of 6 targets healthy
       web-1: it ended

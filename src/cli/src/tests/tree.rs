@@ -83,6 +83,7 @@ fn top_level_help_matches_snapshot() {
       reconfigure  Changes run-time settings without a build and follows the rollout
       rollback     Returns an environment to its last good release and follows the rollout
       undeploy     Stops a pipeline in an environment: its routes go first, then its instances
+      preview      Prints the request header with which testers reach a rollout's new release
       promote      Skips the waiting time of a rollout's current gate
       pause        Pauses a rollout before its next change
       resume       Resumes a paused rollout

@@ -9,7 +9,7 @@ use super::{
 use crate::Exit;
 
 /// A server that gives these answers at their paths, and on which all other requests succeed.
-async fn answering(answers: Vec<(&'static str, Value)>) -> Fake {
+pub async fn answering(answers: Vec<(&'static str, Value)>) -> Fake {
     Fake::start(move |seen| match answers.iter().find(|(path, _)| *path == seen.path) {
         Some((_, answer)) => Reply::Json(200, answer.clone()),
         None => fine(seen),

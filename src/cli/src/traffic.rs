@@ -1,0 +1,106 @@
+//! Shares of traffic and the figures of releases as text, for every command that shows them. The server judges; this only words it. Pure.
+
+use crate::{
+    human,
+    output::table,
+    views::{Arm, Deployment, Rollout, Split},
+};
+use swell_model::rollout::Gate;
+
+/// A share that the server gave in percent: `5%`, `16.6%`, `0.002%`.
+pub fn share(percent: f64) -> String {
+    // Rounds down, so that only all of the traffic reads 100%.
+    format!("{}%", if percent < 1.0 { percent } else { (percent * 10.0 + 1e-6).floor() / 10.0 })
+}
+
+fn error_share(errors: u64, requests: u64) -> String {
+    match errors as f64 * 100.0 / requests.max(1) as f64 {
+        percent if errors > 0 && percent < 0.1 => "<0.1%".to_owned(),
+        percent if percent < 10.0 => format!("{}%", (percent * 10.0).round() / 10.0),
+        percent if errors < requests => format!("{}%", percent.round().min(99.0)),
+        _ => "100%".to_owned(),
+    }
+}
+
+fn latency(millis: Option<f64>) -> String {
+    millis.map_or_else(|| "-".to_owned(), |millis| format!("{} ms", if millis < 10.0 { millis } else { millis.round() }))
+}
+
+impl Split {
+    /// Whether its rollout is running.
+    pub fn is_on_trial(&self) -> bool {
+        self.phase == "trial"
+    }
+
+    /// `shop@5 has 5% of the traffic`
+    pub fn sentence(&self) -> String {
+        if self.phase == "withdrawn" {
+            return format!("all traffic is back on {}", self.old_release);
+        }
+        let regions: Vec<String> = self.regions.iter().map(|(region, percent)| format!("{region} {}", share(*percent))).collect();
+        let regions = if regions.len() > 1 { format!(" ({})", regions.join(", ")) } else { String::new() };
+        format!("{} has {} of the traffic{regions}", self.new_release, share(self.share))
+    }
+
+    /// `shop@4 stays warm for 9m12s`. None unless it does.
+    pub fn warm(&self, now_ms: u64) -> Option<String> {
+        let left = self.warm_until?.checked_sub(now_ms)?;
+        Some(format!("{} stays warm for {}", self.old_release, human::duration(left)))
+    }
+}
+
+/// Whether the figures of `rollout` change without an event.
+pub fn is_baking(rollout: &Rollout) -> bool {
+    rollout.traffic.as_ref().is_some_and(Split::is_on_trial)
+        && rollout.gate.as_ref().is_some_and(|at| at.gate == Gate::Bake.name())
+}
+
+/// Where the traffic is by the doing of `rollout`. None if it has moved none.
+pub fn position(rollout: &Rollout) -> Option<String> {
+    let returned = rollout.traffic_returned.then(|| format!("all traffic is back on {}", rollout.release));
+    returned.or_else(|| rollout.traffic.as_ref().map(Split::sentence))
+}
+
+/// The new release and the old one in the present bake.
+pub fn arms(rollout: &Rollout) -> Option<[&Arm; 2]> {
+    let traffic = rollout.traffic.as_ref()?;
+    Some([traffic.new.as_ref()?, traffic.old.as_ref()?])
+}
+
+/// `shop@5: 23 requests, 11 failed (48%), p99 180 ms`
+pub fn arm(Arm { release, requests, errors, p99_ms, .. }: &Arm) -> String {
+    let share = if *errors > 0 { format!(" ({})", error_share(*errors, *requests)) } else { String::new() };
+    let p99 = p99_ms.map(|_| format!(", p99 {}", latency(*p99_ms))).unwrap_or_default();
+    format!("{release}: {}, {errors} failed{share}{p99}", human::count(*requests, "request"))
+}
+
+/// The share and the figures of both releases in one line. None until the present bake has had a request.
+pub fn figures(rollout: &Rollout) -> Option<String> {
+    let [new, old] = arms(rollout).filter(|[new, old]| new.requests + old.requests > 0)?;
+    Some(format!("at {} of the traffic, {}; {}", share(rollout.traffic.as_ref()?.share), arm(new), arm(old)))
+}
+
+/// The figures of both releases as an indented table.
+pub fn comparison(arms: [&Arm; 2]) -> String {
+    let row = |arm: &Arm| {
+        let failed = format!("{} ({})", arm.errors, error_share(arm.errors, arm.requests));
+        [arm.release.clone(), arm.requests.to_string(), failed, latency(arm.p50_ms), latency(arm.p99_ms)]
+    };
+    let rows = table(["RELEASE", "REQUESTS", "FAILED", "MEDIAN", "P99"], arms.into_iter().map(row), "");
+    rows.lines().flat_map(|line| ["  ", line, "\n"]).collect()
+}
+
+/// The columns REQ/MIN and ERRORS.
+pub fn columns(deployment: &Deployment) -> [String; 2] {
+    match &deployment.traffic {
+        Some(recent) => [recent.requests.to_string(), error_share(recent.errors, recent.requests)],
+        None => ["-".to_owned(), "-".to_owned()],
+    }
+}
+
+/// `471 requests in the last minute, 52% failed, p99 180 ms`. None without requests.
+pub fn recent(deployment: &Deployment) -> Option<String> {
+    let recent = deployment.traffic.as_ref()?;
+    let (count, failed) = (human::count(recent.requests, "request"), error_share(recent.errors, recent.requests));
+    Some(format!("{count} in the last minute, {failed} failed, p99 {}", latency(recent.p99_ms)))
+}
