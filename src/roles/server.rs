@@ -11,15 +11,16 @@ use anyhow::{Context as _, Result, bail};
 use swell_artifacts::store::ContentSettings;
 use swell_backup::{Backups, Schedule};
 use swell_git::{GitSettings, Mirrors};
-use swell_http::{
-    Api, ApiTls, CertificateFiles, GivenCertificate,
+use swell_http::{Api, ApiTls, CertificateFiles, GivenCertificate};
+use swell_integrations::{
+    Gates, PrometheusSettings,
     commit_statuses::CommitStatuses,
     vault::{Vault, VaultSettings},
     webhooks::{self, WebhookSettings},
 };
 use swell_model::{
     archive::decide::ArchiveSettings,
-    interfaces::{Proposer, SessionSink},
+    interfaces::{GateClient, Proposer, SessionSink},
     principal::Role,
 };
 use swell_repositories::{Commits, HostedRepositories, RaftPushSink, remove_stale_caches};
@@ -59,6 +60,7 @@ pub struct Options {
     pub webhooks: Vec<WebhookSettings>,
     pub backup: Option<Schedule>,
     pub vault: Option<VaultSettings>,
+    pub prometheus: Option<PrometheusSettings>,
     pub content: ContentSettings,
     pub registries: Vec<swell_artifacts::image::RegistrySettings>,
     /// Sources that pipelines may have.
@@ -93,8 +95,11 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     let descriptors = usize::try_from(open_files_max().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
     let limits = swell_http::Limits::default().within(swell_http::Machine { descriptors, memory: memory() });
     let agents_max = limits.agents;
-    let receivers = webhooks::receivers(&options.webhooks).map_err(|error| misconfigured(error.into()))?;
+    let receivers =
+        webhooks::receivers(&options.webhooks, swell_http::event_json).map_err(|error| misconfigured(error.into()))?;
     let vault = options.vault.clone().map(Vault::open).transpose().map_err(|error| misconfigured(error.into()))?.map(Arc::new);
+    let gates: Arc<dyn GateClient> =
+        Arc::new(Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?);
     let data = options.member.data.clone();
     let folder = |name: &str| data.join(name);
     Unfinished::check_none(&data).map_err(misconfigured)?;
@@ -146,6 +151,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         commits: commits.clone(),
         remotes,
         receivers,
+        gates,
         archive: ArchiveSettings::default(),
     })
     .await?;
@@ -289,6 +295,7 @@ mod tests {
             webhooks: Vec::new(),
             backup: None,
             vault: None,
+            prometheus: None,
             content: ContentSettings::default(),
             git: GitSettings::default(),
             runner: None,
