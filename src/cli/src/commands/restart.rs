@@ -63,7 +63,7 @@ pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
         Some(RestartState::Superseded) => Exit::Conflict,
         Some(RestartState::Failed) | None => {
             let hint = "the restart has stopped; mend or cordon the targets that failed, and restart again";
-            context.output.error_line(health::explanation(&deployment) + hint);
+            context.output.error_line(health::explanation(&deployment, context.now_ms()) + hint);
             Exit::Failed
         }
     })

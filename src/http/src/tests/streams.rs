@@ -314,6 +314,7 @@ fn gateway_hello() -> GatewayHello {
         version: PROTOCOL_VERSION,
         gateway: GatewayId("7".into()),
         name: "edge-1".into(),
+        region: "eu".into(),
         zone: "a".into(),
         addresses: Vec::new(),
         serves: ServedServices::All,
@@ -345,6 +346,7 @@ async fn route_table_larger_than_agent_frame_reaches_gateway() {
     let instance = |number: u32| Instance {
         is_lost: false,
         target: format!("web-{number}").parse().unwrap(),
+        region: "eu".into(),
         zone: "eu-1a".into(),
         address: ([10, (number >> 16) as u8, (number >> 8) as u8, number as u8], 20_000).into(),
         state: InstanceState::Serving,

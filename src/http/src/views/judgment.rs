@@ -6,7 +6,7 @@ use swell_model::{
     ids::ReleaseId,
     interfaces::QueryError,
     pipeline_file::{Compare, Judge, Thousandths},
-    rollout::{Evidence, Gate, QueryResult, RolloutHead, Settings, TrafficEvidence, Unsplit, Verdict, VerdictRecord},
+    rollout::{Evidence, Gate, QueryResult, Rollout, RolloutHead, Settings, TrafficEvidence, Unsplit, Verdict, VerdictRecord},
     routing::traffic::BlownFuse,
     units::{BasisPoints, Millis},
 };
@@ -231,7 +231,7 @@ pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
 }
 
 /// What was not judged in `rollout`, and why. None if nothing was left out.
-pub fn not_judged(rollout: &RolloutHead) -> Option<String> {
+pub fn not_judged(rollout: &Rollout) -> Option<String> {
     let release = &rollout.release;
     let mut parts = Vec::new();
     parts
