@@ -56,7 +56,7 @@ async fn status_shows_requests_the_canary_and_the_warm_release() {
         { "environment": "production", "pipeline": "shop", "rollout": "r7", "split": trial() },
         {
             "environment": "production", "pipeline": "blog", "split": warm, "traffic": { "requests": 471, "errors": 245 },
-            "health": { "state": "degraded", "summary": "it fails its users", "hint": "run `swell rollback blog`" },
+            "health": { "state": "degraded", "summary": "it fails its users", "hint": "run `swell rollback`" },
         },
     ] });
     let server = answering(vec![
@@ -66,7 +66,7 @@ async fn status_shows_requests_the_canary_and_the_warm_release() {
     ])
     .await;
     let said = typed(&server.addr, &["status"]).run().await;
-    for expected in ["471      52%", "blog@2 stays warm for 9m", FIGURES, "hint: run `swell rollback blog`"] {
+    for expected in ["471      52%", "blog@2 stays warm for 9m", FIGURES, "hint: run `swell rollback`"] {
         assert!(said.out.contains(expected), "{expected}: {}", said.out);
     }
 }
