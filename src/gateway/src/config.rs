@@ -22,6 +22,8 @@ use swell_session::Servers;
 pub struct GatewayConfig {
     /// Shown to people; need not be unique.
     pub name: String,
+    /// Instances of the same region are preferred, and the region's share of a split applies. Empty for none.
+    pub region: String,
     /// Instances of the same zone are preferred.
     pub zone: String,
     /// Where it accepts requests; at least one. The default is `127.0.0.1:7480`, routed by host.
@@ -47,6 +49,7 @@ impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
             name: "gateway".into(),
+            region: String::new(),
             zone: String::new(),
             listeners: vec![Listener { address: (Ipv4Addr::LOCALHOST, 7480).into(), service: None }],
             hosts: Hosts::default(),
@@ -133,7 +136,7 @@ pub struct Limits {
     pub response_timeout: Millis,
     /// Time that a body (either way) or a tunnel may stall.
     pub idle_timeout: Millis,
-    /// Idle connections kept open to each instance.
+    /// Idle connections kept open to each instance. Each thread gets an equal share, rounded up.
     pub upstream_idle_max: usize,
     /// Time that they are kept: less than the 5 s after which common servers (Node.js) close them, so that a request rarely meets
     /// a connection that is being closed.
