@@ -19,6 +19,7 @@
 //! - `config`, `credentials`, `trust`: settings with their origin, tokens, and the authorities of servers
 //! - `failure`, `check`: exit codes and failures, and results of `swell doctor`
 //! - `output`, `human`, `suggest`: what is printed, numbers and times for people, and names for mistyped ones
+//! - `traffic`, `once`: shares and figures of traffic as text, and reports that say each thing once
 //! - `recovery`: the work on backups and data folders that `main` supplies
 //! - `new_file`: files that commands write, never over another and never half
 //! - `interrupt`: Ctrl-C and SIGTERM
