@@ -10,7 +10,6 @@ use swell_model::{
     digest::Digest,
     fleet::{TargetInfo, observation::AssignedBy},
     repository::RefUpdate,
-    rollout::Gate,
     units::{ByteSize, Millis, Timestamp},
 };
 
