@@ -14,10 +14,7 @@ use std::{
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
-use super::{
-    body::{BoxError, ResponseBody},
-    endpoint::now_ms,
-};
+use super::{body::BoxError, endpoint::now_ms, response_body::ResponseBody};
 
 /// The requests of one connection.
 #[derive(Debug, Default)]

@@ -12,10 +12,10 @@ use std::{
 use hyper::{Method, Response, StatusCode};
 
 use super::{
-    body::ResponseBody,
     endpoint::{Endpoint, now_ms},
     measure::Meters,
     problem::{problem, text},
+    response_body::ResponseBody,
     table::{LiveTable, TableHandle},
 };
 use swell_model::{

@@ -1,5 +1,5 @@
-//! Bodies that pass the gateway: a client's to an instance (bounded, timed, and kept whole for another attempt until it is read),
-//! and an instance's to the client (timed; the request counts as in flight until its end). Knows nothing of routes or retries.
+//! A client's body on its way to an instance: bounded, timed, and kept whole for another attempt until it is read.
+//! Knows nothing of routes or retries.
 
 use std::{
     pin::Pin,
@@ -16,9 +16,8 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 
 use super::{
-    endpoint::{InFlight, now_ms, now_us},
+    endpoint::{now_ms, now_us},
     measure::lock,
-    tally::Tally,
 };
 
 /// Any error of a body.
@@ -39,23 +38,25 @@ pub enum BodyError {
 
 /// Wakes up when a body has stalled for too long. Costs nothing while frames are ready.
 #[derive(Debug)]
-struct Idle {
+pub struct Idle {
     limit: Duration,
     sleep: Option<Pin<Box<Sleep>>>,
 }
 
 impl Idle {
-    fn new(limit: Duration) -> Self {
+    /// A timer that has not started.
+    pub fn new(limit: Duration) -> Self {
         Self { limit, sleep: None }
     }
 
     /// Polled when there is no frame; ready when the time is over.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let limit = self.limit;
         self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit))).as_mut().poll(cx)
     }
 
-    fn reset(&mut self) {
+    /// Called when a frame has come.
+    pub fn reset(&mut self) {
         self.sleep = None;
     }
 }
@@ -226,66 +227,5 @@ impl Streamed {
             self.passed += frame.data_ref().map_or(0, |data| data.len() as u64);
             if self.passed > self.source.bytes_max { Err(self.source.fail(BodyError::TooLong)) } else { Ok(frame) }
         }))
-    }
-}
-
-/// Body of an answer.
-#[derive(Debug)]
-pub enum ResponseBody {
-    /// The gateway's own.
-    Own(Option<Bytes>),
-    /// An instance's, as it arrives.
-    Passed(Box<Passed>),
-}
-
-/// State of [`ResponseBody::Passed`].
-#[derive(Debug)]
-pub struct Passed {
-    body: Incoming,
-    idle: Idle,
-    tally: Tally,
-    _in_flight: InFlight,
-}
-
-impl ResponseBody {
-    /// Passes on an instance's body; `in_flight` ends with it.
-    pub fn passed(body: Incoming, idle_limit: Duration, tally: Tally, in_flight: InFlight) -> Self {
-        Self::Passed(Box::new(Passed { body, idle: Idle::new(idle_limit), tally, _in_flight: in_flight }))
-    }
-}
-
-impl Body for ResponseBody {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let passed = match self.get_mut() {
-            Self::Own(bytes) => return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Self::Passed(passed) => passed,
-        };
-        let Poll::Ready(next) = Pin::new(&mut passed.body).poll_frame(cx) else {
-            ready!(passed.idle.poll(cx));
-            passed.tally.broken();
-            return Poll::Ready(Some(Err(BodyError::Stalled.into())));
-        };
-        passed.idle.reset();
-        if let Some(Err(_)) = &next {
-            passed.tally.broken();
-        }
-        Poll::Ready(next.map(|frame| frame.map_err(Into::into)))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Own(bytes) => bytes.is_none(),
-            Self::Passed(passed) => passed.body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Own(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
-            Self::Passed(passed) => passed.body.size_hint(),
-        }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! The life of a request: `listen`, `workers` and `activity` (connection and thread) → `proxy` (service, attempts) → `visitor` and `trial`
 //! (user and arm) → `pools`, `balance` and `endpoint` (instance) → `outgoing`, `headers` and `body` (what is passed on) → `upstream`
-//! (connection to the instance) → `upgrade` (tunnels) → `tally` (outcome).
+//! (connection to the instance) → `response_body` or `upgrade` (the answer, or a tunnel) → `tally` (outcome).
 //!
 //! Beside it: `table` (the routes, swapped as a whole, in maps of `shared_map`), `retry`, `measure` (counts), `admin` (endpoints for
 //! probes and people), `hosts` (what is served), `session` (updates of the table, and reports) and `table_file` (the table on disk).
@@ -22,6 +22,7 @@ mod outgoing;
 mod pools;
 mod problem;
 mod proxy;
+mod response_body;
 mod retry;
 mod session;
 mod shared_map;

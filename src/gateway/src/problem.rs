@@ -6,7 +6,7 @@ use hyper::{
     header::{self, HeaderValue},
 };
 
-use super::body::ResponseBody;
+use super::response_body::ResponseBody;
 
 /// An answer of the gateway itself; `detail` says what happened and what to do.
 pub fn problem(status: StatusCode, detail: &str) -> Response<ResponseBody> {

@@ -18,7 +18,7 @@ use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::{
     balance::Candidate,
-    body::{BodyError, ClientBody, ResponseBody},
+    body::{BodyError, ClientBody},
     config::{GatewayConfig, Limits},
     endpoint::{InFlight, now_ms},
     headers::{self, Host, Peer},
@@ -26,6 +26,7 @@ use super::{
     outgoing::{Outgoing, OutgoingBody},
     pools::Wanted,
     problem::problem,
+    response_body::ResponseBody,
     retry::{self, Failure},
     table::{LiveService, LiveTable, TableHandle},
     tally::Tally,
