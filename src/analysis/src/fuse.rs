@@ -1,15 +1,20 @@
 //! A gateway's own defense against a release that fails every request. It needs no server, and knows nothing of the judge.
 
+use std::collections::BTreeSet;
+
 use crate::split::User;
 
 const FAILURES_MIN: u64 = 20;
 const USERS_MIN: usize = 5;
 
-/// Requests that the old release must have answered during the streak.
-const OLD_ANSWERS_MIN: u64 = 3;
+/// Users whom the old release must have answered during the streak. Counting requests would let one client make up that number.
+const OLD_USERS_MIN: usize = 10;
 
-/// The old release must have answered so many requests for each one that it failed.
-const OLD_ANSWERS_PER_FAILURE: u64 = 4;
+/// The old release must have answered so many users for each one that it failed.
+const OLD_USERS_PER_FAILED: usize = 4;
+
+/// The most users that one set holds. So many answered users always suffice.
+const USERS_MAX: usize = 256;
 
 /// Blows after 20 failures in a row of the new release, from at least five users, while the old release answers.
 ///
@@ -19,9 +24,9 @@ pub struct Fuse {
     is_blown: bool,
     /// Failures of the new release since its last success. The other fields cover the same streak.
     failures: u64,
-    users: Vec<User>,
-    old_answers: u64,
-    old_failures: u64,
+    failed_by_new: BTreeSet<User>,
+    failed_by_old: BTreeSet<User>,
+    answered_by_old: BTreeSet<User>,
 }
 
 impl Fuse {
@@ -30,20 +35,21 @@ impl Fuse {
         if self.is_blown || (self.failures == 0 && !(is_new && failed)) {
             return;
         }
-        match (is_new, failed) {
-            (true, false) => *self = Self::default(),
-            (true, true) => {
-                self.failures += 1;
-                if self.users.len() < USERS_MIN && !self.users.contains(&user) {
-                    self.users.push(user);
-                }
-                // Only a failure blows the fuse. After a shared outage, the old release may just be the first to be asked again.
-                self.is_blown = self.failures >= FAILURES_MIN
-                    && self.users.len() >= USERS_MIN
-                    && self.old_answers >= OLD_ANSWERS_MIN.max(self.old_failures.saturating_mul(OLD_ANSWERS_PER_FAILURE));
-            }
-            (false, false) => self.old_answers += 1,
-            (false, true) => self.old_failures += 1,
+        let users = match (is_new, failed) {
+            (true, false) => return *self = Self::default(),
+            (true, true) => &mut self.failed_by_new,
+            (false, true) => &mut self.failed_by_old,
+            (false, false) => &mut self.answered_by_old,
+        };
+        if users.len() < USERS_MAX {
+            users.insert(user);
+        }
+        // Only a failure blows the fuse. After a shared outage, the old release may just be the first to be asked again.
+        if is_new {
+            self.failures += 1;
+            let needed = (self.failed_by_old.len() * OLD_USERS_PER_FAILED).clamp(OLD_USERS_MIN, USERS_MAX);
+            self.is_blown =
+                self.failures >= FAILURES_MIN && self.failed_by_new.len() >= USERS_MIN && self.answered_by_old.len() >= needed;
         }
     }
 
@@ -85,6 +91,16 @@ mod tests {
     fn few_users_or_a_shared_outage_do_not_blow_the_fuse() {
         assert!(!after(500, 4, |_| false).is_blown());
         assert!(!after(500, 500, |n| n > 3).is_blown());
+    }
+
+    #[test]
+    fn one_client_cannot_make_the_old_release_look_healthy_during_a_flood() {
+        let mut fuse = Fuse::default();
+        for n in 0..1000 {
+            fuse.record(User(n), n % 2 == 0, true);
+            (0..10).for_each(|_| fuse.record(User(5000), false, false));
+        }
+        assert!(!fuse.is_blown());
     }
 
     #[test]

@@ -29,10 +29,10 @@ pub enum Finding {
     Worse(Symptom),
     /// The plain rule holds. Act on this only at the end of a bake: before that, it comes and goes by chance.
     Suspect(Symptom),
-    /// A sequential test has some evidence, so more time may settle the question.
-    Leaning,
     /// One side has fewer than [`REQUESTS_MIN`] requests.
     TooFewRequests,
+    /// A sequential test has some evidence, so more time may settle the question.
+    Leaning,
     Fine,
 }
 
@@ -65,10 +65,10 @@ pub fn judge(report: &Report, rules: &Rules) -> Assessment {
         Finding::Worse(symptom)
     } else if let Some(symptom) = suspect(report, rules, &old) {
         Finding::Suspect(symptom)
-    } else if tests.iter().any(|test| test.evidence >= libm::log(LEANING)) {
-        Finding::Leaning
     } else if report.new.requests.min(old.requests) < REQUESTS_MIN {
         Finding::TooFewRequests
+    } else if tests.iter().any(|test| test.evidence >= libm::log(LEANING)) {
+        Finding::Leaning
     } else {
         Finding::Fine
     };
@@ -108,9 +108,7 @@ fn worse(report: &Report, rules: &Rules, tests: &[Test]) -> Option<Symptom> {
 }
 
 fn suspect(report: &Report, rules: &Rules, old: &Totals) -> Option<Symptom> {
-    if report.new.requests.min(old.requests) < REQUESTS_MIN {
-        None
-    } else if plain::has_more_errors(report, old, rules) {
+    if plain::has_more_errors(report, old, rules) {
         Some(Symptom::Errors)
     } else {
         plain::is_slower(report, old, rules.limits).then_some(Symptom::Latency)

@@ -19,7 +19,7 @@ const DEVIATIONS_MIN: f64 = 3.0;
 
 /// Whether the new release's error rate is above the limit, even without short bursts and without one unlucky user.
 pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> bool {
-    let old = Rate::new(old.errors, old.requests);
+    let old = Rate::of_old(old);
     let holds = |excused: u64| {
         let new = Rate::new(report.new.errors.saturating_sub(excused), report.new.requests);
         new.events >= EVENTS_MIN

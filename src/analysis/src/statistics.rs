@@ -2,11 +2,16 @@
 
 use libm::{log, sqrt};
 
+use crate::{limits::REQUESTS_MIN, totals::Totals};
+
 /// A stall or restart of up to two seconds touches at most this many seconds of the clock.
 pub(crate) const BURST_SECONDS: u32 = 3;
 
 /// A second is compared with so many seconds before and after it.
 const NEARBY_SECONDS: u32 = 5;
+
+/// The least share of failures that a release is assumed to have while too few of its requests are known.
+const ASSUMED_ERROR_SHARE: f64 = 0.04;
 
 /// The events that short bursts explain. Takes the count of each second, sorted by the second in either direction.
 ///
@@ -50,6 +55,13 @@ pub(crate) struct Rate {
 impl Rate {
     pub(crate) fn new(events: u64, requests: u64) -> Self {
         Self { events: events.min(requests) as f64, requests: requests as f64 }
+    }
+
+    /// The errors of the old release. Too few requests are filled up with a pessimistic guess, so that a new release that plainly fails
+    /// its users still stands out.
+    pub(crate) fn of_old(old: &Totals) -> Self {
+        let (seen, requests) = (Self::new(old.errors, old.requests), REQUESTS_MIN as f64);
+        if seen.requests >= requests { seen } else { Self { events: seen.share().max(ASSUMED_ERROR_SHARE) * requests, requests } }
     }
 
     pub(crate) fn share(self) -> f64 {

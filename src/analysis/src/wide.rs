@@ -30,7 +30,7 @@ const STRETCHES: usize = 12;
 
 /// Whether the error rate is far above the baseline's, even without short bursts.
 pub(crate) fn has_more_errors(report: &Report, limits: Limits) -> bool {
-    let old = Rate::new(report.baseline.errors, report.baseline.requests);
+    let old = Rate::of_old(&report.baseline);
     WINDOWS.into_iter().any(|length| {
         let window = |count: fn(Second) -> u64| report.each_second(count).take(length);
         let sum = |count| window(count).map(|(_, count)| count).fold(0, u64::saturating_add);

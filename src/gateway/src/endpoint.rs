@@ -87,9 +87,9 @@ impl Endpoint {
         }
     }
 
-    /// Whether it has answered, and never in HTTP/2.
-    pub fn speaks_only_http1(&self) -> bool {
-        self.http_version.load(Relaxed) == 1
+    /// Whether it has never answered in HTTP/2. None before its first answer.
+    pub fn speaks_only_http1(&self) -> Option<bool> {
+        Some(self.http_version.load(Relaxed)).filter(|major| *major != 0).map(|major| major == 1)
     }
 
     /// Records an answer.

@@ -114,7 +114,7 @@ impl Proxy {
             }
             answer
         });
-        visitor.set_cookie(answer.headers_mut());
+        visitor.amend(answer.headers_mut());
         answer
     }
 
@@ -226,7 +226,7 @@ impl Proxy {
                 Err(failure) => failure,
             };
             drop(in_flight);
-            count_failure(&candidate, failure, outgoing.is_grpc, &mut tally);
+            count_failure(&service, &candidate, failure, outgoing.is_grpc, &mut tally);
             let address = candidate.endpoint.address;
             let release = &candidate.release;
             tracing::debug!(service = %service.key, %release, %address, ?failure, attempt = tried.len() + 1, "attempt failed");
@@ -315,10 +315,12 @@ impl Proxy {
 }
 
 /// Counts an attempt without an answer against its instance and its release, unless the client is to blame.
-fn count_failure(candidate: &Candidate, failure: Failure, is_grpc: bool, tally: &mut Tally) {
-    // Any client can call its request gRPC.
-    let is_wrong_protocol =
-        is_grpc && matches!(failure, Failure::Reset | Failure::Garbled) && candidate.endpoint.speaks_only_http1();
+fn count_failure(service: &LiveService, candidate: &Candidate, failure: Failure, is_grpc: bool, tally: &mut Tally) {
+    // Any client can call its request gRPC. An instance that has not answered yet is taken to speak what the others do.
+    let others_speak_http1 = || service.pools.iter().any(|other| other.endpoint.speaks_only_http1() == Some(true));
+    let is_wrong_protocol = is_grpc
+        && matches!(failure, Failure::Reset | Failure::Garbled)
+        && candidate.endpoint.speaks_only_http1().unwrap_or_else(others_speak_http1);
     if failure == Failure::Client || is_wrong_protocol {
         return tally.excused();
     }

@@ -36,8 +36,10 @@ impl Tally {
             outcome: Outcome::default(),
             is_recorded: false,
         };
-        // An arm without instances has failed, even if the other release answers.
-        tally.outcome.failed = !instance.is_some_and(|instance| tally.is_assigned(instance));
+        // An arm without instances says nothing of its release: its targets may be cordoned or lost. The targets' gate finds crashes.
+        if !instance.is_some_and(|instance| tally.is_assigned(instance)) {
+            tally.judged = None;
+        }
         tally
     }
 
@@ -104,7 +106,8 @@ impl Tally {
 
 impl Drop for Tally {
     fn drop(&mut self) {
-        if !self.is_recorded {
+        // A request whose only attempt was excused is no success either.
+        if !self.is_recorded && (self.began.is_some() || self.outcome.failed) {
             let now_ms = unix_ms();
             self.end_attempt(now_ms, |latency_us| Ending::Abandoned { latency_us });
             self.record(now_ms, false);

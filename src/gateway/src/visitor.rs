@@ -82,8 +82,11 @@ impl Visitor {
         known.unwrap_or_else(|| hash(&self.anonymous.get_or_insert_with(|| fastrand::u64(..)).to_le_bytes()))
     }
 
-    /// Adds the gateway's cookie to an answer, if the request was routed by a new one.
-    pub fn set_cookie(&self, answer: &mut HeaderMap) {
+    /// Adds the gateway's cookie to an answer, if the request was routed by a new one. Keeps a tester's answer out of caches.
+    pub fn amend(&self, answer: &mut HeaderMap) {
+        if self.preview.is_some() {
+            answer.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
+        }
         let Some(id) = &self.new_cookie else { return };
         if let Ok(value) = HeaderValue::try_from(format!("{USER_COOKIE}={id}; Path=/; HttpOnly; SameSite=Lax")) {
             answer.append(header::SET_COOKIE, value);

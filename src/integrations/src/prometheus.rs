@@ -9,6 +9,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use reqwest::{Client, Request, Url, header::AUTHORIZATION};
+use tokio::sync::Semaphore;
 
 use crate::client::{self, Destination};
 use swell_model::{interfaces::QueryError, units::Millis};
@@ -16,6 +17,8 @@ use swell_security::tokens;
 use swell_system::clock::unix_ms;
 
 const TIMEOUT: Millis = Millis::from_secs(10);
+/// The most queries at once, of all rollouts. Prometheus runs 20 by default, and has other users.
+const QUERIES_MAX: usize = 8;
 /// One number takes far less. The rest is room to recognize a result of many series.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The bound that [`QueryError::Failed`] promises.
@@ -55,6 +58,7 @@ pub(crate) struct Prometheus {
     url: Url,
     token_file: Option<PathBuf>,
     client: Client,
+    running: Semaphore,
 }
 
 impl Prometheus {
@@ -69,12 +73,16 @@ impl Prometheus {
             }
             read_token(file)?;
         }
-        Ok(Self { url, token_file: settings.token_file.clone(), client: client::build(destination, TIMEOUT.as_duration())? })
+        let client = client::build(destination, TIMEOUT.as_duration())?;
+        Ok(Self { url, token_file: settings.token_file.clone(), client, running: Semaphore::new(QUERIES_MAX) })
     }
 
     /// Evaluates `query` at `ago` before the present, by this server's clock.
     pub(crate) async fn query(&self, query: &str, ago: Millis) -> Result<f64, QueryError> {
         let request = self.request(query, ago).await.map_err(|why| failed(why, &[]))?;
+        let Ok(_permit) = tokio::time::timeout(TIMEOUT.as_duration(), self.running.acquire()).await else {
+            return Err(QueryError::Failed(format!("other queries of gates kept Prometheus busy for {TIMEOUT}")));
+        };
         let secrets = secrets_of(&request);
         self.send(request).await.map_err(|error| match error {
             QueryError::Failed(why) => failed(why, &secrets),

@@ -113,7 +113,9 @@ pub struct FailingRequests {
 /// says so already.
 pub fn failing_change(deployment: &Deployment, recent: &RecentTotals) -> Option<EnvironmentAction> {
     let (figures, was_failing) = (recent.of(deployment).figures(), deployment.failing.is_some());
-    let is_failing = deployment.is_in_use() && swell_analysis::is_failing(figures, was_failing);
+    let is_failing = deployment.is_in_use()
+        // No requests are no sign of recovery: gateways may be silent, or have no instance to send them to.
+        && if figures.requests == 0 { was_failing } else { swell_analysis::is_failing(figures, was_failing) };
     (is_failing != was_failing).then(|| EnvironmentAction::RecordFailingRequests {
         name: deployment.environment.clone(),
         pipeline: deployment.pipeline.clone(),

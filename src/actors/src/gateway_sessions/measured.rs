@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use swell_model::{
-    ids::{PipelineName, ReleaseId},
+    ids::PipelineName,
     routing::{
         messages::{GatewayHello, GatewayId},
         table::ServiceKey,
@@ -22,6 +22,9 @@ const RECENT_FRESH_FOR: Duration = Duration::from_secs(6);
 const TRIALS_MAX: usize = 2048;
 const RECENT_MAX: usize = 32_768;
 
+/// The most releases of one service whose totals are kept for one gateway.
+const RELEASES_MAX: usize = 8;
+
 /// The measurements of all sessions, by their numbers.
 #[derive(Debug, Default)]
 pub struct Measured(BTreeMap<u64, OfGateway>);
@@ -31,15 +34,16 @@ pub struct Measured(BTreeMap<u64, OfGateway>);
 struct OfGateway {
     id: GatewayId,
     name: String,
+    region: String,
     trials: BTreeMap<ServiceKey, (Duration, TrialReport)>,
-    recent: BTreeMap<(ServiceKey, ReleaseId), (Duration, RecentTraffic)>,
+    recent: BTreeMap<(ServiceKey, usize), (Duration, RecentTraffic)>,
 }
 
 impl Measured {
     /// Begins to keep the reports of a session.
     pub fn open(&mut self, session: u64, hello: &GatewayHello) {
-        let (id, name) = (hello.gateway.clone(), hello.name.clone());
-        self.0.insert(session, OfGateway { id, name, trials: BTreeMap::new(), recent: BTreeMap::new() });
+        let (id, name, region) = (hello.gateway.clone(), hello.name.clone(), hello.region.clone());
+        self.0.insert(session, OfGateway { id, name, region, trials: BTreeMap::new(), recent: BTreeMap::new() });
     }
 
     /// Forgets the reports of a session. The gateway repeats them in its next one.
@@ -49,16 +53,27 @@ impl Measured {
 
     /// Takes reports on trials that arrived at `now`.
     pub fn record_trials(&mut self, session: u64, reports: Vec<TrialReport>, now: Duration) {
-        let Some(OfGateway { trials, .. }) = self.0.get_mut(&session) else { return };
-        let reports = reports.into_iter().map(|report| (report.service.clone(), report));
-        replace(trials, reports, now, (TRIAL_FRESH_FOR, TRIALS_MAX));
+        let Some(OfGateway { trials, region, .. }) = self.0.get_mut(&session) else { return };
+        let reports = reports.into_iter().filter(|report| report.region.as_ref().is_none_or(|named| named == region));
+        drop_stale(trials, now, TRIAL_FRESH_FOR);
+        for report in reports {
+            if trials.len() < TRIALS_MAX || trials.contains_key(&report.service) {
+                trials.insert(report.service.clone(), (now, report));
+            }
+        }
     }
 
     /// Takes totals of the last minute that arrived at `now`.
     pub fn record_recent(&mut self, session: u64, totals: Vec<RecentTraffic>, now: Duration) {
         let Some(OfGateway { recent, .. }) = self.0.get_mut(&session) else { return };
-        let totals = totals.into_iter().map(|totals| ((totals.service.clone(), totals.release.clone()), totals));
-        replace(recent, totals, now, (RECENT_FRESH_FOR, RECENT_MAX));
+        drop_stale(recent, now, RECENT_FRESH_FOR);
+        for totals in totals {
+            let mut slots = (0..RELEASES_MAX).map(|slot| (totals.service.clone(), slot));
+            let own = slots.clone().find(|slot| recent.get(slot).is_some_and(|(_, kept)| kept.release == totals.release));
+            if let Some(slot) = own.or_else(|| slots.find(|slot| recent.len() < RECENT_MAX && !recent.contains_key(slot))) {
+                recent.insert(slot, (now, totals));
+            }
+        }
     }
 
     /// Adds up the fresh reports on the round `key`.
@@ -83,19 +98,8 @@ fn fresh<K, R>(kept: &BTreeMap<K, (Duration, R)>, now: Duration, fresh_for: Dura
     kept.values().filter(move |(at, _)| now.saturating_sub(*at) < fresh_for).map(|(_, report)| report)
 }
 
-/// Drops stale reports from `kept`, and puts `reports` into it as long as it has fewer than `most`.
-fn replace<K: Ord, R>(
-    kept: &mut BTreeMap<K, (Duration, R)>,
-    reports: impl Iterator<Item = (K, R)>,
-    now: Duration,
-    (fresh_for, most): (Duration, usize),
-) {
+fn drop_stale<K: Ord, R>(kept: &mut BTreeMap<K, (Duration, R)>, now: Duration, fresh_for: Duration) {
     kept.retain(|_, (at, _)| now.saturating_sub(*at) < fresh_for);
-    for (key, report) in reports {
-        if kept.len() < most || kept.contains_key(&key) {
-            kept.insert(key, (now, report));
-        }
-    }
 }
 
 #[cfg(test)]
@@ -123,8 +127,13 @@ mod tests {
     }
 
     fn with_session() -> Measured {
-        let gateway =
-            OfGateway { id: GatewayId("5e".into()), name: "edge".into(), trials: BTreeMap::new(), recent: BTreeMap::new() };
+        let gateway = OfGateway {
+            id: GatewayId("5e".into()),
+            name: "edge".into(),
+            region: "eu".into(),
+            trials: BTreeMap::new(),
+            recent: BTreeMap::new(),
+        };
         Measured([(1, gateway)].into())
     }
 
@@ -146,5 +155,15 @@ mod tests {
         let (mut measured, now) = (with_session(), Duration::from_secs(100));
         measured.record_trials(1, (0..2 * TRIALS_MAX).map(|number| report(&format!("web-{number}"), 2)).collect(), now);
         assert_eq!(measured.trial(&key(), now).reports.len(), TRIALS_MAX);
+        let mut measured = with_session();
+        measured.record_trials(1, vec![TrialReport { region: Some("another".into()), ..report("web", 2) }], now);
+        let service = report("web", 2).service;
+        let of = |number| RecentTraffic {
+            service: service.clone(),
+            release: format!("shop@{number}").parse().unwrap(),
+            totals: Default::default(),
+        };
+        measured.record_recent(1, (1..100).chain(1..100).map(of).collect(), now);
+        assert_eq!((measured.0[&1].trials.len(), measured.0[&1].recent.len()), (0, RELEASES_MAX));
     }
 }

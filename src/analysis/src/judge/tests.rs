@@ -149,6 +149,27 @@ fn few_requests_are_not_judged() {
     assert_eq!(judge(&Report::default(), &bake(SWITCHED, 0).rules).finding, Finding::TooFewRequests);
 }
 
+/// The finding after one request a second, with `users` in turn.
+fn finding_after(seconds: u64, shares: Shares, users: &[u64], fails: impl Fn(Arm) -> bool) -> Finding {
+    let mut recorder = Recorder::new(shares, Limits::default(), 0, Totals::default(), START_MS);
+    for (second, user) in (0..seconds).zip(users.iter().cycle().map(|id| User::of(&[0; 16], &id.to_le_bytes()))) {
+        recorder.record(user, Outcome { failed: fails(shares.arm(user)), latency_us: Some(1000) }, START_MS + second * 1000);
+    }
+    judge(&recorder.report(), &bake(shares, 0).rules).finding
+}
+
+#[test]
+fn release_that_fails_all_of_its_few_requests_is_suspect_unless_the_old_one_does_too() {
+    let (half, users) = (Shares { weight: Weight(500_000), paired: Weight::ALL }, Vec::from_iter(0..12));
+    assert_eq!(finding_after(60, half, &users, |arm| arm == Arm::New), Finding::Suspect(Symptom::Errors));
+    assert_eq!(finding_after(60, half, &users, |_| true), Finding::TooFewRequests);
+}
+
+#[test]
+fn broken_release_with_all_the_traffic_is_worse_without_a_baseline() {
+    assert_eq!(finding_after(50, SWITCHED, &[1], |_| true), Finding::Worse(Symptom::Errors));
+}
+
 #[test]
 fn detectable_error_rate_is_found_in_most_bakes() {
     let rate = detectable_error_rate(6000, GOOD.0, CANARY, Limits::default()).unwrap();

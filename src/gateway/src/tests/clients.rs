@@ -51,19 +51,24 @@ async fn stalled_upload_is_not_the_fault_of_the_instance() {
 
 #[tokio::test]
 async fn grpc_does_not_eject_an_instance_that_speaks_http1() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let gateway = Running::start(to(1, &[listener.local_addr().unwrap()])).await;
-    tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            if matches!(stream.read(&mut [0; 4096]).await, Ok(1..)) {
-                stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").await.ok();
+    let instance = async || {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                if matches!(stream.read(&mut [0; 4096]).await, Ok(1..)) {
+                    stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").await.ok();
+                }
             }
-        }
-    });
+        });
+        address
+    };
+    // One of the two never answers a request, as a canary that has just started.
+    let gateway = Running::start(to(1, &[instance().await, instance().await])).await;
     let (mut sender, _connection) = connect(&gateway, 65_535).await;
     let mut status = async |content_type| within("an answer", sender.send_request(request(content_type))).await.unwrap().status();
     assert_eq!(status("application/grpc-web+proto").await, 200, "gRPC-Web needs no HTTP/2");
-    for _ in 0..FAILURES_BEFORE_EJECTION {
+    for _ in 0..10 * FAILURES_BEFORE_EJECTION {
         assert_eq!(status("application/grpc+proto").await, 502);
     }
     assert_none_is_blamed(&gateway).await;

@@ -176,9 +176,9 @@ impl Scene {
 
     /// Lets twenty users of the new arm fail in a row, while the old release answers.
     async fn fail_new_users(&self, split: &Split) {
-        for failing in users(split, Arm::New).take(20) {
+        for (failing, other) in users(split, Arm::New).zip(users(split, Arm::Rest)).take(20) {
             assert_eq!(self.ask("/fail", &[(USER, &failing)]).await, "new");
-            assert_eq!(self.serves(&user(split, Arm::Rest)).await, "old");
+            assert_eq!(self.serves(&other).await, "old");
         }
     }
 }
@@ -286,6 +286,7 @@ async fn tester_reaches_the_new_release_at_any_weight_and_is_not_counted() {
     let (scene, token) = (Scene::start(&split).await, split.preview_token().unwrap());
     assert_eq!(scene.ask("/fail", &[(PREVIEW_HEADER, &token)]).await, "new");
     assert_eq!((scene.counts(), scene.gateway.table.meters().recent()), ([(0, 0); 2], vec![]));
+    assert_eq!(scene.request("/", &[(PREVIEW_HEADER, &token)]).await.headers()["cache-control"], "private, no-store");
     for wrong in ["", &token[1..], &"0".repeat(token.len())] {
         assert_eq!(scene.ask("/", &[(PREVIEW_HEADER, wrong)]).await, "old");
     }
@@ -356,14 +357,14 @@ async fn gateway_applies_the_weight_of_its_region() {
 }
 
 #[tokio::test]
-async fn arm_without_instances_is_served_by_the_other_release_and_fails() {
+async fn arm_without_instances_is_served_by_the_other_release_and_not_judged() {
     let split = trial(50, 50);
     let scene = Scene::start(&split).await;
     scene.apply_at(&split, &[scene.old.address], &[]);
     assert_eq!(scene.serves(&user(&split, Arm::New)).await, "old");
     scene.apply_at(&split, &[], &[scene.new.address]);
     assert_eq!(scene.serves(&user(&split, Arm::Rest)).await, "new");
-    assert_eq!(scene.counts(), [(1, 1), (1, 1)]);
+    assert_eq!(scene.counts(), [(0, 0); 2], "a cordoned or lost canary has not failed");
 }
 
 #[tokio::test]
@@ -374,7 +375,7 @@ async fn user_of_an_irreversible_release_never_reaches_the_old_one() {
         scene.apply_at(&split, &[scene.old.address], new);
         assert_eq!(scene.request("/", &[(USER, &user(&split, Arm::New))]).await.status(), 503);
     }
-    assert_eq!((scene.old.hits(), scene.counts()[0]), (0, (2, 2)));
+    assert_eq!((scene.old.hits(), scene.counts()[0]), (0, (1, 1)));
 }
 
 #[tokio::test]

@@ -262,7 +262,7 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
         promoted.map(|record| format!("the {} of wave {}", record.gate.name(), record.wave + 1)).collect();
     promoted.dedup();
     if !promoted.is_empty() {
-        parts.push(format!("{release} was not judged in {}, because a person promoted it", promoted.join(" and ")));
+        parts.push(format!("{release} did not have to pass {}, because a person promoted it", promoted.join(" and ")));
     }
     (!parts.is_empty()).then(|| parts.join("; "))
 }

@@ -16,8 +16,13 @@ pub const HTTP_REQUESTS_PER_SECOND: u64 = 10;
 /// The fewest requests with which an HTTP gate passes.
 const HTTP_REQUESTS_MIN: u64 = 20;
 
-/// Consecutive values out of bounds that fail a Prometheus gate.
-const VIOLATIONS_MAX: u32 = 3;
+/// A new leader begins to count from zero. It then needs half of the requests of a step, or of the overtime if that is shorter.
+fn http_requests_needed(duration: Millis) -> u64 {
+    (duration.min(OVERTIME).0 * HTTP_REQUESTS_PER_SECOND / 2000).max(HTTP_REQUESTS_MIN)
+}
+
+/// Consecutive values that decide a Prometheus gate: out of bounds they fail it, and within bounds they pass it at the end of the bake.
+const IN_A_ROW: u32 = 3;
 
 /// What the leader has measured for one gate of the pipeline file.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,11 +58,12 @@ impl HttpReading {
 pub struct QueryReading {
     last: Result<f64, QueryError>,
     violations: u32,
+    within_bounds: u32,
 }
 
 impl Default for QueryReading {
     fn default() -> Self {
-        Self { last: Err(QueryError::NoData), violations: 0 }
+        Self { last: Err(QueryError::NoData), violations: 0, within_bounds: 0 }
     }
 }
 
@@ -65,7 +71,8 @@ impl QueryReading {
     /// Takes the next answer to the query of `gate`.
     pub fn record(&mut self, gate: &Gate, answer: Result<f64, QueryError>) {
         if let Ok(value) = answer {
-            self.violations = if gate.allows(value) { 0 } else { self.violations + 1 };
+            (self.violations, self.within_bounds) =
+                if gate.allows(value) { (0, self.within_bounds + 1) } else { (self.violations + 1, 0) };
         }
         self.last = answer;
     }
@@ -98,7 +105,7 @@ pub(super) fn conclude(rollout: &RolloutHead, gate: &Gate, elapsed: Millis, read
             let success = gate.success.unwrap_or(BasisPoints::ALL);
             let exceeds = |of: u64| failed * u64::from(BasisPoints::ALL.0) > of * u64::from(BasisPoints::ALL.0 - success.0);
             let expected = (duration.0 * HTTP_REQUESTS_PER_SECOND / 1000).max(HTTP_REQUESTS_MIN).max(*requests);
-            let is_complete = is_over && *requests >= HTTP_REQUESTS_MIN;
+            let is_complete = is_over && *requests >= if is_late { HTTP_REQUESTS_MIN } else { http_requests_needed(duration) };
             let verdict = match () {
                 () if exceeds(if is_complete { *requests } else { expected }) => failure,
                 () if is_complete => Verdict::Pass,
@@ -108,10 +115,10 @@ pub(super) fn conclude(rollout: &RolloutHead, gate: &Gate, elapsed: Millis, read
             let (path, last_failure) = (gate.http.clone().unwrap_or_default(), last_failure.clone());
             Some((verdict, Evidence::Http { path, requests: *requests, failed: *failed, success, last_failure }))
         }
-        GateReading::Query(QueryReading { last: Ok(value), violations }) => {
+        GateReading::Query(QueryReading { last: Ok(value), violations, within_bounds }) => {
             let verdict = match *violations {
-                0 if is_over => Verdict::Pass,
-                count if count >= VIOLATIONS_MAX || count > 0 && is_late => failure,
+                0 if is_over && *within_bounds >= IN_A_ROW || is_late => Verdict::Pass,
+                count if count >= IN_A_ROW || count > 0 && is_late => failure,
                 _ => return None,
             };
             Some(of_query(verdict, QueryResult::Value { value: number(*value), below: gate.below, above: gate.above }))

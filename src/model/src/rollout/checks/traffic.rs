@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swell_analysis::{Assessment, Figures, Finding, REQUESTS_MIN, Report, Rules, is_failing, judge};
+use swell_analysis::{Assessment, Figures, Finding, REQUESTS_MIN, Report, Rules, judge};
 
 use super::{Conclusion, OVERTIME};
 use crate::{
@@ -137,10 +137,6 @@ pub(super) fn conclude(rollout: &RolloutHead, split: &Split, elapsed: Millis, re
     concluded(match first.assessment.finding {
         Finding::Suspect(_) if analysis.judge == Judge::Threshold => Verdict::Fail,
         Finding::Worse(_) | Finding::Suspect(_) => Verdict::Suspect,
-        // Too few requests of the old release are no excuse for a release that plainly fails its users.
-        Finding::TooFewRequests if is_failing(first.assessment.new, false) && looks_worse(&first.assessment, analysis) => {
-            Verdict::Suspect
-        }
         Finding::TooFewRequests if analysis.inconclusive == Inconclusive::Pause => Verdict::Inconclusive,
         Finding::TooFewRequests | Finding::Leaning | Finding::Fine => Verdict::Pass,
     })
