@@ -1,7 +1,7 @@
 //! A simulated gateway: routes by its last table, gets updates late, and keeps its table through every fault. Knows nothing of how a
 //! table is derived.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use crate::{
     routing::{
@@ -54,8 +54,7 @@ impl Gateway {
 /// The update from one table to another, as a server sends it.
 pub fn difference(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
     let (before, after) = (from.services(), to.services());
-    let is_same =
-        |old: &ServiceRoute, new: &ServiceRoute| old.releases == new.releases && old.weights.shares == new.weights.shares;
+    let is_same = |old: &ServiceRoute, new: &ServiceRoute| old.releases == new.releases && old.split == new.split;
     let is_changed = |key: &ServiceKey| before.get(key).is_none_or(|old| !is_same(old, &after[key]));
     let services = after.iter().filter(|(key, _)| is_changed(key)).map(|(key, route)| (key.clone(), Arc::clone(route)));
     RouteUpdate {
@@ -64,7 +63,6 @@ pub fn difference(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
         hash: to.hash(),
         services: services.collect(),
         removed: before.keys().filter(|key| !after.contains_key(*key)).cloned().collect(),
-        weights: BTreeMap::new(),
         more: false,
     }
 }

@@ -9,6 +9,7 @@ use crate::{
     build::{Build, OpenBuild},
     cluster::Cluster,
     command::{Action, FleetAction, RolloutAction},
+    digest::Digest,
     event::Subject,
     fleet::{self, Presence, Target, TargetByName},
     ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RolloutId, TargetName},
@@ -114,7 +115,7 @@ pub fn start(environment: EnvironmentName, release: ReleaseId, purpose: Purpose)
 /// Adds the action that begins a rollout which waits for its plan only.
 pub fn with_plan(tables: &MemoryTables, rollout: &Rollout, mut next: Next) -> Next {
     if next.waits_for == Some(WaitReason::Blocked(BlockReason::Planning)) {
-        next.action = Some(start_or_reject(tables, rollout).unwrap());
+        next.action = Some(start_or_reject(tables, rollout, Digest::of(&rollout.id.0.to_le_bytes())).unwrap());
     }
     next
 }
@@ -134,6 +135,7 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
         | RolloutAction::AssignTargets { rollout, .. }
         | RolloutAction::RecordElapsed { rollout, .. }
         | RolloutAction::RecordVerdict { rollout, .. }
+        | RolloutAction::BeginRound { rollout, .. }
         | RolloutAction::RevertTargets { rollout, .. }
         | RolloutAction::FinishRollback { rollout, .. }
         | RolloutAction::Pause { rollout, .. }

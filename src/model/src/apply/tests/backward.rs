@@ -13,7 +13,7 @@ use crate::{
     },
     ids::{ReleaseId, RolloutId},
     pipeline_file::PipelineFile,
-    rollout::{Gate, Purpose, RolloutState, Verdict, WaitReason},
+    rollout::{Purpose, RolloutState, Verdict, WaitReason},
     units::Millis,
 };
 
@@ -94,9 +94,9 @@ fn in_place_rollback_gives_up_targets_only_after_the_recorded_deadline() {
     world.ok(revert(id, [0, 2]));
     let Some(RolloutAction::RecordElapsed { elapsed, .. }) = change(&world, id, LATE) else { panic!("not recorded first") };
     assert_eq!(world.refused(revert(id, [4])), "too_many_unavailable");
-    let stale = RolloutAction::RecordElapsed { rollout: id, wave: 0, gate: Gate::Convergence, targets_assigned: 6, elapsed };
+    let stale = RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 0, targets_assigned: 6, elapsed };
     assert_eq!(world.refused(stale), "illegal_transition", "that was the batch before");
-    world.ok(RolloutAction::RecordElapsed { rollout: id, wave: 0, gate: Gate::Convergence, targets_assigned: 8, elapsed });
+    world.ok(RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 0, targets_assigned: 8, elapsed });
     assert_eq!(change(&world, id, LATE), Some(revert(id, [4])), "the disturbed zone comes first");
     assert_eq!(world.refused(revert(id, [1, 4])), "too_many_unavailable", "the deadline excuses none of a later step");
     world.ok(revert(id, [4]));
@@ -383,8 +383,7 @@ fn rollback_does_not_fail_before_its_deadline_for_a_report_that_overtook_its_end
     assert_eq!(world.refused(finish.clone()), "illegal_transition");
 
     let deadline = world.rollout(id).settings.rollback_deadline;
-    let (wave, gate, targets_assigned) = (0, Gate::Convergence, world.rollout(id).targets_assigned());
-    world.ok(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned, elapsed: deadline });
+    world.ok(world.rollout(id).watched_for(deadline));
     assert_eq!(world.refused(finish.clone()), "illegal_transition");
     let late = Millis(deadline.0 + 1);
     world.ok(decide_at(&world, id, late).action.unwrap());

@@ -159,9 +159,8 @@ proptest! {
                 Step::Leave(chunk) => world.leave(target(chunk)),
                 Step::Abort => drop(world.try_apply(RolloutAction::Abort { rollout: id, why: None })),
                 Step::MissDeadline => {
-                    let (wave, gate, targets_assigned) = (head.wave, head.gate, head.targets_assigned());
                     let elapsed = Millis(head.settings.rollback_deadline.0 + 1);
-                    world.try_apply(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned, elapsed }).ok();
+                    world.try_apply(head.watched_for(elapsed)).ok();
                 }
                 Step::Preempt => id = world.start(&stable, Purpose::Rollback).unwrap_or(id),
             }

@@ -39,8 +39,7 @@ fn begun() -> (World, RolloutId) {
 /// Lets the present gate fail for `evidence`.
 fn fail(world: &mut World, id: RolloutId, evidence: Evidence) {
     let rollout = world.rollout(id);
-    let (wave, gate, verdict) = (rollout.wave, rollout.gate, Verdict::Fail);
-    world.ok(RolloutAction::RecordVerdict { rollout: id, wave, gate, verdict, evidence });
+    world.ok(rollout.verdict_of(rollout.gate, Verdict::Fail, evidence));
 }
 
 fn failures(cause: Option<FailureCause>) -> Evidence {

@@ -24,6 +24,7 @@ use crate::{
         Deployment, EndReason, Purpose, RolloutState, Verdict,
         assignment::{DesiredChange, DesiredTarget, desired},
     },
+    routing::messages::ServedServices,
     tables::{ReadTables, Scan, Tables, key},
 };
 
@@ -301,7 +302,11 @@ fn agent_is_found_at_each_server_that_it_is_connected_to() {
 
 #[test]
 fn gateway_that_registers_is_published_so_that_every_server_waits_for_it() {
-    let applied = World::new().ok(FleetAction::RegisterGateway { id: GatewayId("5e".into()), name: "edge".into() });
+    let applied = World::new().ok(FleetAction::RegisterGateway {
+        id: GatewayId("5e".into()),
+        name: "edge".into(),
+        serves: ServedServices::All,
+    });
     assert!(applied.changes.iter().any(|change| matches!(change, Change::Gateway(gateway) if gateway.name == "edge")));
 }
 

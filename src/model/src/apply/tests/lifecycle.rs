@@ -184,12 +184,15 @@ fn edit_of_a_policy_leaves_the_rest_and_waits_for_no_rollout() {
     world.start(&release, Purpose::Deploy).unwrap();
     let mut edited = |min_bake: Option<u64>, wave: Option<&str>| {
         let (min_bake, max_first_wave) = (min_bake.map(Millis), wave.map(|wave| wave.parse().unwrap()));
-        let edit = EnvironmentEdit { selector: None, min_bake, max_first_wave };
+        let edit = EnvironmentEdit { min_bake, max_first_wave, ..EnvironmentEdit::default() };
         world.ok(EnvironmentAction::Edit { name: name("production"), edit });
         world.get::<Environment>(key("production")).policy
     };
     edited(Some(5000), None);
-    assert_eq!(edited(None, Some("1")), PolicyLimits { min_bake: Some(Millis(5000)), max_first_wave: "1".parse().ok() });
+    assert_eq!(
+        edited(None, Some("1")),
+        PolicyLimits { min_bake: Some(Millis(5000)), max_first_wave: "1".parse().ok(), pause_inconclusive: false }
+    );
     assert_eq!(edited(Some(0), Some("100%")), PolicyLimits::default());
     assert_eq!(world.get::<Environment>(key("production")).revision, world.index);
 }

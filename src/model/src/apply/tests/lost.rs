@@ -14,6 +14,7 @@ use crate::{
     ids::{GatewayId, ReleaseId},
     pipeline::{Retention, Source},
     routing::derive::route_table,
+    routing::messages::ServedServices,
     tables::{Key, ReadTables, Scan, key},
 };
 
@@ -194,7 +195,7 @@ fn target_that_just_disconnected_is_not_removed_unless_it_is_cordoned() {
 fn forgotten_gateway_leaves_another_of_its_name_registered() {
     let mut world = World::new();
     for id in ["5e", "6f"] {
-        world.ok(FleetAction::RegisterGateway { id: GatewayId(id.into()), name: "edge".into() });
+        world.ok(FleetAction::RegisterGateway { id: GatewayId(id.into()), name: "edge".into(), serves: ServedServices::All });
     }
     world.ok(FleetAction::ForgetGateways { gateways: vec![GatewayId("6f".into())] });
     assert_eq!(Vec::from_iter(world.tables.records::<RegisteredGateway>().map(|gateway| gateway.id.0.as_str())), ["5e"]);

@@ -284,8 +284,8 @@ fn plan_that_the_file_does_not_allow_is_refused_whoever_proposes_it() {
     let (mut world, file) = World::with_fleet(6, FILE);
     let release = world.release(1, &file);
     let id = start(&mut world, &release, Purpose::Deploy, None);
-    let RolloutAction::Start { plan, basis, .. } = world.plan(id) else { panic!("no plan") };
-    let begin = |plan: Plan| RolloutAction::Start { rollout: id, plan: Box::new(plan), basis: basis.clone() };
+    let RolloutAction::Start { plan, basis, secret, .. } = world.plan(id) else { panic!("no plan") };
+    let begin = |plan: Plan| RolloutAction::Start { rollout: id, plan: Box::new(plan), basis: basis.clone(), secret };
     let with = |change: fn(&mut Plan)| {
         let mut changed = (*plan).clone();
         change(&mut changed);

@@ -76,6 +76,7 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
     let again = RolloutAction::RecordVerdict {
         rollout: id,
         wave: 0,
+        step: 0,
         gate: Gate::Convergence,
         verdict: Verdict::Pass,
         evidence: evidence(Verdict::Pass),
@@ -150,8 +151,7 @@ fn rolling_rollout_expands_with_its_second_batch_and_each_batch_has_its_own_dead
         let (targets, unreachable) = (targets.iter().copied().collect(), unreachable.iter().copied().collect());
         world.ok(RolloutAction::AssignTargets { rollout: id, targets, left_out: unreachable });
         let rollout = world.rollout(id);
-        let (wave, gate, targets, elapsed) = (rollout.wave, rollout.gate, rollout.targets_assigned(), Millis(5000));
-        world.ok(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned: targets, elapsed });
+        world.ok(rollout.watched_for(Millis(5000)));
         rollout.sets.changed.iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
         (rollout.state, rollout.elapsed)
     };
@@ -192,21 +192,13 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
     let rollout = world.rollout(id);
     assert!(rollout.paused.is_none() && rollout.state == RolloutState::CanaryCheck);
     assert_eq!(
-        world.refused(RolloutAction::RecordElapsed {
-            rollout: id,
-            wave: 1,
-            gate: Gate::Bake,
-            targets_assigned: 1,
-            elapsed: Millis(1)
-        }),
+        world.refused(RolloutAction::RecordElapsed { rollout: id, wave: 1, step: 1, targets_assigned: 1, elapsed: Millis(1) }),
         "illegal_transition"
     );
-    let watched =
-        RolloutAction::RecordElapsed { rollout: id, wave: 0, gate: Gate::Bake, targets_assigned: 1, elapsed: Millis(5000) };
+    let watched = RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 1, targets_assigned: 1, elapsed: Millis(5000) };
     world.ok(watched.clone());
     world.ok(watched);
-    let back =
-        RolloutAction::RecordElapsed { rollout: id, wave: 0, gate: Gate::Bake, targets_assigned: 1, elapsed: Millis(4000) };
+    let back = RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 1, targets_assigned: 1, elapsed: Millis(4000) };
     assert_eq!(world.refused(back), "illegal_transition");
 }
 
@@ -351,7 +343,8 @@ fn wave_of_an_irreversible_release_is_failed_only_until_a_person_goes_on() {
 #[test]
 fn policy_limits_hold_whatever_strategy_the_file_names() {
     let (mut world, _) = World::with_fleet(10, FILE);
-    let policy = PolicyLimits { min_bake: Some(Millis(60_000)), max_first_wave: Some(Amount::Count(1)) };
+    let policy =
+        PolicyLimits { min_bake: Some(Millis(60_000)), max_first_wave: Some(Amount::Count(1)), pause_inconclusive: false };
     let zero = PolicyLimits { max_first_wave: Some(Amount::Count(0)), ..policy.clone() };
     let create = |policy| EnvironmentAction::Create { name: name("strict"), selector: Default::default(), policy };
     assert_eq!(world.refused(create(zero)), "invalid");

@@ -66,8 +66,7 @@ pub(super) fn begun() -> (World, RolloutId, u32, crate::ids::ReleaseId) {
 /// Records that the last step of a rollout is [`LATE`].
 pub(super) fn miss_deadline(world: &mut World, id: RolloutId) {
     let (rollout, elapsed) = (world.rollout(id), Millis::from_secs(LATE));
-    let (wave, gate, targets_assigned) = (rollout.wave, rollout.gate, rollout.targets_assigned());
-    world.ok(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned, elapsed });
+    world.ok(rollout.watched_for(elapsed));
 }
 
 #[test]
@@ -218,13 +217,13 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
     assert!(matches!(waits(&next), WaitReason::Restoration { .. }), "{next:?}");
     // They never come back: the others go all the same, a deadline apart.
     for _ in 0..3 {
-        let (wave, gate, elapsed) = (0, Gate::Convergence, Millis::from_secs(LATE));
+        let (wave, step, elapsed) = (0, world.rollout(id).step, Millis::from_secs(LATE));
         let targets = world.rollout(id).targets_assigned();
         assert_eq!(
             decide(&world, id, &all, &none, LATE).action,
-            Some(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned: targets, elapsed })
+            Some(RolloutAction::RecordElapsed { rollout: id, wave, step, targets_assigned: targets, elapsed })
         );
-        world.ok(RolloutAction::RecordElapsed { rollout: id, wave, gate, targets_assigned: targets, elapsed });
+        world.ok(RolloutAction::RecordElapsed { rollout: id, wave, step, targets_assigned: targets, elapsed });
         world.ok(decide(&world, id, &all, &none, LATE).action.unwrap());
     }
     world.report(touched[3], Some(&good), Progress::Healthy, true);

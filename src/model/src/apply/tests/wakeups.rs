@@ -13,7 +13,7 @@ use crate::{
     fleet::{chunk::CHUNK_TARGETS, observation::Progress},
     ids::RolloutId,
     rollout::{
-        Gate, Verdict, WaitReason,
+        Verdict, WaitReason,
         decide::{ChangedInputs, Conditions, RolloutInputs, next_due},
     },
     tables::{Table, key},
@@ -84,7 +84,7 @@ fn step_of_a_rollback_has_its_whole_deadline() {
     let (mut world, id, _) = rolling_back();
     world.ok(revert(id, [0, 2]));
     let elapsed = world.rollout(id).settings.rollback_deadline;
-    let record = RolloutAction::RecordElapsed { rollout: id, wave: 0, gate: Gate::Convergence, targets_assigned: 8, elapsed };
+    let record = RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 0, targets_assigned: 8, elapsed };
     world.ok(record.clone());
     // A leader that got no answer proposes the same again.
     world.ok(record);

@@ -21,7 +21,7 @@ fn the_example_says_what_it_seems_to_say() {
     let api = &file.service[&"api".parse().unwrap()];
     assert_eq!(api.start, Start::Beside);
     assert_eq!(api.ports[&"http".parse().unwrap()], Port::Auto);
-    assert_eq!(api.ports[&"admin".parse().unwrap()], Port::Fixed(8081));
+    assert_eq!(file.service[&"worker".parse().unwrap()].ports[&"metrics".parse().unwrap()], Port::Fixed(8081));
     assert_eq!(api.health.probe(), Probe::Http { port: &"http".parse().unwrap(), path: "/healthz" });
     assert_eq!((api.stop.signal, api.stop.drain), (Signal::Term, Millis::from_secs(10)));
     assert_eq!(api.secrets["TLS_KEY"], SecretUse::File("tls_key".to_owned()));
@@ -101,12 +101,12 @@ fn what_is_not_built_yet_is_said_with_its_line() {
         line_of("systemd")
     )));
     for (text, path) in
-        [("[task.migrate]", "task.migrate"), ("traffic", "deploy.production.traffic"), ("systemd", "service.legacy.systemd")]
+        [("[task.migrate]", "task.migrate"), ("before", "deploy.production.before"), ("systemd", "service.legacy.systemd")]
     {
         let prefix = format!("{}:", line_of(text));
         assert!(found.iter().any(|found| found.starts_with(&prefix) && found.contains(path)), "{path} in {found:#?}");
     }
-    assert_eq!(found.len(), 9, "{found:#?}");
+    assert_eq!(found.len(), 5, "{found:#?}");
 }
 
 #[test]

@@ -209,14 +209,19 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         ("[deploy.x]\ntraffic = [\"50%\", \"10%\"]\n", &["2:19 bad_traffic: traffic goes back to 10% (let the steps grow)"]),
         (
-            "[deploy.x]\ngates = [{ http = \"/a\", command = [\"b\"] }, { prometheus = \"q\" }, {}]\n",
+            "[deploy.x]\ngates = [{ http = \"/a\", prometheus = \"b\" }, { prometheus = \"q\" }, {}]\n",
             &[
-                "2:10 contradiction: `deploy.x.gates[0]` must be exactly one of http, prometheus and command (write each check as a gate of its own)",
-                "2:44 contradiction: `deploy.x.gates[1]`: `below` or `above` goes with `prometheus`, and `prometheus` with one of them (write { prometheus = \"queue_depth\", below = 1000 })",
-                "2:66 contradiction: `deploy.x.gates[2]` must be exactly one of http, prometheus and command (write each check as a gate of its own)",
+                "2:10 contradiction: `deploy.x.gates[0]` must have exactly one of `http` and `prometheus` (write each check as a gate of its own)",
+                "2:45 contradiction: `deploy.x.gates[1]` needs either a bound (`below`, `above`) or `compare` (write { prometheus = \"queue_depth\", below = 1000 })",
+                "2:67 contradiction: `deploy.x.gates[2]` must have exactly one of `http` and `prometheus` (write each check as a gate of its own)",
             ],
         ),
-        ("[deploy.x]\nsticky = {}\n", &["2:1 contradiction: `deploy.x.sticky` must be exactly one of header and cookie"]),
+        (
+            "[deploy.x]\nsticky = {}\n",
+            &[
+                "2:1 contradiction: `deploy.x.sticky` must be exactly one of header and cookie (write { header = \"x-user-id\" }, { cookie = \"session\" }, \"address\" or \"none\")",
+            ],
+        ),
         (
             "[task.t]\ncommand = [\"t\", \"${port.http}\"]\n",
             &["2:17 undefined: `${port.http}`: there is no port `http` (a task has no ports)"],

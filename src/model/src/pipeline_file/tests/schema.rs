@@ -122,7 +122,6 @@ fn parser_and_schema_know_the_same_keys() {
         ("[environment.a]", "EnvironmentSettings"),
         ("[deploy.a]", "Deploy"),
         ("[deploy.a.analysis]", "Analysis"),
-        ("[deploy.a.sticky]", "Sticky"),
         ("[[deploy.a.gates]]", "Gate"),
         ("[deploy.a.rollback]", "Rollback"),
     ];

@@ -8,8 +8,8 @@ use proptest::{collection::vec, prelude::*, strategy::Strategy as Generator};
 
 use crate::rollout::plan::{allowed::is_allowed, *};
 use crate::{
-    pipeline_file::{PipelineFile, Strategy},
-    rollout::Settings,
+    pipeline_file::{Analysis, PipelineFile, Strategy},
+    rollout::{Settings, Unsplit},
     units::{ByteSize, Millis},
 };
 
@@ -179,7 +179,12 @@ fn the_least_times_are_sums_of_what_must_pass() {
     let file = PipelineFile::parse(text).unwrap();
     let timing = Timing::of(&file, &file.deploy_to(&"x".parse().unwrap()));
     assert_eq!((timing.in_place, timing.batch_deadline), (true, Millis::from_secs(60 + 10 + 30 + 90 + 10)));
-    let planned = plan(&canary(fleet(100, 2))).unwrap();
+    let with_steps = |input: PlanInput| {
+        let mut planned = plan(&input).unwrap();
+        planned.set_steps(&input, &file.deploy_to(&"x".parse().unwrap()), &in_place(timing.bake, timing.batch_deadline));
+        planned
+    };
+    let planned = with_steps(canary(fleet(100, 2)));
     // Waves of 1, 9, 40 and 50 in batches of 10: 1 + 1 + 4 + 5 times 10 s drain and 10 s proof; three bakes.
     assert_eq!(least_duration(&planned, &timing), Millis::from_secs(11 * 20 + 3 * 300));
     assert_eq!(least_rollback_duration(&planned, &timing), Millis::from_secs(2 * 20));
@@ -188,7 +193,7 @@ fn the_least_times_are_sums_of_what_must_pass() {
     assert_eq!(least_duration(&planned, &beside), Millis::from_secs(4 * 10 + 3 * 300), "each wave at once");
     assert_eq!(wave_deadline(&planned, 3, &beside), Millis::from_secs(200));
     assert_eq!(least_rollback_duration(&planned, &beside), Millis::from_secs(10));
-    let by_zone = plan(&PlanInput { spread_zone: true, ..canary(fleet(100, 2)) }).unwrap();
+    let by_zone = with_steps(PlanInput { spread_zone: true, ..canary(fleet(100, 2)) });
     assert!(least_duration(&by_zone, &timing) > Millis::from_secs(11 * 20 + 3 * 300), "no batch has two zones");
 }
 
@@ -204,10 +209,9 @@ fn service_that_starts_beside_is_changed_in_batches_only_by_a_rolling_rollout() 
     assert_eq!(["canary", "rolling"].map(|strategy| timing_of(strategy).batched), [false, true]);
 }
 
-#[test]
-fn settings_of_a_rollout_replace_the_timing_of_its_file() {
-    let (of_file, bake, batch_deadline) = (timing_of("canary"), Millis(7), Millis(8));
-    let settings = Settings {
+/// The settings of a canary that starts in place.
+fn in_place(bake: Millis, batch_deadline: Millis) -> Settings {
+    Settings {
         canary: true,
         in_place: true,
         batched: true,
@@ -216,7 +220,15 @@ fn settings_of_a_rollout_replace_the_timing_of_its_file() {
         rollback_deadline: Millis(9),
         rollback_max_unavailable: 1,
         irreversible: false,
-    };
+        unsplit: Some(Unsplit::InPlace),
+        analysis: Analysis::default(),
+    }
+}
+
+#[test]
+fn settings_of_a_rollout_replace_the_timing_of_its_file() {
+    let (of_file, bake, batch_deadline) = (timing_of("canary"), Millis(7), Millis(8));
+    let settings = in_place(bake, batch_deadline);
     let expected = Timing { bake, in_place: true, batched: true, batch_deadline, ..of_file };
     assert_eq!(of_file.within(&settings, Some(&"a@1".parse().unwrap())), expected);
     assert_eq!(of_file.within(&settings, None), Timing { in_place: false, batched: false, ..expected }, "nothing has to stop");
@@ -317,7 +329,7 @@ proptest! {
             4 => changed.zones.push(bitmap([first])),
             5 => drop(changed.waves.pop()),
             6 => changed.waves[0].targets |= bitmap([1_000_000]),
-            _ => changed.waves.push(PlannedWave { targets: bitmap([first]), region: None, max_failures: 0 }),
+            _ => changed.waves.push(PlannedWave { targets: bitmap([first]), region: None, max_failures: 0, steps: Vec::new() }),
         }
         prop_assert!(!is_allowed(&changed, &blind, &members), "{change}: {changed:?}");
         prop_assert!(!is_allowed(&planned, &blind, &(&members - &bitmap([first]))), "a stranger");

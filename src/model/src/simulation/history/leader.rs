@@ -114,10 +114,7 @@ impl History {
             (0 | 4, true) => {
                 RolloutAction::AssignTargets { rollout: id, targets: &unchanged & &wave, left_out: RoaringBitmap::new() }
             }
-            (1, true) => {
-                let (wave, gate, verdict) = (rollout.wave, rollout.gate, Verdict::Pass);
-                RolloutAction::RecordVerdict { rollout: id, wave, gate, verdict, evidence: evidence(verdict) }
-            }
+            (1, true) => rollout.verdict_of(rollout.gate, Verdict::Pass, evidence(Verdict::Pass)),
             (2, true) => {
                 let one = unchanged.iter().take(1).collect();
                 RolloutAction::AssignTargets { rollout: id, targets: one, left_out: RoaringBitmap::new() }
