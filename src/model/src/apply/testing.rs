@@ -334,11 +334,19 @@ impl World {
 
     /// Records a verdict of the present step. For a pass, its checks pass first.
     pub fn judge(&mut self, id: RolloutId, verdict: Verdict) -> Result<Applied, Rejection> {
-        let head = self.rollout(id).head;
-        for check in head.pending.iter().filter(|_| verdict == Verdict::Pass) {
-            self.try_apply(head.verdict_of(*check, verdict, evidence(verdict)))?;
+        if verdict == Verdict::Pass {
+            self.pass_checks(id)?;
         }
+        let head = self.rollout(id).head;
         self.try_apply(head.verdict_of(head.gate, verdict, evidence(verdict)))
+    }
+
+    /// Passes the checks of the present step, so that only its own gate is left.
+    pub fn pass_checks(&mut self, id: RolloutId) -> Result<(), Rejection> {
+        let head = self.rollout(id).head;
+        head.pending
+            .iter()
+            .try_for_each(|check| self.try_apply(head.verdict_of(*check, Verdict::Pass, evidence(Verdict::Pass))).map(drop))
     }
 
     /// Takes the rollout to its end, with every target healthy.

@@ -80,6 +80,7 @@ fn wave_does_not_pass_on_reports_of_targets_that_are_lost() {
     canaries.iter().for_each(|canary| world.report(*canary, Some(&release), Progress::Healthy, true));
     world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(id).gate, Gate::Bake);
+    world.pass_checks(id).unwrap();
     let dead = set(canaries[..2].iter().copied());
     let next = decide(&world, id, &(set(0..9) - &dead), &dead, LATE);
     assert_eq!(*waits(&next), WaitReason::HealthyTargetsLost { targets: sample(dead) });
@@ -97,6 +98,7 @@ fn target_missed_by_its_wave_is_changed_and_judged_with_a_later_one() {
         world.report(*target, Some(&release), Progress::Healthy, true);
     }
     for _ in 0..2 {
+        world.pass_checks(id).unwrap();
         world.ok(decide(&world, id, &(&all - &off), &off, LATE).action.unwrap());
     }
     assert_eq!((world.rollout(id).wave, world.rollout(id).sets.left_out), (1, off.clone()));
@@ -124,6 +126,7 @@ fn irreversible_release_is_promoted_past_a_target_that_failed() {
     assert!(world.rollout(id).paused.is_some(), "a person decides");
     world.ok(promote.clone());
     assert!(matches!(waits(&next(&world)), WaitReason::Bake { .. }));
+    world.pass_checks(id).unwrap();
     let baked = decide(&world, id, &all, &set([]), LATE);
     assert!(matches!(waits(&baked), WaitReason::NoTargetsHealthy { .. }), "there was nothing to watch: {baked:?}");
     world.ok(promote);
@@ -259,6 +262,7 @@ fn evidence_of_a_passing_wave_counts_healthy_failed_and_formerly_down_targets_ap
     let converged = Evidence::Converged { healthy: 3, failed: 2, down_before: 1, left_out: 0 };
     let baked = Evidence::Baked { healthy: 3, changed: 6, duration: Millis::from_secs(10) };
     for evidence in [converged, baked] {
+        world.pass_checks(id).unwrap();
         let next = decide(&world, id, &set(0..7), &set([]), 10);
         assert_eq!(verdict(&next), Some((Verdict::Pass, &evidence)));
         world.ok(next.action.unwrap());

@@ -360,11 +360,13 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
     assert_eq!(next, left_out);
     world.ok(left_out);
     assert!(decide(&world, id, &all, &none, 0).waits_for.is_some_and(|waits| waits.needs_person()));
-    for _ in 0..2 {
+    // Its convergence, and its bakes at 5 % and at 25 % of the traffic.
+    for _ in 0..3 {
         world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("it has no ports".into()) });
     }
     world.ok(change(other));
     world.report(other, Some(&second), Progress::Healthy, true);
+    world.judge(id, Verdict::Pass).unwrap();
     world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(id).state, RolloutState::Deployed);
     assert_eq!((world.assigned(canary), world.assigned(other)), (Some(first), Some(second)));

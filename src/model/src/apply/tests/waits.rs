@@ -101,6 +101,7 @@ fn disconnected_target_is_waited_for_until_it_is_lost() {
     assert_eq!(world.rollout(id).gate, Gate::Bake);
     let baking = decide(&world, id, &others, &none, 3);
     assert_eq!(*waits(&baking), WaitReason::Bake { elapsed: Millis::from_secs(3), duration: Millis::from_secs(10) });
+    world.pass_checks(id).unwrap();
     let targets = sample([canary]);
     assert_eq!(*waits(&decide(&world, id, &others, &none, 11)), WaitReason::Reconnection { targets: targets.clone() });
     let lost = set([canary]);

@@ -44,6 +44,10 @@ fn walk(root: &Value, schema: &Value, value: &Value, path: &str) {
         let one = any_of.iter().map(|one| resolve(root, one)).find(is_alternative_of);
         return walk(root, one.unwrap_or_else(|| panic!("{path}: nothing in {schema} fits {value}")), value, path);
     }
+    if let Some((one_of, object)) = schema["oneOf"].as_array().zip(value.as_object()) {
+        let one = one_of.iter().find(|one| object.keys().any(|key| one["properties"].get(key).is_some()));
+        return walk(root, one.unwrap_or_else(|| panic!("{path}: nothing in {schema} fits {value}")), value, path);
+    }
     match value {
         Value::Object(object) => {
             for (key, value) in object.iter().filter(|(_, value)| !value.is_null()) {
