@@ -140,7 +140,8 @@ pub(super) fn end<T: Tables>(
         free_ports(context, &deployment, &rollout, &members)?;
         deployment.stable = Some(rollout.release.clone());
         traffic::complete(context, &mut deployment, &rollout)?;
-    } else if end == RolloutState::Canceled {
+    } else if end == RolloutState::Canceled || was_back && end != RolloutState::Preempted {
+        // A rollback that turned back has left the traffic to another one, which may have been canceled since.
         traffic::withdraw(context, &mut deployment, &rollout);
     }
     let was_started = rollout.started_at.is_some();
