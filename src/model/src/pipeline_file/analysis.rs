@@ -120,7 +120,8 @@ impl Sticky {
             if name.len() <= 128 && name.chars().all(|c| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c)) {
                 return Some(name);
             }
-            value.report("bad_value", format!("`{name}` is not the name of a header or a cookie"), None);
+            let help = Some(r#"write one such as "x-user-id""#.to_owned());
+            value.report("bad_value", format!("`{name}` is not the name of a header or a cookie"), help);
             None
         };
         if section.get("header").is_some() == section.get("cookie").is_some() {
