@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod analysis;
 mod archive;
 mod attempts;
 mod backward;
@@ -13,6 +14,7 @@ mod commands;
 mod deploys;
 mod events;
 mod fleet;
+mod gates;
 mod health;
 mod judging;
 mod leases;
@@ -26,7 +28,10 @@ mod rollback;
 mod rollouts;
 mod scheduling;
 mod selectors;
+mod splits;
+mod steps;
 mod stragglers;
 mod time;
 mod waits;
 mod wakeups;
+mod warm;
