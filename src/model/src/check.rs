@@ -36,6 +36,11 @@ pub(crate) enum Check {
     /// Instances of lost targets leave the routes while other targets serve.
     #[cfg(any(test, feature = "testing"))]
     LostInstancesLeave,
+    /// A weight is at most the share of targets that are healthy on the new release.
+    HealthyShare,
+    /// A warm instance is in the routes only while the split names its release.
+    #[cfg(any(test, feature = "testing"))]
+    WarmNeedsSplit,
     /// A target that is connected is not declared lost.
     ConnectedIsNotLost,
     /// A report that is not newer than the last one changes nothing.

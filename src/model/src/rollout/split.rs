@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use swell_analysis::{Limits, Shares, Weight};
 
 use crate::{
+    check::{Check, is_enforced},
     digest::Digest,
     ids::{ReleaseId, RolloutId, ServiceName},
     pipeline_file::{PipelineFile, Sticky},
@@ -209,7 +210,7 @@ impl Trial {
             let targets = (targets & present) - &rollout.sets.left_out;
             let healthy = targets.intersection_len(&rollout.sets.healthy);
             let paired = Weight::of(healthy, targets.len());
-            let shares = Shares { weight: planned.min(paired), paired };
+            let shares = Shares { weight: if is_enforced(Check::HealthyShare) { planned.min(paired) } else { planned }, paired };
             trial.regions.extend(waves[0].region.clone().map(|region| (region, shares)));
             weighted += u64::from(shares.weight.0) * targets.len();
             (all_healthy, all) = (all_healthy + healthy, all + targets.len());

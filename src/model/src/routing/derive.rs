@@ -101,7 +101,7 @@ fn route(instance: &InstanceObserved, target: &Target, release: Option<&Release>
     let state = match instance.state {
         InstanceState::Serving => Routed::Serving,
         InstanceState::Draining => Routed::Draining,
-        InstanceState::Warm if is_kept => Routed::Serving,
+        InstanceState::Warm if is_kept || !is_enforced(Check::WarmNeedsSplit) => Routed::Serving,
         InstanceState::Warm | InstanceState::Starting | InstanceState::Unhealthy => return None,
     };
     let settings = release.and_then(|release| release.file.service.get(&instance.service));

@@ -52,6 +52,8 @@ struct Luck {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     Current,
+    /// Kept running beside the current one.
+    Warm,
     Leaving,
 }
 
@@ -76,6 +78,8 @@ pub struct Workload {
     environment: EnvironmentName,
     /// The step of a rollout that assigned it.
     assigned_by: Option<AssignedBy>,
+    /// The release that it keeps running beside the assigned one.
+    beside: Option<ReleaseId>,
     pub progress: Progress,
     ports: Option<[u16; 2]>,
     instances: Vec<Instance>,
@@ -96,6 +100,8 @@ pub struct Desired {
     /// The step of a rollout that assigned it.
     pub by: Option<AssignedBy>,
     pub ports: Option<[u16; 2]>,
+    /// The release that keeps running beside it.
+    pub beside: Option<ReleaseId>,
 }
 
 /// A connection to a server, which does not survive a restart of the server.
@@ -176,19 +182,22 @@ impl Agent {
     }
 
     /// Whether a server that assigns this sends it: it differs from what the agent follows, or a rollout assigned it anew.
-    pub fn is_news(&self, pipeline: &PipelineName, Desired { release, environment, by, ports }: &Desired) -> bool {
+    pub fn is_news(&self, pipeline: &PipelineName, Desired { release, environment, by, ports, beside }: &Desired) -> bool {
         match self.workloads.get(pipeline) {
             None => release.is_some() || by.is_some(),
             Some(workload) => {
                 let has_other_ports = ports.is_some() && *ports != workload.ports;
                 let is_moved = environment.as_ref().is_some_and(|environment| *environment != workload.environment);
-                workload.assigned != *release || is_moved || has_other_ports || by.is_some() && *by != workload.assigned_by
+                (&workload.assigned, &workload.beside) != (release, beside)
+                    || is_moved
+                    || has_other_ports
+                    || by.is_some() && *by != workload.assigned_by
             }
         }
     }
 
     /// Assigns the release of a pipeline. Ignores a pipeline of which nothing should run and nothing ever did, unless a rollout assigned that.
-    pub fn assign(&mut self, pipeline: &PipelineName, Desired { release: assigned, environment, by, ports }: Desired) {
+    pub fn assign(&mut self, pipeline: &PipelineName, Desired { release: assigned, environment, by, ports, beside }: Desired) {
         if assigned.is_none() && by.is_none() && !self.workloads.contains_key(pipeline) {
             return;
         }
@@ -196,6 +205,7 @@ impl Agent {
             assigned: None,
             environment: name("none"),
             assigned_by: None,
+            beside: None,
             progress: Progress::Stopped,
             ports: None,
             instances: Vec::new(),
@@ -208,7 +218,7 @@ impl Agent {
         }
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(workload.assigned_by));
         workload.is_unsaid |= by != workload.assigned_by;
-        workload.assigned_by = by;
+        (workload.assigned_by, workload.beside) = (by, beside);
         let environment = environment.unwrap_or_else(|| workload.environment.clone());
         if workload.assigned != assigned || workload.environment != environment || is_new_attempt {
             (workload.assigned, workload.environment) = (assigned, environment);
@@ -334,7 +344,9 @@ impl Workload {
     }
 
     fn is_settled(&self) -> bool {
-        self.instances.iter().all(|instance| instance.role == Role::Current)
+        self.instances
+            .iter()
+            .all(|instance| instance.role == Role::Current || instance.role == Role::Warm && self.keeps(instance))
     }
 
     fn position(&self, role: Role) -> Option<usize> {
@@ -365,8 +377,45 @@ impl Workload {
 
     fn leave(&mut self) {
         if let Some(current) = self.position(Role::Current) {
-            let leaving = &mut self.instances[current];
-            (leaving.role, leaving.shown_leaving, leaving.is_confirmed) = (Role::Leaving, None, false);
+            self.dismiss(current);
+        }
+    }
+
+    fn dismiss(&mut self, place: usize) {
+        let leaving = &mut self.instances[place];
+        (leaving.role, leaving.shown_leaving, leaving.is_confirmed) = (Role::Leaving, None, false);
+        self.is_unsaid = true;
+    }
+
+    fn keeps(&self, instance: &Instance) -> bool {
+        self.beside.as_ref().is_some_and(|beside| self.is_of(instance, beside))
+    }
+
+    /// Makes room for another current instance: the present one stays warm if its release is to be kept, and leaves otherwise.
+    fn step_aside(&mut self) {
+        match self.position(Role::Current).filter(|current| self.keeps(&self.instances[*current])) {
+            Some(current) => self.instances[current].role = Role::Warm,
+            None => self.leave(),
+        }
+    }
+
+    /// Whether its warm instance is of the assigned release, and takes over with its next step.
+    pub fn takes_warm_back(&self) -> bool {
+        let warm = self.position(Role::Warm).map(|warm| &self.instances[warm]).zip(self.assigned.as_ref());
+        self.progress == Progress::Fetching && warm.is_some_and(|(warm, release)| warm.is_up && self.is_of(warm, release))
+    }
+
+    /// Lets the warm instance leave once nothing needs it. Until then it may die, and is started again.
+    fn tend_warm(&mut self, luck: &Luck, random: &mut Random, ports: &mut BTreeMap<u16, PortState>) {
+        let Some(place) = self.position(Role::Warm).filter(|_| !self.takes_warm_back()) else { return };
+        if !self.keeps(&self.instances[place]) {
+            return self.dismiss(place);
+        }
+        let warm = &mut self.instances[place];
+        let changes = if warm.is_up { luck.faults && random.chance(3) } else { random.chance(40) };
+        if changes {
+            warm.is_up = !warm.is_up;
+            ports.insert(warm.port, if warm.is_up { PortState::Answers } else { PortState::Died });
             self.is_unsaid = true;
         }
     }
@@ -379,6 +428,7 @@ impl Workload {
 
     fn work(&mut self, luck: &Luck, random: &mut Random, ports: &mut BTreeMap<u16, PortState>) {
         self.depart(random, ports);
+        self.tend_warm(luck, random, ports);
         let Some(release) = self.assigned.clone() else {
             if self.instances.is_empty() {
                 self.to(Progress::Stopped);
@@ -442,13 +492,13 @@ impl Workload {
         }
     }
 
-    /// Keeps an instance of `release` that was about to leave, and returns whether there was one.
+    /// Keeps an instance of `release` that is warm or was about to leave, and returns whether there was one.
     fn returns(&mut self, release: &ReleaseId) -> bool {
         let is_good = |instance: &Instance| {
-            instance.role == Role::Leaving && instance.is_up && !instance.is_confirmed && self.is_of(instance, release)
+            instance.role != Role::Current && instance.is_up && !instance.is_confirmed && self.is_of(instance, release)
         };
         let Some(place) = self.instances.iter().position(is_good) else { return false };
-        self.leave();
+        self.step_aside();
         self.instances[place].role = Role::Current;
         self.is_unsaid = true;
         true
@@ -466,7 +516,7 @@ impl Workload {
         if luck.unlucky || luck.taken.contains(&port) {
             return self.to(Progress::Failed);
         }
-        self.leave();
+        self.step_aside();
         ports.insert(port, PortState::Answers);
         self.instances.push(Instance {
             release: release.clone(),
@@ -501,7 +551,8 @@ impl Workload {
             state: match (instance.role, instance.is_up) {
                 (Role::Leaving, _) => InstanceState::Draining,
                 (Role::Current, true) => InstanceState::Serving,
-                (Role::Current, false) => InstanceState::Unhealthy,
+                (Role::Warm, true) => InstanceState::Warm,
+                (Role::Current | Role::Warm, false) => InstanceState::Unhealthy,
             },
             restarts: 0,
         });
@@ -516,7 +567,7 @@ impl Workload {
         }
     }
 
-    /// Whether it runs the assigned release and no other.
+    /// Whether it runs the assigned release, and no other than the one that it should keep warm.
     pub fn has_converged(&self) -> bool {
         let is_own = |instance: &Instance| instance.environment == self.environment;
         self.is_settled() && self.serves() == self.assigned.as_ref() && self.instances.iter().all(is_own)

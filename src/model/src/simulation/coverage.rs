@@ -7,25 +7,32 @@ use crate::{build::BuildState, rollout::RolloutState};
 /// A transition: `build` or `rollout`, the state before and the state after.
 pub type Arrow = (&'static str, String, String);
 
-/// Transitions that the state machine allows and the rules never take: the last wave does not bake, and neither does a rollback.
-const IMPOSSIBLE: [(RolloutState, RolloutState); 2] =
-    [(RolloutState::CanaryCheck, RolloutState::Deployed), (RolloutState::CanaryCheck, RolloutState::Failed)];
+/// The transition that the state machine allows and the rules never take: a rollback has no canary.
+const IMPOSSIBLE: [(RolloutState, RolloutState); 1] = [(RolloutState::CanaryCheck, RolloutState::Failed)];
 
 /// Faults and actions that histories count.
-pub const HAPPENINGS: [&str; 50] = [
+pub const HAPPENINGS: [&str; 70] = [
     "agent moved to another server",
     "agent restarted",
     "all servers away",
     "all servers away during a switch",
+    "analysis failed",
+    "analysis passed",
     "artifact imported",
     "batch came twice",
     "batch out of order",
+    "blue-green switched",
     "build canceled",
+    "check inconclusive",
+    "checks resumed",
     "command delayed",
     "command of a deposed leader",
     "command retried",
     "environment frozen",
     "fenced attempt spoke",
+    "fuse blown",
+    "gate of the file failed",
+    "gate of the file passed",
     "gateway away for too long",
     "gateway lags",
     "gateway lost its server",
@@ -33,36 +40,48 @@ pub const HAPPENINGS: [&str; 50] = [
     "leader changed",
     "lost target returned",
     "machine replaced",
+    "old release kept warm",
     "older desired state refused",
     "older routes refused",
     "phase out of order",
+    "pipeline undeployed",
     "presence of a silent server taken away",
     "quarantine cleared",
+    "release suspect",
     "removed target joined anew",
     "report of a replaced session",
     "report of an incarnation before",
     "report overtaken by a newer session",
     "rogue actor",
     "rollback asked for",
+    "rollback during a trial",
     "rollback in place",
+    "rollback to the warm release",
+    "rolling deploy completed",
     "rollout aborted",
     "rollout paused",
     "rollout promoted",
+    "round begun",
     "runner lost",
+    "selector changed",
     "server came back",
     "server fell silent",
     "stragglers caught up",
     "target cordoned",
     "target declared lost",
+    "target drained",
     "target relabeled",
     "target removed",
-    "target drained",
-    "pipeline undeployed",
-    "selector changed",
     "targets of two environments overlap",
     "time confirmed",
+    "traffic held back",
+    "traffic raised for a canary",
+    "traffic raised in a region",
+    "traffic withdrawn",
     "wall clock jumped ahead",
     "wall clock jumped back",
+    "warm instance taken back",
+    "warm time ended",
 ];
 
 /// All transitions of builds and rollouts that can happen.

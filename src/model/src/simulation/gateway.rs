@@ -3,9 +3,12 @@
 
 use std::sync::Arc;
 
+use swell_analysis::{Arm, User};
+
 use crate::{
+    ids::ReleaseId,
     routing::{
-        table::{RouteTable, ServiceKey, ServiceRoute},
+        table::{Instance, InstanceState, RouteTable, ServiceKey, ServiceRoute},
         update::{RouteUpdate, UpdateError},
     },
     units::Timestamp,
@@ -49,6 +52,16 @@ impl Gateway {
         }
         self.stale_update = self.update.take().map(|(update, _)| update).or(self.stale_update.take());
     }
+}
+
+/// The instances among which a gateway in `region` chooses for `user`. An arm without an instance falls back to the other.
+pub fn instances_for<'r>(route: &'r ServiceRoute, region: &str, user: User) -> Vec<(&'r ReleaseId, &'r Instance)> {
+    let all = route.releases.iter().flat_map(|(release, instances)| instances.iter().map(move |instance| (release, instance)));
+    let serving = all.filter(|(_, instance)| instance.state == InstanceState::Serving);
+    let Some(split) = &route.split else { return serving.collect() };
+    let is_new = split.at_gateway(region).shares.arm(user) == Arm::New;
+    let (own, other): (Vec<_>, Vec<_>) = serving.partition(|(release, _)| (**release == split.new) == is_new);
+    if own.is_empty() { other } else { own }
 }
 
 /// The update from one table to another, as a server sends it.

@@ -11,6 +11,7 @@ mod leader;
 mod people;
 mod settle;
 mod setup;
+mod traffic;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -101,6 +102,8 @@ pub struct History {
     are_apart: bool,
     /// Share of agents that stay away, in percent.
     absence: u64,
+    /// Whether faults begin only during or after the rollout of a second release.
+    begins_deployed: bool,
 }
 
 impl History {
@@ -110,10 +113,13 @@ impl History {
             Some(Plant::Removed(check)) => Some(check),
             _ => None,
         });
-        let mut steps = 0;
+        if self.begins_deployed {
+            self.begin_with_two_releases()?;
+        }
+        let (mut steps, calm) = (0, self.applied);
         // A removed check is noticed only when a rogue actor proposes what it would refuse.
         let rogues = if matches!(self.plant, Some(Plant::Removed(_))) { 20 } else { 0 };
-        while self.applied < least {
+        while self.applied < calm + least {
             steps += 1;
             if rogues > 0 && self.random.chance(rogues) {
                 self.rogue()?;
@@ -175,6 +181,7 @@ impl History {
             Ok(applied) => {
                 self.applied += 1;
                 self.asleep.wake(&self.world.tables, &applied.changes);
+                self.note_traffic(&command, applied);
                 checks.after(self, &command, applied)
             }
             Err(rejection) => {

@@ -9,10 +9,12 @@ mod fleet;
 mod releases;
 mod rollouts;
 mod time;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
+use swell_analysis::Weight;
 
 use availability::{Disturbance, Place};
 use time::WallClock;
@@ -67,8 +69,12 @@ pub struct Checks {
     /// Targets that each rollout has changed.
     changed: BTreeMap<RolloutId, RoaringBitmap>,
     waves: BTreeMap<RolloutId, Vec<RoaringBitmap>>,
-    /// The baking wave of each rollout, and the time since which it bakes.
-    baking: BTreeMap<RolloutId, (u32, Timestamp)>,
+    /// The baking wave and step of each rollout, and the time since which it bakes.
+    baking: BTreeMap<RolloutId, ((u32, u32), Timestamp)>,
+    /// The weights of each release on trial, at the gateways of each region.
+    weights: BTreeMap<RolloutId, [Weight; 3]>,
+    /// The release whose rollout had split the traffic and was taken back, until the next deploy.
+    withdrawn: BTreeMap<Place, ReleaseId>,
     aborted: BTreeSet<RolloutId>,
     /// The failed targets that a person accepted when they last forced a rollout on.
     accepted: BTreeMap<RolloutId, RoaringBitmap>,
@@ -115,6 +121,7 @@ impl Checks {
         self.builds(history, command, applied)?;
         self.fleet(history, command)?;
         self.rollouts(history, command, applied)?;
+        self.traffic(history, command)?;
         if matches!(command.action, Action::Artifact(_)) {
             self.needed_artifacts(history)?;
         }

@@ -7,7 +7,7 @@
 //! | 2 one live attempt, at most four | `invariants/builds` | `LiveAttempt`, `Fence` | `TwoAttempts` |
 //! | 3 old epochs | `invariants` | `Epoch` | `StaleEpoch` |
 //! | 4 availability, zones | `invariants/availability` | `Availability`, `RollbackAvailability` | `Availability` |
-//! | 5 verdicts, bakes | `invariants/rollouts` | `Verdict` | `NoVerdict`, `WallClockAsBake` |
+//! | 5 verdicts, checks, bakes | `invariants/rollouts` | `Verdict` | `NoVerdict`, `UncheckedStep`, `WallClockAsBake` |
 //! | 6 membership | `invariants/rollouts` | `Membership` | `Membership` |
 //! | 7 going back | `invariants/rollouts` | `EveryTargetReverted` | `EarlyEnd` |
 //! | 8 quarantine | `invariants/rollouts` | `Quarantine` | `NoQuarantine` |
@@ -16,6 +16,8 @@
 //! | 11 releases, artifacts | `invariants/releases` | `ArtifactNeeded` | `Deleted`, `ChangedRelease` |
 //! | 12 no request fails, servers away or not | `history/gateways`, `invariants/fleet` | `LastInstancesStay`, `LostInstancesLeave` | `EarlyDrain`, `EagerGateway`, `OwnGatewaysOnly` |
 //! | 13 effects that cannot be repeated | not built yet | | |
+//! | 14 traffic goes only to what serves | `invariants/traffic` | `HealthyShare`, `WarmNeedsSplit` | `EarlyTraffic` |
+//! | 15 no traffic stays on what failed | `invariants/traffic` | | `LateWithdrawal`, `ForgottenWithdrawal`, `TrustedSuspect` |
 //! | time | `invariants/time` | `Clock`, `ClockConfirmation` | `WallClockAsMonotonic` |
 //! | newest reports | `invariants/fleet` | `ReportOrder` | `LateTruth` |
 //! | who is lost | `invariants/fleet` | `ConnectedIsNotLost` | |

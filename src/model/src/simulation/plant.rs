@@ -1,6 +1,8 @@
 //! Planted bugs that the simulation must notice: for each invariant a check that is removed from `apply`, and a rule that is broken
 //! around it. Removed checks are noticed by what rogue actors propose.
 
+use swell_analysis::Weight;
+
 use crate::simulation::{history::History, state};
 use crate::{
     apply::Applied,
@@ -8,11 +10,11 @@ use crate::{
     check::Check,
     command::{Action, ArtifactAction, BuildAction, ClusterAction, Command, FleetAction, RolloutAction},
     event::Subject,
-    ids::PipelineName,
+    ids::{PipelineName, RolloutId},
     pipeline::Pipeline,
     rejection::Rejection,
     release::{Artifact, Release, release_key},
-    rollout::{Deployment, RolloutState},
+    rollout::{Deployment, RolloutState, Split, SplitPhase, Verdict},
     tables::{ReadTables, Tables, key},
 };
 
@@ -50,6 +52,16 @@ pub enum Plant {
     EagerGateway,
     /// 12: a server waits for the gateways that are connected to it, and not for others'.
     OwnGatewaysOnly,
+    /// 5: a bake passes while its checks have not.
+    UncheckedStep,
+    /// 14: a release gets traffic as soon as targets are assigned it.
+    EarlyTraffic,
+    /// 15: an abort leaves the traffic where it is.
+    LateWithdrawal,
+    /// 15: the split is dropped when a rollback ends, although lost targets may still run the release.
+    ForgottenWithdrawal,
+    /// 15: a suspect release keeps its traffic.
+    TrustedSuspect,
     /// Commands carry the wall clock's time as monotonic time.
     WallClockAsMonotonic,
     /// Servers give late reports new sequence numbers.
@@ -61,7 +73,7 @@ pub enum Plant {
 }
 
 impl Plant {
-    pub const ALL: [Plant; 39] = [
+    pub const ALL: [Plant; 46] = [
         Plant::Concurrency,
         Plant::TwoAttempts,
         Plant::StaleEpoch,
@@ -78,6 +90,11 @@ impl Plant {
         Plant::EarlyDrain,
         Plant::EagerGateway,
         Plant::OwnGatewaysOnly,
+        Plant::UncheckedStep,
+        Plant::EarlyTraffic,
+        Plant::LateWithdrawal,
+        Plant::ForgottenWithdrawal,
+        Plant::TrustedSuspect,
         Plant::WallClockAsMonotonic,
         Plant::LateTruth,
         Plant::Stuck,
@@ -96,6 +113,8 @@ impl Plant {
         Plant::Removed(Check::ArtifactNeeded),
         Plant::Removed(Check::LastInstancesStay),
         Plant::Removed(Check::LostInstancesLeave),
+        Plant::Removed(Check::HealthyShare),
+        Plant::Removed(Check::WarmNeedsSplit),
         Plant::Removed(Check::ConnectedIsNotLost),
         Plant::Removed(Check::ReportOrder),
         Plant::Removed(Check::SharedTarget),
@@ -109,6 +128,11 @@ impl Plant {
         matches!(self, Plant::Removed(Availability | RollbackAvailability | EveryTargetReverted))
     }
 
+    /// Whether the bug shows only where traffic is split.
+    pub fn needs_a_split(self) -> bool {
+        self == Plant::UncheckedStep || ["14:", "15:"].contains(&self.notice())
+    }
+
     /// Beginning of the failure that notices the bug: the number of its invariant, where it has one.
     pub fn notice(self) -> &'static str {
         match self {
@@ -116,7 +140,7 @@ impl Plant {
             Plant::TwoAttempts | Plant::Removed(Check::LiveAttempt | Check::Fence) => "2:",
             Plant::StaleEpoch | Plant::Removed(Check::Epoch) => "3:",
             Plant::Availability | Plant::Removed(Check::Availability | Check::RollbackAvailability) => "4:",
-            Plant::NoVerdict | Plant::WallClockAsBake | Plant::Removed(Check::Verdict) => "5:",
+            Plant::NoVerdict | Plant::UncheckedStep | Plant::WallClockAsBake | Plant::Removed(Check::Verdict) => "5:",
             Plant::Membership | Plant::Removed(Check::Membership) => "6:",
             Plant::EarlyEnd | Plant::Removed(Check::EveryTargetReverted) => "7:",
             Plant::NoQuarantine | Plant::Removed(Check::Quarantine) => "8:",
@@ -125,6 +149,8 @@ impl Plant {
             Plant::Deleted | Plant::ChangedRelease | Plant::Removed(Check::ArtifactNeeded) => "11:",
             Plant::EarlyDrain | Plant::EagerGateway | Plant::OwnGatewaysOnly => "12:",
             Plant::Removed(Check::LastInstancesStay | Check::LostInstancesLeave) => "12:",
+            Plant::EarlyTraffic | Plant::Removed(Check::HealthyShare | Check::WarmNeedsSplit) => "14:",
+            Plant::LateWithdrawal | Plant::ForgottenWithdrawal | Plant::TrustedSuspect => "15:",
             Plant::WallClockAsMonotonic | Plant::Removed(Check::Clock | Check::ClockConfirmation) => "time:",
             Plant::LateTruth | Plant::Removed(Check::ReportOrder) => "reports:",
             Plant::Removed(Check::ConnectedIsNotLost) => "lost:",
@@ -174,6 +200,29 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
                 rollout.wave += 1;
                 state::put_rollout(&mut history.world, &rollout);
             }
+        }
+        (Plant::UncheckedStep, Action::Rollout(RolloutAction::RecordElapsed { rollout, .. })) => {
+            let mut rollout = history.rollout(*rollout);
+            rollout.pending.clear();
+            state::put_rollout(&mut history.world, &rollout);
+        }
+        (Plant::EarlyTraffic, Action::Rollout(RolloutAction::AssignTargets { rollout, .. })) => {
+            change_split(history, *rollout, |split| {
+                if let Some(Split { phase: SplitPhase::Trial(trial), .. }) = split {
+                    trial.overall.weight = trial.overall.weight.max(Weight(50_000));
+                }
+            });
+        }
+        (Plant::LateWithdrawal, Action::Rollout(RolloutAction::Abort { rollout, .. }))
+        | (Plant::TrustedSuspect, Action::Rollout(RolloutAction::RecordVerdict { rollout, verdict: Verdict::Suspect, .. })) => {
+            let (id, mut before) = (*rollout, None);
+            change_split(history, id, |split| before = split.clone());
+            let applied = history.world.execute(&command);
+            change_split(history, id, |split| *split = before);
+            return applied;
+        }
+        (Plant::ForgottenWithdrawal, Action::Rollout(RolloutAction::FinishRollback { rollout, .. })) => {
+            change_split(history, *rollout, |split| *split = None);
         }
         (Plant::EarlyEnd, Action::Rollout(RolloutAction::RevertTargets { rollout, .. })) => {
             let id = *rollout;
@@ -236,6 +285,15 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
         _ => {}
     }
     Ok(applied)
+}
+
+/// Changes the split in the deployment of a rollout.
+fn change_split(history: &mut History, id: RolloutId, change: impl FnOnce(&mut Option<Split>)) {
+    let rollout = history.rollout(id);
+    if let Some(mut deployment) = state::deployment(&history.world.tables, &rollout.environment, &rollout.pipeline) {
+        change(&mut deployment.split);
+        history.world.tables.put(&deployment).unwrap();
+    }
 }
 
 fn set_concurrency(history: &mut History, pipeline: &PipelineName, concurrency: u32) -> u32 {

@@ -60,7 +60,8 @@ fn assignments(tables: &MemoryTables) -> BTreeMap<u32, Assignments> {
             let release = assigned_release(deployment, rollout.as_ref(), target);
             let by = assigned_by(deployment, rollout.as_ref(), target);
             if release.is_some() || by.is_some() {
-                return Desired { release, environment: Some(deployment.environment.clone()), by, ports };
+                let beside = release.as_ref().and_then(|release| deployment.beside(release)).map(|beside| beside.release);
+                return Desired { release, environment: Some(deployment.environment.clone()), by, ports, beside };
             }
         }
         Desired { ports, ..Desired::default() }

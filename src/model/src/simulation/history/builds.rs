@@ -10,6 +10,7 @@ use crate::{
     command::BuildAction,
     event::Subject,
     ids::{BuildId, PipelineName},
+    pipeline_file::PipelineFile,
     tables::key,
 };
 
@@ -46,21 +47,25 @@ impl History {
         let commit = commit(number);
         if self.random.chance(15) {
             self.note("artifact imported");
-            let file = Box::new(self.draw_file(&pipeline));
-            let artifact = artifact(number);
-            let pushed = self.person(BuildAction::ImportArtifact {
-                pipeline: pipeline.clone(),
-                commit,
-                git_ref: git_ref.into(),
-                artifact,
-                file,
-            })?;
-            if let Some(Subject::Build(id)) = pushed.map(|pushed| pushed.outcome.subject) {
-                self.remember_release(&pipeline, id);
-            }
-            return Ok(());
+            let file = self.draw_file(&pipeline);
+            return self.import(&pipeline, number, git_ref, file);
         }
         self.person(BuildAction::Request { pipeline, commit, git_ref: git_ref.into(), cause, again, resources }).map(drop)
+    }
+
+    /// Makes a release of the commit `number` without a build.
+    pub(super) fn import(&mut self, pipeline: &PipelineName, number: u8, git_ref: &str, file: PipelineFile) -> Step {
+        let pushed = self.person(BuildAction::ImportArtifact {
+            pipeline: pipeline.clone(),
+            commit: commit(number),
+            git_ref: git_ref.into(),
+            artifact: artifact(number),
+            file: Box::new(file),
+        })?;
+        if let Some(Subject::Build(id)) = pushed.map(|pushed| pushed.outcome.subject) {
+            self.remember_release(pipeline, id);
+        }
+        Ok(())
     }
 
     fn remember_release(&mut self, pipeline: &PipelineName, build: BuildId) {

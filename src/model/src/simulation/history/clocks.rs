@@ -50,6 +50,7 @@ impl History {
                 self.note("time confirmed");
             }
         }
+        self.stop_warm_releases()?;
         self.take_presence_away()?;
         self.declare_lost()
     }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use roaring::RoaringBitmap;
 
 use crate::simulation::{
-    agent::Session,
+    agent::{Session, Workload},
     history::{History, Routing, Step},
     plant::Plant,
     server::Message,
@@ -75,6 +75,9 @@ impl History {
     pub(super) fn work(&mut self, agent: usize) {
         if self.plant == Some(Plant::EarlyDrain) {
             self.agents[agent].confirm_all();
+        }
+        if self.agents[agent].workloads.values().any(Workload::takes_warm_back) {
+            self.note("warm instance taken back");
         }
         let is_in_place = |release: &ReleaseId| {
             let release: &Release = self.world.tables.find(&release_key(release)).unwrap();

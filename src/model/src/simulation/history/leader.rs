@@ -46,6 +46,7 @@ impl History {
     }
 
     pub(super) fn leader_step(&mut self) -> Step {
+        self.run_checks()?;
         self.waits.clear();
         for rollout in self.open_rollouts() {
             let mut next = self.decide(&rollout)?;
@@ -69,7 +70,7 @@ impl History {
 
     /// Proposes a step that was decided on `rollout`. Unless that has changed since, `apply` must accept the step: a leader would propose it
     /// for ever.
-    fn lead_decided(&mut self, rollout: &Rollout, action: RolloutAction) -> Step {
+    pub(super) fn lead_decided(&mut self, rollout: &Rollout, action: RolloutAction) -> Step {
         let is_current = Rollout::load(&self.world.tables, rollout.id).unwrap().as_ref() == Some(rollout);
         let rejected = self.rejected.clone();
         self.lead(action)?;

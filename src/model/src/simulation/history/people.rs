@@ -44,6 +44,9 @@ impl History {
     }
 
     pub(super) fn people(&mut self) -> Step {
+        if self.react_to_traffic()? {
+            return Ok(());
+        }
         let open = self.open_rollouts();
         let rollout = self.random.pick(&open).map(|rollout| rollout.id);
         let why = "because".to_owned();
@@ -91,7 +94,7 @@ impl History {
         }
     }
 
-    fn start(&mut self, environment: EnvironmentName, release: ReleaseId, purpose: Purpose) -> Step {
+    pub(super) fn start(&mut self, environment: EnvironmentName, release: ReleaseId, purpose: Purpose) -> Step {
         self.person(state::start(environment, release, purpose))?;
         self.begin_planned()
     }

@@ -65,6 +65,9 @@ impl History {
         if let Some(build) = state::open_builds(&self.world.tables).first() {
             return Err(format!("liveness: {} is still {}", build.id, build.state));
         }
+        for _ in 0..self.environments.len() {
+            self.stop_warm_releases()?;
+        }
         for _ in 0..40 {
             self.fleet()?;
             self.route_all()?;
@@ -91,7 +94,7 @@ impl History {
     }
 
     /// Brings the routes of every gateway up to date.
-    fn route_all(&mut self) -> Step {
+    pub(super) fn route_all(&mut self) -> Step {
         for server in 0..self.servers.len() {
             self.refresh(server);
         }
@@ -113,6 +116,9 @@ impl History {
             let gave_up = since_deployed().any(|past| past.end == RolloutState::Failed);
             if let Some(retained) = deployment.retained.first().filter(|_| !gave_up) {
                 return Err(format!("liveness: nobody is cordoned, and {place} retains {retained:?}"));
+            }
+            if deployment.warm_until().is_some() {
+                return Err(format!("liveness: {place} keeps its old release warm for ever"));
             }
             let members = self.members(&deployment.environment);
             for agent in self.agents.iter().filter(|agent| agent.target.is_some_and(|target| members.contains(target))) {

@@ -45,18 +45,25 @@ const CHUNK_SIZES: [u32; 7] = [1, 2, 4, CHUNK_TARGETS, CHUNK_TARGETS, CHUNK_TARG
 pub const ROLES: [&str; 3] = ["web", "staging", "none"];
 
 /// Kinds of releases: how instances start, further ports, and the `[deploy]` section.
-const KINDS: [(&str, &str, &str); 7] = [
+const KINDS: [(&str, &str, &str); 10] = [
     ("beside", "", r#"waves = [1, "50%", "100%"]"#),
+    ("beside", "", "waves = [1, '100%']\ntraffic = ['10%', '100%']\norder = 'region'\nmax_failures = 1\nkeep_warm = '1m'"),
+    (
+        "beside",
+        "",
+        "waves = ['100%']\nanalysis.inconclusive = 'pause'\nkeep_warm = '0s'\ngates = [{ http = '/deep' }, { prometheus = 'up', above = 0 }]",
+    ),
+    ("beside", "", "strategy = 'rolling'\nmax_unavailable = 2\ngates = [{ prometheus = 'up', above = 0, on_failure = 'pause' }]"),
     ("beside", "", "strategy = \"rolling\"\nmax_unavailable = \"30%\"\nauto = [\"main\"]"),
     ("beside", "", "waves = [1, \"100%\"]\nirreversible = true\nbake = \"20s\""),
-    ("beside", ", admin = \"auto\"", "strategy = \"blue-green\""),
+    ("beside", ", admin = \"auto\"", "strategy = \"blue-green\"\nkeep_warm = \"2m\""),
     ("in-place", "", "strategy = \"rolling\"\nmax_unavailable = 2\nspread = \"zone\""),
     ("in-place", "", "waves = [2, \"100%\"]\nmax_unavailable = 2\nmax_failures = 1"),
     ("in-place", "", "waves = [1, \"50%\", \"100%\"]\nspread = \"zone\"\norder = \"region\""),
 ];
 
 /// The first kind that starts in place.
-const IN_PLACE: usize = 4;
+const IN_PLACE: usize = 7;
 
 /// The pipeline file of each kind.
 static FILES: LazyLock<Vec<PipelineFile>> = LazyLock::new(|| (0..KINDS.len()).map(file).collect());
@@ -74,6 +81,11 @@ fn file(kind: usize) -> PipelineFile {
         sections.concat()
     );
     PipelineFile::parse(&text).unwrap_or_else(|error| panic!("{text}: {error:?}"))
+}
+
+/// Draws the pipeline file of a release that starts beside its predecessor.
+pub fn beside_file(random: &mut Random) -> PipelineFile {
+    FILES[random.below(IN_PLACE)].clone()
 }
 
 /// Properties of a target with `role`.
@@ -183,6 +195,7 @@ impl History {
             next_commit: 1,
             losses: [5, 5, LOSSES_OFTEN][seed as usize % 3],
             absence: [5, 5, 5, 60][seed as usize % 4],
+            begins_deployed: plant.map_or(seed % 11 < 5, Plant::needs_a_split),
             world,
             random,
         };

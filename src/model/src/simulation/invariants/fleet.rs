@@ -12,7 +12,7 @@ use crate::{
     event::{EventKind, Subject},
     fleet::{
         ObservedSets, cordoned_of,
-        observation::{InstanceState, Observation, Progress, Report, observation_key},
+        observation::{InstanceObserved, InstanceState, Observation, Progress, Report, observation_key},
     },
     ids::{PipelineName, ReleaseId},
     pipeline::Pipeline,
@@ -121,6 +121,7 @@ impl Checks {
                 event.kind,
                 EnvironmentCreated
                     | EventKind::EnvironmentEdited
+                    | EventKind::EnvironmentWarmTimeEnded
                     | EventKind::EnvironmentPipelineUndeployed
                     | EnvironmentTargetsCaughtUp
                     | RolloutTargetsAssigned
@@ -166,7 +167,11 @@ impl Checks {
         let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
         let served = |target: u32| {
             let instances = self.said(&pipeline, target).into_iter().flat_map(|said| &said.instances);
-            instances.filter(|instance| instance.state == InstanceState::Serving && instance.environment == environment).count()
+            let answers = |instance: &&InstanceObserved| match instance.state {
+                InstanceState::Warm => deployment.split.as_ref().is_some_and(|split| split.old == instance.release),
+                state => state == InstanceState::Serving,
+            };
+            instances.filter(answers).filter(|instance| instance.environment == environment).count()
         };
         let serving: RoaringBitmap = history.members(&environment).into_iter().filter(|target| served(*target) > 0).collect();
         let (reachable, lost) = (&serving - &self.lost, &serving & &self.lost);
@@ -175,6 +180,7 @@ impl Checks {
         let routed: BTreeSet<u32> = match table.services().get(&key) {
             None => BTreeSet::new(),
             Some(route) => {
+                self.users_are_served(history, deployment, route)?;
                 let serving = route.releases.values().flatten().filter(|instance| instance.state == Routed::Serving);
                 serving.filter_map(|instance| state::target_number(&history.world.tables, &instance.target)).collect()
             }
@@ -209,7 +215,14 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
             if report.as_ref().is_none_or(|report| report.progress == settled) {
                 expected.settled.insert(target);
             }
-            if report.is_some_and(|report| report.serving) {
+            let instances = report.iter().flat_map(|report| &report.instances);
+            let mut kept = instances
+                .filter(|instance| Some(&instance.release) != release.as_ref() && instance.state != InstanceState::Draining)
+                .peekable();
+            if kept.peek().is_some() && kept.all(|instance| instance.state == InstanceState::Warm) {
+                expected.warm.insert(target);
+            }
+            if report.as_ref().is_some_and(|report| report.serving) {
                 expected.serving.insert(target);
             }
             expected.releases.entry(release).or_default().insert(target);

@@ -91,6 +91,7 @@ impl Checks {
                 other => return Err(format!("5: {id} went past wave {wave} with {other:?}")),
             }
         }
+        steps_passed_their_checks(rollout)?;
         // 6
         let waves: Vec<_> = rollout.plan.waves.iter().map(|wave| wave.targets.clone()).collect();
         if !waves.is_empty() {
@@ -115,8 +116,8 @@ impl Checks {
     fn note_bake(&mut self, history: &History, rollout: &Rollout) {
         if rollout.gate != Gate::Bake || !rollout.state.is_forward() {
             self.baking.remove(&rollout.id);
-        } else if self.baking.get(&rollout.id).is_none_or(|(wave, _)| *wave != rollout.wave) {
-            self.baking.insert(rollout.id, (rollout.wave, history.world.now));
+        } else if self.baking.get(&rollout.id).is_none_or(|(step, _)| *step != (rollout.wave, rollout.step)) {
+            self.baking.insert(rollout.id, ((rollout.wave, rollout.step), history.world.now));
         }
     }
 
@@ -133,6 +134,9 @@ impl Checks {
                 true => Err(format!("5: {id} baked for {baked} of {}", rollout.settings.bake)),
                 false => Ok(()),
             };
+        }
+        if *gate != Gate::Convergence {
+            return Ok(());
         }
         let max_failures = rollout.plan.waves[*wave as usize].max_failures;
         let wave = &self.waves[&id][*wave as usize] & &history.members(&rollout.environment);
@@ -218,6 +222,26 @@ impl Checks {
             rollout.wave
         ))
     }
+}
+
+/// 5: each step that lies behind a rollout was promoted, or passed after all of its checks had, since it last began.
+fn steps_passed_their_checks(rollout: &Rollout) -> Check {
+    for (wave, planned) in (0..).zip(&rollout.plan.waves) {
+        let is_behind = |step| (wave, step) < (rollout.wave, rollout.step) || rollout.state == RolloutState::Deployed;
+        for (step, planned) in (0..).zip(&planned.steps).filter(|(step, _)| is_behind(*step)) {
+            let of_step = rollout.verdicts.iter().rev().filter(|record| (record.wave, record.step) == (wave, step));
+            let last_try = of_step.take_while(|record| {
+                !matches!(record.verdict, Verdict::Suspect | Verdict::Inconclusive) || rollout.settings.irreversible
+            });
+            let verdicts: Vec<(Gate, Verdict)> = last_try.map(|record| (record.gate, record.verdict)).collect();
+            let is_checked = planned.checks.iter().all(|check| verdicts.contains(&(*check, Verdict::Pass)));
+            let last = verdicts.first().filter(|(gate, _)| *gate == planned.gate).map(|(_, verdict)| *verdict);
+            if last != Some(Verdict::Overridden) && (last != Some(Verdict::Pass) || !is_checked) {
+                return Err(format!("5: {} went past {planned:?} of wave {wave} with {verdicts:?}", rollout.id));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The release that the agent of `target` follows, whatever it reported. None where it follows none.
