@@ -10,7 +10,6 @@ use swell_model::{
     digest::Digest,
     fleet::{TargetInfo, observation::AssignedBy},
     repository::RefUpdate,
-    rollout::Gate,
     units::{ByteSize, Millis, Timestamp},
 };
 
@@ -87,7 +86,7 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
     ("record 100 reports", Growth::None, |world| ok(world.healthy(0..100, AssignedBy::Change)?)),
     ("record elapsed time", Growth::None, |world| {
         let (rollout, targets_assigned) = (world.rollout, world.head()?.targets_assigned());
-        ok(RolloutAction::RecordElapsed { rollout, wave: 0, gate: Gate::Convergence, targets_assigned, elapsed: Millis(5000) })
+        ok(RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned, elapsed: Millis(5000) })
     }),
     ("pause", Growth::None, |world| ok(RolloutAction::Pause { rollout: world.rollout, why: None })),
     ("resume", Growth::None, |world| ok(RolloutAction::Resume { rollout: world.rollout })),
