@@ -47,7 +47,7 @@ impl History {
     pub(super) fn begin_with_two_releases(&mut self) -> Step {
         self.faults = false;
         let pipeline: PipelineName = name("shop");
-        for most_rounds in [usize::MAX, self.random.below(40)] {
+        for most_rounds in [usize::MAX, self.random.below(24)] {
             let file = setup::beside_file(&mut self.random);
             self.next_commit += 1;
             self.import(&pipeline, self.next_commit, "refs/heads/next", file)?;
@@ -74,19 +74,19 @@ impl History {
             let is_analyzed = rollout.pending.contains(&Gate::Analysis) && rollout.paused.is_none();
             let measured = match if self.faults { self.random.below(100) } else { 100 } {
                 // The judge needs thousands of requests to find these two.
-                0..=7 if is_analyzed => {
+                0..=13 if is_analyzed => {
                     self.lead(rollout.verdict_of(Gate::Analysis, Verdict::Suspect, evidence(Verdict::Suspect)))?;
                     continue;
                 }
-                8..=17 if is_analyzed => {
+                14..=23 if is_analyzed => {
                     let after = deployment.split.map_or(0, |split| split.rounds);
                     self.lead(RolloutAction::BeginRound { rollout: rollout.id, after })?;
                     continue;
                 }
-                18..=27 => Measured::Failing,
-                28..=35 => Measured::Nothing,
-                36..=41 => Measured::SilentGateway,
-                42..=43 => Measured::BlownFuse,
+                24..=35 => Measured::Failing,
+                36..=43 => Measured::Nothing,
+                44..=53 => Measured::SilentGateway,
+                54..=55 => Measured::BlownFuse,
                 _ => Measured::Fine,
             };
             let elapsed = self.elapsed(rollout);
