@@ -3,15 +3,16 @@
 //! An instance that leaves keeps running until gateways obey routes without it, however long the servers are away. The real agent is less
 //! strict where an instance stops in place: its drain alone gives connected gateways the time.
 
+mod workload;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::simulation::{random::Random, snapshot::Snapshot};
 use crate::{
-    apply::testing::{info, name},
+    apply::testing::name,
     fleet::{
         ReturningAgent,
-        observation::{AssignedBy, InstanceObserved, InstanceState, Progress, Report, ReportOrigin, TargetFailure},
-        port_leases::free_port,
+        observation::{AssignedBy, Progress, Report, ReportOrigin},
     },
     ids::{AgentId, EnvironmentName, PipelineName, ReleaseId, TargetName},
 };
@@ -52,6 +53,8 @@ struct Luck {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     Current,
+    /// Kept running beside the current one.
+    Warm,
     Leaving,
 }
 
@@ -76,6 +79,8 @@ pub struct Workload {
     environment: EnvironmentName,
     /// The step of a rollout that assigned it.
     assigned_by: Option<AssignedBy>,
+    /// The release that it keeps running beside the assigned one.
+    beside: Option<ReleaseId>,
     pub progress: Progress,
     ports: Option<[u16; 2]>,
     instances: Vec<Instance>,
@@ -96,6 +101,8 @@ pub struct Desired {
     /// The step of a rollout that assigned it.
     pub by: Option<AssignedBy>,
     pub ports: Option<[u16; 2]>,
+    /// The release that keeps running beside it.
+    pub beside: Option<ReleaseId>,
 }
 
 /// A connection to a server, which does not survive a restart of the server.
@@ -176,19 +183,22 @@ impl Agent {
     }
 
     /// Whether a server that assigns this sends it: it differs from what the agent follows, or a rollout assigned it anew.
-    pub fn is_news(&self, pipeline: &PipelineName, Desired { release, environment, by, ports }: &Desired) -> bool {
+    pub fn is_news(&self, pipeline: &PipelineName, Desired { release, environment, by, ports, beside }: &Desired) -> bool {
         match self.workloads.get(pipeline) {
             None => release.is_some() || by.is_some(),
             Some(workload) => {
                 let has_other_ports = ports.is_some() && *ports != workload.ports;
                 let is_moved = environment.as_ref().is_some_and(|environment| *environment != workload.environment);
-                workload.assigned != *release || is_moved || has_other_ports || by.is_some() && *by != workload.assigned_by
+                (&workload.assigned, &workload.beside) != (release, beside)
+                    || is_moved
+                    || has_other_ports
+                    || by.is_some() && *by != workload.assigned_by
             }
         }
     }
 
     /// Assigns the release of a pipeline. Ignores a pipeline of which nothing should run and nothing ever did, unless a rollout assigned that.
-    pub fn assign(&mut self, pipeline: &PipelineName, Desired { release: assigned, environment, by, ports }: Desired) {
+    pub fn assign(&mut self, pipeline: &PipelineName, Desired { release: assigned, environment, by, ports, beside }: Desired) {
         if assigned.is_none() && by.is_none() && !self.workloads.contains_key(pipeline) {
             return;
         }
@@ -196,6 +206,7 @@ impl Agent {
             assigned: None,
             environment: name("none"),
             assigned_by: None,
+            beside: None,
             progress: Progress::Stopped,
             ports: None,
             instances: Vec::new(),
@@ -208,7 +219,7 @@ impl Agent {
         }
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(workload.assigned_by));
         workload.is_unsaid |= by != workload.assigned_by;
-        workload.assigned_by = by;
+        (workload.assigned_by, workload.beside) = (by, beside);
         let environment = environment.unwrap_or_else(|| workload.environment.clone());
         if workload.assigned != assigned || workload.environment != environment || is_new_attempt {
             (workload.assigned, workload.environment) = (assigned, environment);
@@ -318,207 +329,5 @@ impl Agent {
         for instance in self.workloads.values_mut().flat_map(|workload| &mut workload.instances) {
             instance.is_confirmed |= instance.role == Role::Leaving;
         }
-    }
-}
-
-impl Workload {
-    /// The release of the instance that serves.
-    pub fn serves(&self) -> Option<&ReleaseId> {
-        let current = self.instances.iter().find(|instance| instance.role == Role::Current && instance.is_up);
-        current.map(|instance| &instance.release)
-    }
-
-    /// Repeats the last report, even if nothing changed.
-    fn repeat(&mut self) {
-        (self.is_unsaid, self.said) = (true, None);
-    }
-
-    fn is_settled(&self) -> bool {
-        self.instances.iter().all(|instance| instance.role == Role::Current)
-    }
-
-    fn position(&self, role: Role) -> Option<usize> {
-        self.instances.iter().position(|instance| instance.role == role)
-    }
-
-    fn to(&mut self, progress: Progress) {
-        self.is_unsaid |= self.progress != progress;
-        self.progress = progress;
-    }
-
-    /// Starts to follow a new assignment.
-    fn begin(&mut self) {
-        match self.assigned.clone() {
-            None => {
-                self.leave();
-                self.progress = if self.instances.is_empty() { Progress::Stopped } else { Progress::Stopping };
-            }
-            Some(release) => {
-                self.progress = match self.has_current(&release) {
-                    true if self.serves().is_some() => Progress::Healthy,
-                    true => Progress::Unhealthy,
-                    false => Progress::Fetching,
-                };
-            }
-        }
-    }
-
-    fn leave(&mut self) {
-        if let Some(current) = self.position(Role::Current) {
-            let leaving = &mut self.instances[current];
-            (leaving.role, leaving.shown_leaving, leaving.is_confirmed) = (Role::Leaving, None, false);
-            self.is_unsaid = true;
-        }
-    }
-
-    fn remove(&mut self, place: usize, ports: &mut BTreeMap<u16, PortState>) {
-        let gone = self.instances.remove(place);
-        ports.insert(gone.port, PortState::Stopped);
-        self.is_unsaid = true;
-    }
-
-    fn work(&mut self, luck: &Luck, random: &mut Random, ports: &mut BTreeMap<u16, PortState>) {
-        self.depart(random, ports);
-        let Some(release) = self.assigned.clone() else {
-            if self.instances.is_empty() {
-                self.to(Progress::Stopped);
-            }
-            return;
-        };
-        match self.progress {
-            Progress::Fetching => {
-                if self.returns(&release) {
-                    return self.to(Progress::Healthy);
-                }
-                if luck.in_place {
-                    self.leave();
-                }
-                if random.chance(70) {
-                    self.to(Progress::Starting);
-                }
-            }
-            Progress::Starting if self.has_current(&release) && random.chance(60) => {}
-            Progress::Starting if self.has_current(&release) => self.resume(ports),
-            Progress::Starting => self.start(&release, luck, ports),
-            Progress::Healthy if luck.faults && random.chance(2) => {
-                if let Some(current) = self.position(Role::Current) {
-                    self.instances[current].is_up = false;
-                    ports.insert(self.instances[current].port, PortState::Died);
-                    // That something killed it tells nothing of its release.
-                    self.to(if random.chance(50) { Progress::Starting } else { Progress::Unhealthy });
-                }
-            }
-            Progress::Unhealthy if random.chance(40) => self.resume(ports),
-            Progress::Failed if luck.recovers && random.chance(30) => self.to(Progress::Starting),
-            _ => {}
-        }
-    }
-
-    /// Whether it runs `release` with the settings of the environment that assigned it.
-    fn is_of(&self, instance: &Instance, release: &ReleaseId) -> bool {
-        instance.release == *release && instance.environment == self.environment
-    }
-
-    fn has_current(&self, release: &ReleaseId) -> bool {
-        self.position(Role::Current).is_some_and(|current| self.is_of(&self.instances[current], release))
-    }
-
-    /// Starts the current instance again.
-    fn resume(&mut self, ports: &mut BTreeMap<u16, PortState>) {
-        if let Some(current) = self.position(Role::Current) {
-            self.instances[current].is_up = true;
-            ports.insert(self.instances[current].port, PortState::Answers);
-            self.to(Progress::Healthy);
-        }
-    }
-
-    /// Stops an instance to which gateways no longer route.
-    fn depart(&mut self, random: &mut Random, ports: &mut BTreeMap<u16, PortState>) {
-        let leaves = |instance: &Instance| instance.role == Role::Leaving && instance.is_confirmed;
-        if let Some(place) = self.instances.iter().position(leaves)
-            && random.chance(50)
-        {
-            self.remove(place, ports);
-        }
-    }
-
-    /// Keeps an instance of `release` that was about to leave, and returns whether there was one.
-    fn returns(&mut self, release: &ReleaseId) -> bool {
-        let is_good = |instance: &Instance| {
-            instance.role == Role::Leaving && instance.is_up && !instance.is_confirmed && self.is_of(instance, release)
-        };
-        let Some(place) = self.instances.iter().position(is_good) else { return false };
-        self.leave();
-        self.instances[place].role = Role::Current;
-        self.is_unsaid = true;
-        true
-    }
-
-    fn start(&mut self, release: &ReleaseId, luck: &Luck, ports: &mut BTreeMap<u16, PortState>) {
-        if luck.in_place && !self.instances.is_empty() {
-            // The new instance waits for the old one to end.
-            self.leave();
-            return;
-        }
-        let own = self.instances.iter().map(|instance| instance.port).collect();
-        // None while two instances leave.
-        let Some(port) = free_port(self.ports.as_slice().as_flattened(), &own, &luck.taken, info(0).ports) else { return };
-        if luck.unlucky || luck.taken.contains(&port) {
-            return self.to(Progress::Failed);
-        }
-        self.leave();
-        ports.insert(port, PortState::Answers);
-        self.instances.push(Instance {
-            release: release.clone(),
-            environment: self.environment.clone(),
-            port,
-            role: Role::Current,
-            is_up: true,
-            shown_leaving: None,
-            is_confirmed: false,
-        });
-        self.is_unsaid = true;
-        self.to(Progress::Healthy);
-    }
-
-    /// The report on its present state.
-    pub fn report(&self, pipeline: &PipelineName) -> Report {
-        let failed = matches!(self.progress, Progress::Failed | Progress::Unhealthy);
-        let failure = failed.then(|| TargetFailure {
-            service: None,
-            reason: "exit 3".into(),
-            hint: String::new(),
-            exit: None,
-            probe: None,
-            output: String::new(),
-            output_blob: None,
-        });
-        let instances = self.instances.iter().map(|instance| InstanceObserved {
-            service: name("web"),
-            release: instance.release.clone(),
-            environment: instance.environment.clone(),
-            ports: BTreeMap::from([(name("http"), instance.port)]),
-            state: match (instance.role, instance.is_up) {
-                (Role::Leaving, _) => InstanceState::Draining,
-                (Role::Current, true) => InstanceState::Serving,
-                (Role::Current, false) => InstanceState::Unhealthy,
-            },
-            restarts: 0,
-        });
-        Report {
-            pipeline: pipeline.clone(),
-            release: self.assigned.clone(),
-            assigned_by: self.assigned_by,
-            progress: self.progress,
-            serving: self.assigned.is_some() && self.serves().is_some(),
-            instances: instances.collect(),
-            failure,
-        }
-    }
-
-    /// Whether it runs the assigned release and no other.
-    pub fn has_converged(&self) -> bool {
-        let is_own = |instance: &Instance| instance.environment == self.environment;
-        self.is_settled() && self.serves() == self.assigned.as_ref() && self.instances.iter().all(is_own)
     }
 }

@@ -1,11 +1,14 @@
 //! A simulated gateway: routes by its last table, gets updates late, and keeps its table through every fault. Knows nothing of how a
 //! table is derived.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
+
+use swell_analysis::{Arm, User};
 
 use crate::{
+    ids::ReleaseId,
     routing::{
-        table::{RouteTable, ServiceKey, ServiceRoute},
+        table::{Instance, InstanceState, RouteTable, ServiceKey, ServiceRoute},
         update::{RouteUpdate, UpdateError},
     },
     units::Timestamp,
@@ -51,11 +54,20 @@ impl Gateway {
     }
 }
 
+/// The instances among which a gateway in `region` chooses for `user`. An arm without an instance falls back to the other.
+pub fn instances_for<'r>(route: &'r ServiceRoute, region: &str, user: User) -> Vec<(&'r ReleaseId, &'r Instance)> {
+    let all = route.releases.iter().flat_map(|(release, instances)| instances.iter().map(move |instance| (release, instance)));
+    let serving = all.filter(|(_, instance)| instance.state == InstanceState::Serving);
+    let Some(split) = &route.split else { return serving.collect() };
+    let is_new = split.at_gateway(region).shares.arm(user) == Arm::New;
+    let (own, other): (Vec<_>, Vec<_>) = serving.partition(|(release, _)| (**release == split.new) == is_new);
+    if own.is_empty() { other } else { own }
+}
+
 /// The update from one table to another, as a server sends it.
 pub fn difference(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
     let (before, after) = (from.services(), to.services());
-    let is_same =
-        |old: &ServiceRoute, new: &ServiceRoute| old.releases == new.releases && old.weights.shares == new.weights.shares;
+    let is_same = |old: &ServiceRoute, new: &ServiceRoute| old.releases == new.releases && old.split == new.split;
     let is_changed = |key: &ServiceKey| before.get(key).is_none_or(|old| !is_same(old, &after[key]));
     let services = after.iter().filter(|(key, _)| is_changed(key)).map(|(key, route)| (key.clone(), Arc::clone(route)));
     RouteUpdate {
@@ -64,7 +76,6 @@ pub fn difference(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
         hash: to.hash(),
         services: services.collect(),
         removed: before.keys().filter(|key| !after.contains_key(*key)).cloned().collect(),
-        weights: BTreeMap::new(),
         more: false,
     }
 }

@@ -46,6 +46,7 @@ impl History {
     }
 
     pub(super) fn leader_step(&mut self) -> Step {
+        self.run_checks()?;
         self.waits.clear();
         for rollout in self.open_rollouts() {
             let mut next = self.decide(&rollout)?;
@@ -69,7 +70,7 @@ impl History {
 
     /// Proposes a step that was decided on `rollout`. Unless that has changed since, `apply` must accept the step: a leader would propose it
     /// for ever.
-    fn lead_decided(&mut self, rollout: &Rollout, action: RolloutAction) -> Step {
+    pub(super) fn lead_decided(&mut self, rollout: &Rollout, action: RolloutAction) -> Step {
         let is_current = Rollout::load(&self.world.tables, rollout.id).unwrap().as_ref() == Some(rollout);
         let rejected = self.rejected.clone();
         self.lead(action)?;
@@ -114,10 +115,7 @@ impl History {
             (0 | 4, true) => {
                 RolloutAction::AssignTargets { rollout: id, targets: &unchanged & &wave, left_out: RoaringBitmap::new() }
             }
-            (1, true) => {
-                let (wave, gate, verdict) = (rollout.wave, rollout.gate, Verdict::Pass);
-                RolloutAction::RecordVerdict { rollout: id, wave, gate, verdict, evidence: evidence(verdict) }
-            }
+            (1, true) => rollout.verdict_of(rollout.gate, Verdict::Pass, evidence(Verdict::Pass)),
             (2, true) => {
                 let one = unchanged.iter().take(1).collect();
                 RolloutAction::AssignTargets { rollout: id, targets: one, left_out: RoaringBitmap::new() }
