@@ -286,9 +286,11 @@ fn deployment_that_fails_its_users_is_degraded_until_it_has_clearly_recovered() 
 #[test]
 fn failures_of_a_release_stop_counting_when_it_loses_its_traffic() {
     let mut deploy = baking("");
-    let recent = minute(&deploy.new, 500);
+    let mut recent = minute(&deploy.new, 500);
     deploy.world.ok(failing_change(&deploy.world.deployment(), &recent).unwrap());
     deploy.world.ok(abort(deploy.id));
+    assert_eq!(failing_change(&deploy.world.deployment(), &recent), None, "no requests are no sign of recovery");
+    recent.merge(minute(&deploy.old, 0));
     deploy.world.ok(failing_change(&deploy.world.deployment(), &recent).unwrap());
     assert_eq!(deploy.world.deployment().failing, None);
 }

@@ -81,9 +81,10 @@ fn http_gate_that_could_send_too_few_requests_pauses() {
 }
 
 #[test]
-fn value_within_its_bound_passes_at_the_end_of_the_bake_with_the_query_that_was_sent() {
+fn three_values_in_a_row_within_bounds_pass_at_the_end_of_the_bake_with_the_query_that_was_sent() {
     let deploy = with_gates(BOUND);
-    let reading = readings([answers(&deploy, &[Ok(2000.0), Ok(2000.0), Ok(999.5)])]);
+    assert_eq!(verdict(&deploy, answers(&deploy, &[Ok(1.0), Ok(2000.0), Ok(1.0), Ok(1.0)]), 10), None);
+    let reading = readings([answers(&deploy, &[Ok(2000.0), Ok(2000.0), Ok(1.0), Ok(1.0), Ok(999.5)])]);
     assert_eq!(concluded(&deploy, &reading, 9), None);
     let Some((Verdict::Pass, Evidence::Query { query, result })) = concluded(&deploy, &reading, 10) else { panic!("no pass") };
     assert_eq!(query, r#"queue{release="shop@2",env="production"}"#);
