@@ -18,7 +18,7 @@ struct Prometheus(Child);
 
 impl Prometheus {
     fn start(client: &Client, listen: SocketAddr) -> Self {
-        let (folder, api, token) = (client.folder.path(), client.api, client.token("viewer"));
+        let (folder, api, token) = (client.folder.path(), client.api, client.create_token(&["prometheus", "--role", "viewer"]));
         let config = format!(
             "
 scrape_configs:
