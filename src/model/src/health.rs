@@ -112,7 +112,7 @@ pub struct FailingRequests {
 /// The command that records that `deployment` has begun or ceased to fail its users, by the requests of its last minute. None if state
 /// says so already.
 pub fn failing_change(deployment: &Deployment, recent: &RecentTotals) -> Option<EnvironmentAction> {
-    let (figures, was_failing) = (recent.of(deployment).figures(), deployment.failing.is_some());
+    let (figures, was_failing) = (recent.of_serving_releases(deployment).figures(), deployment.failing.is_some());
     let is_failing = deployment.is_in_use()
         // No requests are no sign of recovery: gateways may be silent, or have no instance to send them to.
         && if figures.requests == 0 { was_failing } else { swell_analysis::is_failing(figures, was_failing) };

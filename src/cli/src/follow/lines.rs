@@ -93,7 +93,12 @@ fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
             .as_ref()
             .map(|timing| format!(", at least {}", human::duration(timing.min_duration_ms)))
             .unwrap_or_default();
-        let from = new.stable.as_ref().map(|stable| format!(" from {stable}")).unwrap_or_default();
+        let from = new
+            .stable
+            .as_ref()
+            .filter(|stable| **stable != new.release)
+            .map(|stable| format!(" from {stable}"))
+            .unwrap_or_default();
         let targets = human::count(new.total, "target");
         lines.push(format!("{id}: {} to {}{from}, {targets} in {waves}{least}", new.release, new.environment));
     }

@@ -85,7 +85,11 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
     let shown = deployment().await;
     assert_eq!((&shown["traffic"]["errors"], &shown["health"]["state"]), (&json!(245), &json!("degraded")));
     let (_, why) = server.get("/v1/why/r2").await;
-    assert!(why["summary"].as_str().unwrap().contains("it fails its users: 245 of 471 requests (52%)"), "{}", why["summary"]);
+    assert!(
+        why["summary"].as_str().unwrap().contains("it fails its users, beginning with 245 of 471 requests (52%)"),
+        "{}",
+        why["summary"]
+    );
     assert!(why["hint"].as_str().unwrap().contains("`swell rollback shop --env production`"), "{}", why["hint"]);
 }
 

@@ -77,7 +77,7 @@ impl HealthView {
             summary += &format!("; {} restart{}", health.restarts, if health.restarts == 1 { "" } else { "s" });
         }
         if let Some(FailingRequests { requests, errors }) = health.failing {
-            summary += &format!("; it fails its users: {} failed in one minute", judgment::failed_of(errors, requests));
+            summary += &format!("; it fails its users, beginning with {} in one minute", judgment::failed_of(errors, requests));
         }
         let Deployment { pipeline, environment, .. } = deployment;
         let hint =

@@ -41,19 +41,23 @@ pub fn checks(planned: &PlannedRollout, deploy: &Deploy, release: &Release, envi
     let Some((_, bake)) = first_bake(planned) else { return Vec::new() };
     let text = |check: &Gate| match check.place() {
         Some(place) => deploy.gates.get(usize::from(place)).map(|gate| of_file(gate, release, environment)),
-        None => Some(analysis(&planned.settings)),
+        None => Some(analysis(&planned.settings, bake)),
     };
     bake.checks.iter().filter_map(text).collect()
 }
 
-fn analysis(Settings { analysis, .. }: &Settings) -> String {
+fn analysis(Settings { analysis, .. }: &Settings, bake: &Step) -> String {
     let effect = match (analysis.mode, analysis.inconclusive) {
         (AnalysisMode::Shadow, _) => "; in shadow mode the verdict is only recorded",
         (_, Inconclusive::Pause) => "; too few requests pause the rollout",
         _ => "",
     };
     let (errors, latency) = (analysis.error_rate, analysis.p99);
-    format!("analysis: the new release fails at {errors} times the old one's error rate, or {latency} times its latency{effect}")
+    let limits = format!("{errors} times the old one's error rate, or {latency} times its latency");
+    if bake.weight == Weight::ALL {
+        return format!("analysis: the rollout pauses if the new release has {limits}, and goes back if it is far worse{effect}");
+    }
+    format!("analysis: the new release fails at {limits}{effect}")
 }
 
 fn of_file(gate: &pipeline_file::Gate, release: &Release, environment: &EnvironmentName) -> String {

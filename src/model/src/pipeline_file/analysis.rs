@@ -111,8 +111,14 @@ pub enum Sticky {
 
 impl Sticky {
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
+        let help = Some(r#"write { header = "x-user-id" }, { cookie = "session" }, "address" or "none""#.to_owned());
         if value.is_text() {
-            return Some(if value.word(&[("address", true), ("none", false)])? { Self::Address } else { Self::None });
+            let word = value.text(r#""address""#)?;
+            let sticky = [("address", Self::Address), ("none", Self::None)].into_iter().find(|(known, _)| *known == word);
+            if sticky.is_none() {
+                value.report("bad_value", format!("`{word}` is not a way to identify users"), help);
+            }
+            return sticky.map(|(_, sticky)| sticky);
         }
         let section = value.section()?;
         let token = |value: Value<'_>| {
@@ -125,7 +131,6 @@ impl Sticky {
             None
         };
         if section.get("header").is_some() == section.get("cookie").is_some() {
-            let help = Some(r#"write { header = "x-user-id" }, { cookie = "session" }, "address" or "none""#.to_owned());
             section.report("contradiction", format!("`{}` must be exactly one of header and cookie", section.path), help);
         }
         let (header, cookie) = (section.opt("header", token), section.opt("cookie", token));

@@ -224,7 +224,7 @@ impl Checker<'_> {
             self.contradiction(
                 &at,
                 format!("{steps} traffic steps for {} waves", deploy.waves.len()),
-                "write one step for each wave",
+                "write one step for each of `waves`, of which there are four by default",
             );
         }
         if deploy.analysis.is_some() && deploy.bake == Millis(0) && deploy.strategy != Strategy::Rolling {

@@ -137,13 +137,22 @@ impl RecentTotals {
         self.0.keys()
     }
 
-    /// The requests of `deployment`. Leaves out releases that no longer get traffic, so that a rollback shows its effect at once.
+    /// The requests of `deployment`.
     pub fn of(&self, deployment: &Deployment) -> Totals {
+        self.sum(deployment, |_| true)
+    }
+
+    /// The same without releases that no longer get traffic, so that a rollback shows its effect at once.
+    pub fn of_serving_releases(&self, deployment: &Deployment) -> Totals {
         let idle = deployment.split.as_ref().and_then(Split::idle_release);
-        let releases = self.0.get(&(deployment.pipeline.clone(), deployment.environment.clone())).into_iter().flatten();
         let is_left = |release: &ReleaseId| deployment.is_quarantined(release) && deployment.stable.as_ref() != Some(release);
+        self.sum(deployment, |release| Some(release) != idle && !is_left(release))
+    }
+
+    fn sum(&self, deployment: &Deployment, counts: impl Fn(&ReleaseId) -> bool) -> Totals {
+        let releases = self.0.get(&(deployment.pipeline.clone(), deployment.environment.clone())).into_iter().flatten();
         let mut sum = Totals::default();
-        releases.filter(|(release, _)| Some(*release) != idle && !is_left(release)).for_each(|(_, totals)| sum.add(totals));
+        releases.filter(|(release, _)| counts(release)).for_each(|(_, totals)| sum.add(totals));
         sum
     }
 }

@@ -116,7 +116,7 @@ fn traffic_and_analysis_that_cannot_work_are_refused() {
         ("analysis = { error_rate = 1.0 }", (3, "out of range", "from 1.1 to 1000")),
         ("analysis = { p99 = 1001 }", (3, "out of range", "from 1.1 to 1000")),
         ("keep_warm = '8d'", (3, "out of range", "from 0s to 7d")),
-        ("sticky = 'ip'", (3, "must be one of", "\"address\", \"none\"")),
+        ("sticky = 'ip'", (3, "is not a way to identify users", "{ cookie = \"session\" }, \"address\"")),
         ("sticky = { header = 'a', cookie = 'b' }", (3, "exactly one of header and cookie", "write { header = ")),
         ("sticky = { header = 'user id' }", (3, "is not the name of a header or a cookie", "x-user-id")),
     ] {

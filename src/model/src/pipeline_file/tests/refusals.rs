@@ -205,7 +205,9 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nports = { http = \"auto\" }\n[deploy.x]\ntraffic = [\"1%\", \"100%\"]\n",
-            &["5:11 contradiction: 2 traffic steps for 4 waves (write one step for each wave)"],
+            &[
+                "5:11 contradiction: 2 traffic steps for 4 waves (write one step for each of `waves`, of which there are four by default)",
+            ],
         ),
         ("[deploy.x]\ntraffic = [\"50%\", \"10%\"]\n", &["2:19 bad_traffic: traffic goes back to 10% (let the steps grow)"]),
         (
