@@ -118,6 +118,7 @@ stop = {{ timeout = "2s", drain = "200ms" }}
 [deploy.production]
 auto = ["main"]
 waves = ["100%"]
+bake = "1s"
 "#
         )
     }

@@ -28,7 +28,7 @@ pub fn cluster_under(agents: u16, conditions: Conditions) -> (Dev, Repo) {
 pub fn hurry(repo: &Repo) {
     let file = std::fs::read_to_string(repo.path.join("swell.toml")).unwrap();
     let quick = file
-        .replace("bake = \"5s\"", "bake = \"1s\"")
+        .replace("bake = \"5s\"", crate::pusher::QUICK_BAKE)
         .replace("start_timeout = \"15s\"", "start_timeout = \"15s\", min_healthy = \"1s\"");
     assert!(quick.contains("bake = \"1s\"") && quick.contains("min_healthy = \"1s\""));
     repo.write("swell.toml", &quick).commit("quicker");
@@ -65,7 +65,7 @@ fn a_push_reaches_the_fleet_and_a_bad_push_is_turned_back_without_a_failed_reque
     let second = dev.ended_rollout("hello", 1);
     assert_eq!(second["state"], "deployed", "{second:#}");
     let verdicts: Vec<&str> = second["verdicts"].as_array().unwrap().iter().map(|v| v["verdict"].as_str().unwrap()).collect();
-    assert_eq!(verdicts, ["pass"; 5], "a convergence for each wave and a bake for all but the last: {second:#}");
+    assert_eq!(verdicts, ["pass"; 9], "a convergence, an analysis and a bake for each wave: {second:#}");
 
     // A bad one: its health check fails. It is stopped at its first wave and goes back by itself.
     repo.write("BROKEN", "").commit("a bad idea");

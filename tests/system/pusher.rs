@@ -143,6 +143,10 @@ pub fn assert_serves(dev: &Client, gateways: &[SocketAddr], pipeline: &str, rele
     }
 }
 
+/// A bake and a warm time of one second. Traffic is split and measured, but the judge only watches: it would wait for more requests, and
+/// would rightly pause for a gateway that a test has cut off. The tests in `canary` let it decide.
+pub const QUICK_BAKE: &str = "bake = \"1s\"\nkeep_warm = \"1s\"\nanalysis = { mode = \"shadow\" }";
+
 /// The sample's pipeline file, for rollouts that take seconds and builds that run beside each other. Probes have time: the machine is busy.
 pub fn quick(repo: &Path) -> String {
     let mut file = std::fs::read_to_string(repo.join("swell.toml")).unwrap();
@@ -151,7 +155,7 @@ pub fn quick(repo: &Path) -> String {
         ("[test]\nrun = \"make check\"\n", ""),
         ("timeout = \"1s\", start_timeout = \"15s\"", "timeout = \"3s\", start_timeout = \"8s\", min_healthy = \"1s\""),
         ("waves = [1, \"50%\", \"100%\"]", "waves = [1, \"100%\"]"),
-        ("bake = \"5s\"", "bake = \"1s\""),
+        ("bake = \"5s\"", QUICK_BAKE),
     ] {
         assert!(file.contains(usual), "the sample has no `{usual}` any more");
         file = file.replace(usual, quick);

@@ -144,7 +144,9 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
             if time(&rollout, "ended_at") > killed_at {
                 moments.push(killed_at.saturating_sub(time(&rollout, "created_at")));
                 let passed = rollout["verdicts"].as_array().unwrap().iter().filter(|verdict| time(verdict, "at") <= killed_at);
-                ledger.injected(PLACES[passed.count()], 1);
+                let steps = passed.filter(|verdict| verdict["gate"] != "analysis").count();
+                // The last wave has a bake too.
+                ledger.injected(PLACES[steps.min(PLACES.len() - 1)], 1);
             }
         }
         // The machine may have become slower since it was measured.

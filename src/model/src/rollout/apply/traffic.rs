@@ -14,7 +14,7 @@ use crate::{
     release::Release,
     rollout::{
         Deployment, Gate, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase, Trial,
-        apply::steps::{illegal, open},
+        apply::steps::{illegal, open_head},
         split::splittable,
     },
     tables::Tables,
@@ -84,7 +84,7 @@ pub(super) fn shift<T: Tables>(context: &mut Context<'_, T>, rollout: &Rollout) 
 /// Begins the round after `after`, whose marks have reached their bound. Gives a rollout its traffic back where a rollback took it and then
 /// did not start.
 pub(super) fn next_round<T: Tables>(context: &mut Context<'_, T>, id: RolloutId, after: u32) -> Result<Subject, RuleError> {
-    let rollout = open(context, id, RefusedStep::Judge)?;
+    let rollout = open_head(context, id, RefusedStep::Judge)?;
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     let is_present = |split: &&mut Split| split.rollout == id && split.rounds == after && rollout.state.is_forward();
     let Some(split) = deployment.split.as_mut().filter(is_present) else {
@@ -94,6 +94,7 @@ pub(super) fn next_round<T: Tables>(context: &mut Context<'_, T>, id: RolloutId,
         split.rounds += 1;
         context.put_deployment(&mut deployment)?;
     } else {
+        let rollout = context.rollout(id)?;
         shift(context, &rollout)?;
     }
     Ok(Subject::Rollout(id))

@@ -130,7 +130,8 @@ pub(super) fn conclude(rollout: &RolloutHead, split: &Split, elapsed: Millis, re
     if watched < bake || !reading.silent.is_empty() {
         return None;
     }
-    let end = Millis(bake.0 + OVERTIME.0);
+    // A judge in shadow mode does not delay a rollout.
+    let end = if analysis.mode == AnalysisMode::Shadow { bake } else { Millis(bake.0 + OVERTIME.0) };
     if watched < end && results.iter().any(|result| needs_overtime(result, analysis, watched, end)) {
         return None;
     }
