@@ -275,6 +275,7 @@ mod tests {
         let Step::Propose(record @ RolloutAction::RecordElapsed { .. }) = at(&world, 5) else { panic!("not recorded") };
         world.ok(record);
         assert_eq!(at(&world, 6), Step::Wait(Requeue::After(Duration::from_secs(4))));
+        world.pass_checks(id).unwrap();
         assert!(matches!(at(&world, 10), Step::Propose(RolloutAction::RecordVerdict { .. })));
     }
 }

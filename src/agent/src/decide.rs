@@ -13,14 +13,14 @@
 //! - `view`: what a decision depends on
 //! - `step`: what it may be
 //! - `departure`: how instances leave
-//! - `kept`: what becomes of instances that run beside their successors
+//! - `warm`: what becomes of instances that run beside their successors
 //! - `status`: whether instances are proven, and what is reported of them
 
 mod departure;
-mod kept;
 mod status;
 mod step;
 mod view;
+mod warm;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,9 +33,9 @@ pub(super) use self::{
 };
 use self::{
     departure::{departures, must_run, returns},
-    kept::{give_way, kept_instances},
     status::{fault, is_ready},
     view::{Alarm, starts_beside},
+    warm::{give_way, kept_instances},
 };
 use super::{
     journal::{Instance, Role},

@@ -9,7 +9,7 @@ use std::{net::SocketAddr, sync::Arc};
 use super::{endpoint::Endpoint, measure::ReleaseMeter};
 use swell_model::{ids::ReleaseId, routing::table::Instance};
 
-/// Where a gateway is. A part is empty if the gateway names none.
+/// The location of a gateway. A part is empty if the gateway names none.
 #[derive(Debug, Clone, Default)]
 pub struct Place {
     pub region: String,

@@ -56,7 +56,7 @@ pub struct LiveService {
     is_replaced: AtomicBool,
 }
 
-/// Where a request belongs.
+/// The instances and the trial that a request belongs to.
 #[derive(Debug)]
 pub struct Assignment {
     pub wanted: Wanted,

@@ -13,7 +13,6 @@ use crate::{
     digest::Digest,
     event::{EventSeq, Subject},
     fleet::{EnvironmentEdit, PolicyLimits, TargetInfo, observation::TargetReports},
-    health::FailingRequests,
     identity::IdentityAction,
     ids::{
         BuildId, EnvironmentName, Epoch, GatewayId, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, TargetName,
@@ -25,8 +24,8 @@ use crate::{
     principal::Principal,
     rejection::Rejection,
     repository::{BundleRange, CommitId, RefUpdate},
-    rollout::{Evidence, Gate, Purpose, Verdict, plan::Plan, planning::PlanBasis},
-    routing::messages::ServedServices,
+    rollout::{Evidence, FailingRequests, Gate, Purpose, Verdict, plan::Plan, planning::PlanBasis},
+    routing::service::ServedServices,
     secret::SecretAction,
     server::ServerAction,
     token::TokenAction,

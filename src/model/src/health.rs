@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
+pub use crate::rollout::FailingRequests;
 use crate::{
     command::EnvironmentAction,
     fleet::{
@@ -99,14 +100,6 @@ impl HealthState {
     pub const fn is_broken(self) -> bool {
         matches!(self, Self::Degraded | Self::Down | Self::Unknown)
     }
-}
-
-/// The requests of a deployment in the minute in which it began to fail its users.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FailingRequests {
-    pub requests: u64,
-    /// Requests that got a status from 500 to 599, or no answer.
-    pub errors: u64,
 }
 
 /// The command that records that `deployment` has begun or ceased to fail its users, by the requests of its last minute. None if state

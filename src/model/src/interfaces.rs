@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, pin::Pin};
 
 use futures::{Sink, future::BoxFuture, stream::BoxStream};
 
-pub use crate::build::messages::LogChunk;
+pub use crate::{build::messages::LogChunk, rollout::QueryError};
 use crate::{
     build::messages::{RunnerToServer, ServerToRunner},
     cluster::Epoch,
@@ -149,20 +149,6 @@ pub trait SessionSink: Send + Sync {
 pub trait LogSource: Send + Sync {
     /// Streams the log from byte `start` on until the attempt ends. None if it cannot be read now.
     fn follow(&self, build: BuildId, attempt: u32, start: u64) -> Option<BoxStream<'static, LogChunk>>;
-}
-
-/// Why a Prometheus query gave no number. A gate never passes on one of these.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum QueryError {
-    /// This server has no `prometheus` setting.
-    NotConfigured,
-    /// The result is empty or NaN.
-    NoData,
-    /// The result has several series, or is a range.
-    Ambiguous,
-    /// The request or the query failed. The text has at most 300 bytes, and no secret.
-    Failed(String),
 }
 
 /// Makes the requests of HTTP and Prometheus gates. Each call bounds its own time and the size of the answer.

@@ -3,8 +3,8 @@
 mod departures;
 mod failures;
 mod histories;
-mod kept;
 mod releases;
+mod warm;
 
 use super::*;
 use crate::{

@@ -102,6 +102,7 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
     };
     let developer = [
         "GET /v1/pipelines/{name}/logs",
+        "GET /v1/rollouts/{id}/preview",
         "POST /v1/builds",
         "POST /v1/builds/{id}/cancel",
         "POST /v1/builds/{id}/retry",

@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn finding_is_told_with_the_figures_of_both_releases() {
+    fn finding_is_shown_with_the_figures_of_both_releases() {
         let named = Compared { new: "shop@5".to_owned(), old: "shop@4".to_owned(), settings: None };
         let said = |finding| traffic(&found(finding), &named);
         assert_eq!(said(Finding::Worse(Symptom::Errors)), "shop@5 failed 11 of 23 requests (48%), and shop@4 failed 0 of 410");

@@ -13,7 +13,7 @@ use crate::{
     },
     ids::{EnvironmentName, GatewayId, PipelineName, PortName, ServiceName, TargetName},
     principal::Principal,
-    routing::messages::ServedServices,
+    routing::service::ServedServices,
     tables::{Key, Record, Table, key},
     units::{Amount, Millis, Timestamp},
 };

@@ -8,6 +8,7 @@ use std::{
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
+pub use super::split::Beside;
 use crate::{
     cluster::Cluster,
     digest::Digest,
@@ -143,14 +144,6 @@ pub struct DesiredRelease {
     /// The earlier release that keeps running beside this one, so that gateways can split traffic between the two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beside: Option<Beside>,
-}
-
-/// Services of an earlier release that a target keeps running. An agent keeps the instances that it has, and never fetches or starts others.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Beside {
-    pub release: ReleaseId,
-    /// In both releases they speak HTTP, start beside their predecessors, and have only `auto` ports.
-    pub services: BTreeSet<ServiceName>,
 }
 
 impl DesiredRelease {

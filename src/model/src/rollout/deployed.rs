@@ -3,12 +3,10 @@
 use roaring::RoaringBitmap;
 
 use crate::{
-    command::EnvironmentAction,
     fleet::members,
     ids::{EnvironmentName, PipelineName},
     rollout::{Deployment, DeploymentByPipeline, deployment_key},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
-    units::Timestamp,
 };
 
 pub(crate) fn deployments_in<T: ReadTables>(tables: &T, environment: &EnvironmentName) -> Result<Vec<Deployment>, TablesError> {
@@ -27,19 +25,4 @@ pub(crate) fn deployed_targets<T: ReadTables>(tables: &T, pipeline: &PipelineNam
         targets |= members(tables, &deployment.environment)?;
     }
     Ok(targets)
-}
-
-/// The command that stops the warm release of `pipeline` that is due first, with its time. None if no environment keeps one.
-///
-/// # Errors
-/// When state cannot be read.
-pub fn next_warm_stop<T: ReadTables>(
-    tables: &T,
-    pipeline: &PipelineName,
-) -> Result<Option<(Timestamp, EnvironmentAction)>, TablesError> {
-    let stop = |Deployment { environment: name, pipeline, split, .. }| {
-        let split = split?;
-        Some((split.warm_until()?, EnvironmentAction::StopWarmRelease { name, pipeline, rollout: split.rollout }))
-    };
-    Ok(deployments_of(tables, pipeline)?.into_iter().filter_map(stop).min_by_key(|(at, _)| *at))
 }

@@ -7,11 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     change::Change,
-    health::FailingRequests,
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     release::Uses,
     rollout::{
-        PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState, Split, assignment::Beside,
+        PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState, Split, split::Beside,
     },
     tables::{Key, ReadTables, Record, Table, TablesError, key},
     units::Timestamp,
@@ -281,4 +280,12 @@ impl Record for DeploymentByPipeline {
 /// The key of a deployment.
 pub fn deployment_key(environment: &EnvironmentName, pipeline: &PipelineName) -> Key {
     key(environment.as_str()).then(pipeline.as_str())
+}
+
+/// The requests of a deployment in the minute in which it began to fail its users.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailingRequests {
+    pub requests: u64,
+    /// Requests that got a status from 500 to 599, or no answer.
+    pub errors: u64,
 }

@@ -21,28 +21,29 @@ mod stage_clock;
 mod state;
 pub mod stragglers;
 mod tally;
+mod warm;
 
 pub use self::{
     aggregate::Rollout,
-    deployed::next_warm_stop,
     deployment::{
-        Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, HISTORY_MAX, PastRollout, Quarantined, default_goal,
-        deployment_key, rollback_under_way,
+        Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, FailingRequests, HISTORY_MAX, PastRollout, Quarantined,
+        default_goal, deployment_key, rollback_under_way,
     },
     reason::{
-        BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, REASON_TEXT_BYTES_MAX, RollbackReason,
-        SAMPLE_NAMES_MAX, StartReason, TargetSample, TrafficEvidence, WaitReason,
+        BlockReason, BlownFuse, EndReason, Evidence, FailureCause, PauseReason, QueryError, QueryResult, REASON_TEXT_BYTES_MAX,
+        RollbackReason, SAMPLE_NAMES_MAX, StartReason, TargetSample, TrafficEvidence, WaitReason,
     },
     record::{
         ChunkSets, OpenRollout, PlacedChunks, RolloutByPipeline, RolloutCounts, RolloutEvidence, RolloutHead, RolloutPlan,
         RolloutPlanTargets, RolloutPlanWave, RolloutTargets,
     },
     restart::{Restart, RestartState},
-    split::{GatewayShares, PREVIEW_HEADER, Round, Split, SplitPhase, Trial, Unsplit},
+    split::{GatewayShares, PREVIEW_HEADER, Round, Split, SplitPhase, Trial},
     stage_clock::{Stage, StageClock},
     state::{
         ELAPSED_EVERY, ELAPSED_SHARE, FAILURES_KEPT_MAX, FailedTarget, Gate, Pause, PreviousAssignments, Purpose, RolloutState,
-        Settings, TargetSets, Verdict, VerdictRecord, WaveStatus,
+        Settings, TargetSets, Unsplit, Verdict, VerdictRecord, WaveStatus,
     },
     tally::WaveTally,
+    warm::next_warm_stop,
 };

@@ -10,8 +10,8 @@ mod timing;
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
+pub use super::state::Step;
 pub use batch::{BatchInput, next_batch};
-pub use steps::Step;
 pub use timing::{Timing, batches, delivery_time, least_duration, least_rollback_duration, wave_deadline};
 
 use crate::{

@@ -10,12 +10,10 @@ use crate::{
     event::cut,
     fleet::{Freeze, Target},
     ids::{RolloutId, ServiceName, TargetName},
-    interfaces::QueryError,
     pipeline_file::{Compare, Thousandths},
     principal::Principal,
     rejection::Rejection,
     rollout::Gate,
-    routing::traffic::BlownFuse,
     tables::{ReadTables, TablesError, key},
     units::{BasisPoints, Millis},
 };
@@ -323,4 +321,26 @@ pub(crate) fn given(text: Option<&String>) -> Option<String> {
 /// Cuts `text` to [`REASON_TEXT_BYTES_MAX`].
 pub(crate) fn bounded(text: &str) -> String {
     cut(text, REASON_TEXT_BYTES_MAX)
+}
+
+/// Why a Prometheus query gave no number. A gate never passes on one of these.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueryError {
+    /// This server has no `prometheus` setting.
+    NotConfigured,
+    /// The result is empty or NaN.
+    NoData,
+    /// The result has several series, or is a range.
+    Ambiguous,
+    /// The request or the query failed. The text has at most 300 bytes, and no secret.
+    Failed(String),
+}
+
+/// A fuse that has blown.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlownFuse {
+    /// Name of the gateway.
+    pub gateway: String,
+    pub service: ServiceName,
 }

@@ -9,15 +9,14 @@ use serde::{Deserialize, Serialize};
 use crate::{
     archive::Archivable,
     change::Change,
-    command::RolloutAction,
     digest::Digest,
     fleet::chunk::{TargetChunk, chunk_numbers},
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     principal::Principal,
     release::Uses,
     rollout::{
-        BlockReason, EndReason, Evidence, FailedTarget, Gate, Pause, Purpose, RollbackReason, RolloutState, Settings,
-        StartReason, TargetSets, Verdict, VerdictRecord, plan::Step,
+        BlockReason, EndReason, FailedTarget, Gate, Pause, Purpose, RollbackReason, RolloutState, Settings, StartReason,
+        TargetSets, VerdictRecord, state::Step,
     },
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
     units::{Millis, Timestamp},
@@ -145,17 +144,6 @@ impl RolloutHead {
     /// The least time that the present step takes.
     pub fn step_duration(&self) -> Millis {
         if self.gate == Gate::Bake { self.settings.bake } else { Millis(0) }
-    }
-
-    /// The command that records a verdict of `gate` in the present step.
-    pub fn verdict_of(&self, gate: Gate, verdict: Verdict, evidence: Evidence) -> RolloutAction {
-        RolloutAction::RecordVerdict { rollout: self.id, wave: self.wave, step: self.step, gate, verdict, evidence }
-    }
-
-    /// The command that records that the present step has been watched for `elapsed`.
-    pub fn watched_for(&self, elapsed: Millis) -> RolloutAction {
-        let (wave, step, targets_assigned) = (self.wave, self.step, self.targets_assigned());
-        RolloutAction::RecordElapsed { rollout: self.id, wave, step, targets_assigned, elapsed }
     }
 
     /// Whether it assigned its release to any target. A release that no target got is never quarantined for it: others were unavailable.

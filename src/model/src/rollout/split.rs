@@ -3,16 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use swell_analysis::{Limits, Shares, Weight};
 
 use crate::{
-    check::{Check, is_enforced},
     digest::Digest,
     ids::{ReleaseId, RolloutId, ServiceName},
     pipeline_file::{PipelineFile, Sticky},
-    rollout::{Rollout, assignment::Beside},
+    rollout::Unsplit,
     units::{Millis, Timestamp},
 };
 
@@ -31,7 +29,7 @@ pub struct Split {
     pub services: BTreeSet<ServiceName>,
     /// Random bytes, from which the salt and the testers' token are derived. Never shown.
     pub secret: Digest,
-    /// What identifies a user. None: a cookie that the gateway sets.
+    /// The source of a user's id. None: a cookie that the gateway sets.
     pub sticky: Option<Sticky>,
     /// Whether the new release is irreversible. Its users are then never sent to the old release by a gateway's own decision.
     pub is_irreversible: bool,
@@ -76,6 +74,14 @@ pub struct Round {
     pub limits: Limits,
     /// Time at the start of the bake in which latency is not judged.
     pub warm_up: Millis,
+}
+
+/// Services of an earlier release that a target keeps running. An agent keeps the instances that it has, and never fetches or starts others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Beside {
+    pub release: ReleaseId,
+    /// In both releases they speak HTTP, start beside their predecessors, and have only `auto` ports.
+    pub services: BTreeSet<ServiceName>,
 }
 
 /// How one gateway applies a split.
@@ -154,26 +160,6 @@ impl Split {
     }
 }
 
-/// Why a rollout splits no traffic, so that its release is not judged by users' requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Unsplit {
-    /// A rollback goes to a release that was judged before.
-    Rollback,
-    /// No release ran before, so there is nothing to compare with.
-    FirstDeploy,
-    /// The stable release is deployed once more.
-    SameRelease,
-    /// The strategy is `rolling`.
-    Rolling,
-    /// No service of the release speaks HTTP.
-    NoHttp,
-    /// Its HTTP services start in place or have fixed ports.
-    InPlace,
-    /// The old release has none of its HTTP services in a form that can keep running beside it.
-    OldRelease,
-}
-
 /// The services whose traffic can be split between the releases with these files.
 ///
 /// # Errors
@@ -188,35 +174,5 @@ pub(crate) fn splittable(old: &PipelineFile, new: &PipelineFile) -> Result<BTree
         () if !of(new).is_empty() => Err(Unsplit::OldRelease),
         () if new.service.values().any(|service| service.speaks_http()) => Err(Unsplit::InPlace),
         () => Err(Unsplit::NoHttp),
-    }
-}
-
-impl Trial {
-    /// The shares of the present step of `rollout`, without a round. `present` are the environment's members that are not lost.
-    ///
-    /// Regions that have passed get all traffic, and later ones none. No weight exceeds the share of targets that are healthy on the new
-    /// release.
-    pub(crate) fn of(rollout: &Rollout, present: &RoaringBitmap) -> Self {
-        let (mut trial, mut first_wave) = (Self::default(), 0);
-        let (mut weighted, mut all_healthy, mut all) = (0, 0, 0);
-        for waves in rollout.plan.waves.chunk_by(|one, next| one.region == next.region) {
-            let planned = match rollout.wave as usize {
-                wave if wave < first_wave => Weight::ZERO,
-                wave if wave >= first_wave + waves.len() => Weight::ALL,
-                _ => rollout.present_step().map_or(Weight::ZERO, |step| step.weight),
-            };
-            first_wave += waves.len();
-            let targets = waves.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
-            let targets = (targets & present) - &rollout.sets.left_out;
-            let healthy = targets.intersection_len(&rollout.sets.healthy);
-            let paired = Weight::of(healthy, targets.len());
-            let shares = Shares { weight: if is_enforced(Check::HealthyShare) { planned.min(paired) } else { planned }, paired };
-            trial.regions.extend(waves[0].region.clone().map(|region| (region, shares)));
-            weighted += u64::from(shares.weight.0) * targets.len();
-            (all_healthy, all) = (all_healthy + healthy, all + targets.len());
-        }
-        let paired = Weight::of(all_healthy, all);
-        trial.overall = Shares { weight: Weight::of(weighted, all * u64::from(Weight::ALL.0)).min(paired), paired };
-        trial
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     command::RolloutAction,
-    rollout::{ELAPSED_EVERY, ELAPSED_SHARE, RolloutHead, RolloutState},
+    rollout::{ELAPSED_EVERY, ELAPSED_SHARE, Evidence, Gate, RolloutHead, RolloutState, Verdict},
     units::{Millis, Timestamp},
 };
 
@@ -84,6 +84,19 @@ impl StageClock {
 fn next_record(rollout: &RolloutHead) -> Millis {
     let recorded = rollout.elapsed.0;
     Millis(recorded.saturating_add(ELAPSED_EVERY.0.max(recorded / ELAPSED_SHARE)))
+}
+
+impl RolloutHead {
+    /// The command that records a verdict of `gate` in the present step.
+    pub fn verdict_of(&self, gate: Gate, verdict: Verdict, evidence: Evidence) -> RolloutAction {
+        RolloutAction::RecordVerdict { rollout: self.id, wave: self.wave, step: self.step, gate, verdict, evidence }
+    }
+
+    /// The command that records that the present step has been watched for `elapsed`.
+    pub fn watched_for(&self, elapsed: Millis) -> RolloutAction {
+        let (wave, step, targets_assigned) = (self.wave, self.step, self.targets_assigned());
+        RolloutAction::RecordElapsed { rollout: self.id, wave, step, targets_assigned, elapsed }
+    }
 }
 
 #[cfg(test)]

@@ -4,13 +4,14 @@ use std::fmt;
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
+use swell_analysis::Weight;
 
 use crate::{
     fleet::observation::TargetFailure,
     ids::ReleaseId,
     pipeline_file::Analysis,
     principal::Principal,
-    rollout::{Evidence, PauseReason, Unsplit},
+    rollout::{Evidence, PauseReason},
     units::{Millis, Timestamp},
 };
 
@@ -160,7 +161,38 @@ pub struct Settings {
     pub analysis: Analysis,
 }
 
-/// A condition that a release must meet. The first three each lead a [`Step`](super::plan::Step); the others are checks within one.
+/// Why a rollout splits no traffic, so that its release is not judged by users' requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Unsplit {
+    /// A rollback goes to a release that was judged before.
+    Rollback,
+    /// No release ran before, so there is nothing to compare with.
+    FirstDeploy,
+    /// The stable release is deployed once more.
+    SameRelease,
+    /// The strategy is `rolling`.
+    Rolling,
+    /// No service of the release speaks HTTP.
+    NoHttp,
+    /// Its HTTP services start in place or have fixed ports.
+    InPlace,
+    /// The old release has none of its HTTP services in a form that can keep running beside it.
+    OldRelease,
+}
+
+/// One step of a wave. It ends when its checks have passed, and then its own gate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// The gate that watches the targets throughout the step.
+    pub gate: Gate,
+    /// The gates that run side by side during the step.
+    pub checks: Vec<Gate>,
+    /// The new release's share of the region's traffic. Zero where traffic is not split.
+    pub weight: Weight,
+}
+
+/// A condition that a release must meet. The first three each lead a [`Step`]; the others are checks within one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Gate {

@@ -1,38 +1,17 @@
 //! Messages between gateways and servers: MessagePack frames on a WebSocket. Knows nothing of how routes are derived or served.
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+pub use super::service::ServedServices;
 use super::{
-    table::{RoutesHash, ServiceKey},
+    table::RoutesHash,
     traffic::{RecentTraffic, TrialReport},
     update::RouteUpdate,
 };
 pub use crate::ids::GatewayId;
-use crate::{ids::EnvironmentName, rollout::assignment::StateVersion, units::Millis, wire::Refusal};
-
-/// The services that a gateway routes to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ServedServices {
-    /// Every service of every environment.
-    All,
-    /// Every service of these environments.
-    Environments(BTreeSet<EnvironmentName>),
-    /// Only these, deployed or not.
-    Only(BTreeSet<ServiceKey>),
-}
-
-impl ServedServices {
-    /// Whether requests for `service` may come to the gateway.
-    pub fn contains(&self, service: &ServiceKey) -> bool {
-        match self {
-            ServedServices::All => true,
-            ServedServices::Environments(environments) => environments.contains(&service.environment),
-            ServedServices::Only(services) => services.contains(service),
-        }
-    }
-}
+use crate::{rollout::assignment::StateVersion, units::Millis, wire::Refusal};
 
 /// Identity of a gateway, with the hash of its routes, so that only differences are sent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 pub mod derive;
 pub mod measurement;
 pub mod messages;
+pub(crate) mod service;
 pub mod table;
 pub mod traffic;
 pub mod update;

@@ -1,67 +1,16 @@
 //! The route table, which servers derive from state and by which gateways route requests. Knows nothing of sockets or of how requests are
 //! forwarded.
 
-use std::{collections::BTreeMap, fmt, net::SocketAddr, str::FromStr, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Serialize};
 
+pub use super::service::ServiceKey;
 use crate::{
     digest::Digest,
-    ids::{EnvironmentName, IdError, PipelineName, ReleaseId, ServiceName, TargetName},
+    ids::{ReleaseId, TargetName},
     rollout::{Split, assignment::StateVersion},
 };
-
-/// A service of a pipeline in an environment, to which gateways route. Written `shop/production/web`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ServiceKey {
-    pub pipeline: PipelineName,
-    pub environment: EnvironmentName,
-    pub service: ServiceName,
-}
-
-impl ServiceKey {
-    /// Host name under which the gateways of its environment serve this service, by itself or as the beginning of a longer one:
-    /// `web.shop.production`, so also `web.shop.production.example.com`.
-    pub fn host_prefix(&self) -> String {
-        format!("{}.{}.{}", self.service, self.pipeline, self.environment)
-    }
-}
-
-impl FromStr for ServiceKey {
-    type Err = IdError;
-
-    fn from_str(text: &str) -> Result<Self, IdError> {
-        let error = || IdError { text: text.to_owned(), expected: "a service, written `PIPELINE/ENVIRONMENT/SERVICE`" };
-        let mut parts = text.split('/');
-        let (Some(pipeline), Some(environment), Some(service), None) = (parts.next(), parts.next(), parts.next(), parts.next())
-        else {
-            return Err(error());
-        };
-        Ok(Self {
-            pipeline: pipeline.parse().map_err(|_| error())?,
-            environment: environment.parse().map_err(|_| error())?,
-            service: service.parse().map_err(|_| error())?,
-        })
-    }
-}
-
-impl fmt::Display for ServiceKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.pipeline, self.environment, self.service)
-    }
-}
-
-impl Serialize for ServiceKey {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for ServiceKey {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
-    }
-}
 
 /// The routes of all services of a gateway. Versions of a table share the routes that are the same.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

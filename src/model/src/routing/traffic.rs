@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use swell_analysis::{Report, Totals};
 
 use super::table::ServiceKey;
+pub use crate::rollout::BlownFuse;
 use crate::{
     ids::{EnvironmentName, GatewayId, PipelineName, ReleaseId, RolloutId, ServiceName},
     rollout::{Deployment, Split},
@@ -64,14 +65,6 @@ impl TrialKey {
         let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
         Some(Self { pipeline, environment, rollout: split.rollout, round: split.rounds })
     }
-}
-
-/// A fuse that has blown.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BlownFuse {
-    /// Name of the gateway.
-    pub gateway: String,
-    pub service: ServiceName,
 }
 
 /// The fresh reports of several gateways on one round, added up.

@@ -10,7 +10,7 @@ use crate::{
     ids::RolloutId,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
-        EndReason, Evidence, FailureCause, Gate, PauseReason, Purpose, RollbackReason, Rollout, RolloutState, Verdict,
+        EndReason, Evidence, FailureCause, Gate, PauseReason, Purpose, RollbackReason, Rollout, RolloutState, Split, Verdict,
         VerdictRecord, WaveTally,
         apply::event_reason::EventReason,
         apply::{
@@ -292,4 +292,23 @@ fn begin_step<T: Tables>(context: &mut Context<'_, T>, mut rollout: Rollout) -> 
         traffic::shift(context, &rollout)?;
     }
     save(context, rollout)
+}
+
+/// Begins the round after `after`, whose marks have reached their bound. Gives a rollout its traffic back where a rollback took it and then
+/// did not start.
+pub(super) fn next_round<T: Tables>(context: &mut Context<'_, T>, id: RolloutId, after: u32) -> Result<Subject, RuleError> {
+    let rollout = open_head(context, id, RefusedStep::Judge)?;
+    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    let is_present = |split: &&mut Split| split.rollout == id && split.rounds == after && rollout.state.is_forward();
+    let Some(split) = deployment.split.as_mut().filter(is_present) else {
+        return Err(illegal(&rollout, RefusedStep::JudgeAnotherGate));
+    };
+    if split.trial().is_some() {
+        split.rounds += 1;
+        context.put_deployment(&mut deployment)?;
+    } else {
+        let rollout = context.rollout(id)?;
+        traffic::shift(context, &rollout)?;
+    }
+    Ok(Subject::Rollout(id))
 }

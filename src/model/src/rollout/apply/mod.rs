@@ -50,7 +50,7 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RolloutAct
         RolloutAction::RecordVerdict { rollout, wave, step, gate, verdict, evidence } => {
             forward::record_verdict(context, *rollout, (*wave, *step, *gate), *verdict, evidence)
         }
-        RolloutAction::BeginRound { rollout, after } => traffic::next_round(context, *rollout, *after),
+        RolloutAction::BeginRound { rollout, after } => forward::next_round(context, *rollout, *after),
         RolloutAction::RevertTargets { rollout, targets } => backward::revert_targets(context, *rollout, targets),
         RolloutAction::FinishRollback { rollout, unreachable } => backward::finish_rollback(context, *rollout, unreachable),
         RolloutAction::Pause { rollout, why } => {

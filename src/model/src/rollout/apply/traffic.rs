@@ -1,20 +1,20 @@
 //! Moves traffic: every change of a deployment's [`Split`], each in the command that causes it.
 
-use swell_analysis::Weight;
+use roaring::RoaringBitmap;
+use swell_analysis::{Shares, Weight};
 
 use crate::{
     apply::context::Context,
+    check::{Check, is_enforced},
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     fleet::{ObservedSets, lost_of, members},
-    health::FailingRequests,
     ids::{EnvironmentName, PipelineName, RolloutId},
     pipeline_file::AnalysisMode,
-    rejection::{RefusedStep, RuleError},
+    rejection::RuleError,
     release::Release,
     rollout::{
-        Deployment, Gate, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase, Trial,
-        apply::steps::{illegal, open_head},
+        Deployment, FailingRequests, Gate, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase, Trial,
         split::splittable,
     },
     tables::Tables,
@@ -79,25 +79,6 @@ pub(super) fn shift<T: Tables>(context: &mut Context<'_, T>, rollout: &Rollout) 
     }
     enter(context, split, rollout.id, SplitPhase::Trial(trial));
     context.put_deployment(&mut deployment)
-}
-
-/// Begins the round after `after`, whose marks have reached their bound. Gives a rollout its traffic back where a rollback took it and then
-/// did not start.
-pub(super) fn next_round<T: Tables>(context: &mut Context<'_, T>, id: RolloutId, after: u32) -> Result<Subject, RuleError> {
-    let rollout = open_head(context, id, RefusedStep::Judge)?;
-    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
-    let is_present = |split: &&mut Split| split.rollout == id && split.rounds == after && rollout.state.is_forward();
-    let Some(split) = deployment.split.as_mut().filter(is_present) else {
-        return Err(illegal(&rollout, RefusedStep::JudgeAnotherGate));
-    };
-    if split.trial().is_some() {
-        split.rounds += 1;
-        context.put_deployment(&mut deployment)?;
-    } else {
-        let rollout = context.rollout(id)?;
-        shift(context, &rollout)?;
-    }
-    Ok(Subject::Rollout(id))
 }
 
 /// Gives the release of a rollout that was deployed all traffic, and keeps the old one warm.
@@ -202,5 +183,35 @@ fn enter<T: Tables>(context: &mut Context<'_, T>, split: &mut Split, by: Rollout
     if split.weight() != before {
         let event = context.event(Subject::Rollout(by), EventKind::RolloutTrafficShifted);
         event.data(DataKey::Release, &split.new).data(DataKey::Traffic, split.weight());
+    }
+}
+
+impl Trial {
+    /// The shares of the present step of `rollout`, without a round. `present` are the environment's members that are not lost.
+    ///
+    /// Regions that have passed get all traffic, and later ones none. No weight exceeds the share of targets that are healthy on the new
+    /// release.
+    pub(crate) fn of(rollout: &Rollout, present: &RoaringBitmap) -> Self {
+        let (mut trial, mut first_wave) = (Self::default(), 0);
+        let (mut weighted, mut all_healthy, mut all) = (0, 0, 0);
+        for waves in rollout.plan.waves.chunk_by(|one, next| one.region == next.region) {
+            let planned = match rollout.wave as usize {
+                wave if wave < first_wave => Weight::ZERO,
+                wave if wave >= first_wave + waves.len() => Weight::ALL,
+                _ => rollout.present_step().map_or(Weight::ZERO, |step| step.weight),
+            };
+            first_wave += waves.len();
+            let targets = waves.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
+            let targets = (targets & present) - &rollout.sets.left_out;
+            let healthy = targets.intersection_len(&rollout.sets.healthy);
+            let paired = Weight::of(healthy, targets.len());
+            let shares = Shares { weight: if is_enforced(Check::HealthyShare) { planned.min(paired) } else { planned }, paired };
+            trial.regions.extend(waves[0].region.clone().map(|region| (region, shares)));
+            weighted += u64::from(shares.weight.0) * targets.len();
+            (all_healthy, all) = (all_healthy + healthy, all + targets.len());
+        }
+        let paired = Weight::of(all_healthy, all);
+        trial.overall = Shares { weight: Weight::of(weighted, all * u64::from(Weight::ALL.0)).min(paired), paired };
+        trial
     }
 }

@@ -2,11 +2,10 @@
 
 use swell_analysis::kayenta::{self, Comparison, Direction};
 
-use super::{Conclusion, OVERTIME};
+use super::conclusion::{Conclusion, OVERTIME};
 use crate::{
-    interfaces::QueryError,
     pipeline_file::{Compare, Gate, OnFailure},
-    rollout::{Evidence, QueryResult, RolloutHead, Verdict, reason::bounded},
+    rollout::{Evidence, QueryError, QueryResult, RolloutHead, Verdict, reason::bounded},
     units::{BasisPoints, Millis},
 };
 

@@ -1,25 +1,25 @@
 //! The verdicts of the gates that run side by side during a step: the analysis of traffic, HTTP gates and Prometheus gates. The leader
 //! gathers [`Readings`], and proposes what [`next_check`] concludes from them. Missing data never passes a gate.
 
+mod conclusion;
 mod custom;
 mod traffic;
 
 use std::collections::BTreeMap;
 
+use self::conclusion::Conclusion;
 pub use self::{
+    conclusion::OVERTIME,
     custom::{GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times, query_interval},
     traffic::{GATEWAY_SILENCE_MAX, GatewaySilence, TrafficReading, assess},
 };
 use crate::{
     command::RolloutAction,
     release::{Release, release_key},
-    rollout::{Deployment, Evidence, Gate, PauseReason, RolloutHead, Verdict, deployment_key},
+    rollout::{Deployment, Gate, PauseReason, RolloutHead, Verdict, deployment_key},
     tables::{ReadTables, TablesError},
     units::Millis,
 };
-
-/// The longest time for which a check goes on after the end of its step, while more data may still decide it.
-pub const OVERTIME: Millis = Millis::from_secs(60);
 
 /// What the leader has measured during the present step. A new leader begins with none.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -29,9 +29,6 @@ pub struct Readings {
     /// By the gate's place in the pipeline file.
     pub gates: BTreeMap<u8, GateReading>,
 }
-
-/// A verdict with its evidence.
-type Conclusion = (Verdict, Evidence);
 
 /// The action that follows from `readings` when the present step has been watched for `elapsed`. None while no check has come to an end.
 /// A paused rollout can still fail, since its release may still have traffic.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swell_analysis::{Assessment, Figures, Finding, REQUESTS_MIN, Report, Rules, judge};
 
-use super::{Conclusion, OVERTIME};
+use super::conclusion::{Conclusion, OVERTIME};
 use crate::{
     fleet::RegisteredGateway,
     ids::GatewayId,

@@ -1,28 +1,16 @@
 //! The steps of each wave: what must pass, in which order, and how much traffic the new release has meanwhile. Knows nothing of verdicts.
 
-use serde::{Deserialize, Serialize};
 use swell_analysis::Weight;
 
 use super::{Plan, PlanInput, bounds};
 use crate::{
     pipeline_file::{Deploy, Strategy},
-    rollout::{Gate, Settings, Unsplit},
+    rollout::{Gate, Settings, Unsplit, state::Step},
     units::Millis,
 };
 
 /// The most traffic of a first step, unless the pipeline file says otherwise: 5 %.
 const FIRST_WEIGHT_MAX: Weight = Weight(50_000);
-
-/// One step of a wave. It ends when its checks have passed, and then its own gate.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step {
-    /// The gate that watches the targets throughout the step.
-    pub gate: Gate,
-    /// The gates that run side by side during the step.
-    pub checks: Vec<Gate>,
-    /// The new release's share of the region's traffic. Zero where traffic is not split.
-    pub weight: Weight,
-}
 
 impl Plan {
     /// Gives each wave its steps. `input` is what the plan was made from; its targets are ignored.
