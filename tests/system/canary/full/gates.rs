@@ -27,7 +27,7 @@ scrape_configs:
     http_sd_configs:
       - url: http://{api}/v1/discovery/prometheus
         refresh_interval: 1s
-        authorization: {{ credentials: {token} }}
+        authorization: {{ type: Bearer, credentials: {token} }}
 "
         );
         std::fs::write(folder.join("prometheus.yml"), config).unwrap();
