@@ -5,6 +5,7 @@
 //! also hashes each request's user and records the outcome. The peers do neither.
 
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
     fs,
     net::{Ipv4Addr, SocketAddr},
@@ -217,7 +218,7 @@ impl Ours {
     }
 
     /// Waits until the gateway measures for a round. Returns that round and the addresses of all instances.
-    async fn judged_round(&self) -> Result<(Round, Vec<SocketAddr>)> {
+    async fn judged_round(&self) -> Result<(Round, BTreeSet<SocketAddr>)> {
         let deadline = Instant::now() + SERVES_WITHIN;
         let admin = Api { server: self.admin, token: "none".to_owned() };
         loop {
