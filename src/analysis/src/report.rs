@@ -68,7 +68,7 @@ impl Merge for Failures {
 }
 
 compact! {
-    /// The one user who stands for all very slow requests of a second. The lowest ticket wins, also across gateways.
+    /// The one user who represents all very slow requests of a second. The lowest ticket wins, also across gateways.
     struct Draw {
         ticket: u32,
         user: User,
