@@ -1,5 +1,5 @@
 //! The gateways connected to this server: publishes routes to them, keeps their measurements, and says which routes the gateways of all
-//! servers obey. Knows nothing of agents.
+//! servers have applied. Knows nothing of agents.
 
 mod known;
 mod measured;

@@ -261,7 +261,7 @@ impl TableHandle {
     /// the service is gone or none may serve the request. `service` is brought up to date.
     ///
     /// A caller that applies a table without an instance and then sees [`Endpoint::in_flight`] at zero there may rely on no request
-    /// coming any more: one that chose by the former table is counted before it looks for a newer one, and then chooses anew.
+    /// coming any more: one that chose by the former table is counted before it looks for a newer one, and then chooses again.
     pub fn begin(
         &self,
         service: &mut Arc<LiveService>,
