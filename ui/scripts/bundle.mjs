@@ -1,0 +1,52 @@
+// Describes how esbuild bundles the dashboard, for both the release build and the development server.
+import { readFileSync } from "node:fs";
+import { basename, join } from "node:path";
+import { fileURLToPath } from "node:url";
+import svelte from "esbuild-svelte";
+
+export const root = fileURLToPath(new URL("..", import.meta.url));
+export const assetPath = "/ui/assets";
+
+/** The least role that may call each operation, by method and path. Operations open to viewers are left out. */
+function roles() {
+  const { paths } = JSON.parse(readFileSync(join(root, "../src/http/src/openapi.json"), "utf8"));
+  const entries = Object.entries(paths).flatMap(([path, operations]) =>
+    Object.entries(operations).map(([method, operation]) => [`${method} ${path}`, operation["x-role"]]),
+  );
+  return Object.fromEntries(entries.filter(([, role]) => role && role !== "viewer"));
+}
+
+export function options({ development }) {
+  return {
+    absWorkingDir: root,
+    entryPoints: { dashboard: "src/main.ts", icon: "src/icon.svg" },
+    outdir: "build/site",
+    entryNames: "[name]-[hash]",
+    assetNames: "[name]-[hash]",
+    publicPath: assetPath,
+    loader: { ".svg": "copy", ".woff2": "file" },
+    bundle: true,
+    format: "esm",
+    target: ["chrome111", "firefox121", "safari16.4"],
+    conditions: ["svelte", "browser", "production"],
+    define: { OPERATION_ROLES: JSON.stringify(roles()) },
+    minify: !development,
+    sourcemap: development && "inline",
+    legalComments: "none",
+    metafile: true,
+    write: false,
+    logLevel: "warning",
+    plugins: [svelte({ compilerOptions: { css: "external", runes: true } })],
+  };
+}
+
+/** The files of a finished build by name, with an index.html that refers to the hashed names. */
+export function siteFiles(result) {
+  const files = new Map(result.outputFiles.map((file) => [basename(file.path), file.contents]));
+  const address = (extension) => `${assetPath}/${[...files.keys()].find((name) => name.endsWith(`.${extension}`))}`;
+  const template = readFileSync(join(root, "src/index.html"), "utf8");
+  return files.set(
+    "index.html",
+    template.replace(/%(\w+)%/g, (_, extension) => address(extension)),
+  );
+}
