@@ -48,8 +48,8 @@ pub struct DevArgs {
     /// Number of servers to run; each takes two ports from that of --listen on
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=7))]
     pub servers: u16,
-    /// Number of targets to run, spread over two zones
-    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
+    /// Number of targets to run, spread over two zones; 0 if you start agents yourself
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(0..=100))]
     pub agents: u16,
     /// First port for services; each target uses the next 200
     #[arg(long, default_value_t = 20_000, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=45_000))]
