@@ -13,6 +13,7 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("model", &["analysis"]),
     ("system", &[]),
     ("analysis", &[]),
+    ("dashboard", &[]),
     ("storage", &["model", "system"]),
     ("security", &["model", "system"]),
     ("session", &["model", "security", "system"]),
@@ -43,14 +44,14 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
             "repositories",
             "security",
             "system",
-            "ui",
+            "dashboard",
         ],
     ),
     ("cli", &["model", "analysis", "security", "system"]),
 ];
 
 /// Crates outside `src/` that import nothing of ours. The binary, benchmarks and the load generator wire everything.
-const IMPORT_NOTHING: &[&str] = &["ui", "xtask"];
+const IMPORT_NOTHING: &[&str] = &["xtask"];
 
 /// Third-party packages (by how their names begin) and the one crate whose product code may name them.
 const HOMES: &[(&str, &str)] = &[
@@ -174,7 +175,7 @@ fn allowed(crate_name: &str) -> Vec<&'static str> {
     match row {
         Some((_, allowed)) => allowed.to_vec(),
         None if IMPORT_NOTHING.contains(&crate_name) || !is_wiring(crate_name) => Vec::new(),
-        None => MAY_IMPORT.iter().map(|(name, _)| *name).chain(["ui", "loadgen"]).collect(),
+        None => MAY_IMPORT.iter().map(|(name, _)| *name).chain(["loadgen"]).collect(),
     }
 }
 

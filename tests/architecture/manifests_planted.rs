@@ -98,7 +98,7 @@ fn legal_manifests_pass() {
     );
     let root = format!(
         "[workspace.dependencies]\nserde = \"1\"\nswell-raft = {{ path = \"src/raft\" }}\n{PACKAGE}[dependencies]\n\
-         swell-actors.workspace = true\nswell-ui.workspace = true\n[dev-dependencies]\naxum.workspace = true"
+         swell-actors.workspace = true\nswell-dashboard.workspace = true\n[dev-dependencies]\naxum.workspace = true"
     );
     let bench = format!("{PACKAGE}[dependencies]\nswell-http.workspace = true");
     let files = [("src/raft/Cargo.toml", &*raft), ("Cargo.toml", &*root), ("benches/Cargo.toml", &*bench)];

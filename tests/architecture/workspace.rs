@@ -16,7 +16,7 @@ use crate::violation::Violation;
 pub const ROOT: &str = "root";
 
 /// Folders beside `src/` that are crates.
-pub const LEAVES: &[&str] = &["xtask", "benches", "loadgen", "ui"];
+pub const LEAVES: &[&str] = &["xtask", "benches", "loadgen"];
 
 /// A source file.
 pub struct Source {
