@@ -51,7 +51,9 @@ pub struct FleetOptions {
     pub name_prefix: String,
     /// Labels of all of them.
     pub labels: BTreeMap<String, String>,
-    /// Zones over which they are spread, in one region.
+    /// Region of all of them.
+    pub region: String,
+    /// Zones of that region over which they are spread.
     pub zones: u32,
     /// Address of number 0; each next target has the next address.
     pub first_address: Ipv4Addr,
@@ -71,6 +73,7 @@ impl FleetOptions {
             first: 0,
             name_prefix: "sim-".to_owned(),
             labels: BTreeMap::new(),
+            region: "simulated".to_owned(),
             zones: 3,
             first_address: Ipv4Addr::new(10, 0, 0, 1),
             ramp: Duration::from_millis(u64::from(agents)),
@@ -125,7 +128,7 @@ impl FleetOptions {
         let name: TargetName = format!("{}{number:05}", self.name_prefix).parse()?;
         let info = TargetInfo {
             name,
-            region: "simulated".to_owned(),
+            region: self.region.clone(),
             zone: format!("zone-{}", number % self.zones.max(1)),
             labels: self.labels.clone(),
             address: IpAddr::V4(Ipv4Addr::from_bits(self.first_address.to_bits().wrapping_add(number))),

@@ -31,6 +31,9 @@ struct Args {
     /// Number of the first agent; several generators share a fleet by beginning at different numbers
     #[arg(long, default_value_t = 0, value_name = "N")]
     first: u32,
+    /// Region of every agent; they are spread over three zones of it
+    #[arg(long, default_value = "simulated", value_name = "NAME")]
+    region: String,
     /// Label of every agent, as NAME=VALUE; once for each
     #[arg(long = "label", value_name = "LABEL", value_parser = label)]
     labels: Vec<(String, String)>,
@@ -63,6 +66,7 @@ async fn main() -> Result<()> {
     let mut options = FleetOptions::new(args.servers[0], args.agents);
     options.servers = args.servers;
     options.first = args.first;
+    options.region = args.region;
     options.labels = args.labels.into_iter().collect();
     options.first_address = args.address;
     options.seed = args.seed;
