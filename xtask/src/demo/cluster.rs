@@ -166,6 +166,19 @@ impl Cluster {
         Ok(())
     }
 
+    /// Waits until `swell dev` has stopped everything. The terminal sends Ctrl-C to that process too, and this one ignores it.
+    pub fn wait_for_ctrl_c(&mut self) -> Result<()> {
+        const SIGINT: i32 = 2;
+        const SIG_IGN: usize = 1;
+        unsafe extern "C" {
+            fn signal(number: i32, handler: usize) -> usize;
+        }
+        // SAFETY: ignoring a signal installs no handler.
+        unsafe { signal(SIGINT, SIG_IGN) };
+        self.child.take().map(|mut child| child.wait()).transpose()?;
+        Ok(())
+    }
+
     /// Lets it run on after the demonstration.
     pub fn leave(&mut self) {
         self.child = None;

@@ -7,7 +7,7 @@ mod repository;
 mod story;
 mod traffic;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io::IsTerminal as _, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
@@ -72,6 +72,9 @@ const AGENTS: u16 = 6;
 /// By this name the gateway knows the sample's service.
 const HOST: &str = "web.hello.production";
 
+/// Time for a person to open the dashboard before the first push.
+const TIME_TO_OPEN: Duration = Duration::from_secs(15);
+
 /// The scenes, in order.
 fn show(options: &Options) -> Result<()> {
     let root = steps::root();
@@ -89,6 +92,13 @@ fn show(options: &Options) -> Result<()> {
     let repository = Repository::create(&root.join("examples/hello"), &folder.join("hello"))?;
     let unisolated = isolation(&cluster);
     unisolated.iter().for_each(|line| println!("  !! {line}"));
+
+    let is_watched = std::io::stdout().is_terminal();
+    print_dashboard_link(&cluster)?;
+    if is_watched {
+        println!("  The first push follows in {} seconds.", TIME_TO_OPEN.as_secs());
+        std::thread::sleep(TIME_TO_OPEN);
+    }
 
     let first = story.scene("the first push: built, tested, rolled out in waves", || {
         repository.push(&cluster)?;
@@ -132,18 +142,30 @@ fn show(options: &Options) -> Result<()> {
         met.failures.iter().enumerate().find(|(place, failure)| *place >= harmed || !failure.contains("no price for you"));
     ensure!(other.is_none(), "a request failed that the bad version did not answer: {other:?}");
 
-    if options.keep {
-        println!("It runs on. To look around:\n");
+    if options.keep || is_watched {
+        println!("It keeps running. To look around:\n");
         println!("  export SWELL_ADDR=http://{} SWELL_TOKEN={}", cluster.api, cluster.admin_token());
         println!("  {} status", program.display());
+        print_dashboard_link(&cluster)?;
+    }
+    if options.keep {
         cluster.leave();
         return Ok(());
+    }
+    if is_watched {
+        println!("Ctrl-C stops everything.");
+        cluster.wait_for_ctrl_c()?;
     }
     cluster.stop()?;
     println!(
         "Everything is stopped; `cargo xtask demo --keep` lets it run on. The log: {}",
         folder.join("swell-dev.log").display()
     );
+    Ok(())
+}
+
+fn print_dashboard_link(cluster: &Cluster) -> Result<()> {
+    println!("\n  Watch it in the dashboard (the link signs you in once):\n\n    {}\n", text(&cluster.json(&["ui"])?, "url"));
     Ok(())
 }
 
