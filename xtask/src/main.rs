@@ -1,6 +1,5 @@
-//! Development commands: `cargo xtask setup | test | demo | dist | vm | bench | simulate | judge | chaos | torture | fuzz-api | mutants`. The first
-//! thing that a fresh clone compiles, so it stays tiny (the standard library, anyhow and serde_json) and must not depend on the
-//! product's crate.
+//! The development commands, which `cargo xtask help` lists. The first thing that a fresh clone compiles, so it stays tiny (the
+//! standard library, anyhow and serde_json) and must not depend on the product's crate.
 
 mod bench;
 mod chaos;
@@ -17,6 +16,7 @@ mod table;
 mod test;
 mod tools;
 mod torture;
+mod ui;
 mod vm;
 
 use std::process::ExitCode;
@@ -28,6 +28,7 @@ Development commands of Groundswell
   cargo xtask test                     set-up, then everything that CI runs: lints and the quick tier of the tests
   cargo xtask test --full              the same with the slow tests and the package in a virtual machine
   cargo xtask demo [--port N] [--keep] build, and show one push from commit to fleet, and a bad one turned back
+  cargo xtask screenshots [--out DIR]  take a picture of every page of the dashboard, and replace those in docs/images/
   cargo xtask bench [NAME]             run a benchmark beside its peer and write docs/BENCHMARKS.md; without a name: list them
   cargo xtask dist [--key FILE] [--binary FILE] [--out DIR]
                                        make the signed bundle and the .deb, of a release build or of the given program
@@ -66,6 +67,8 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["test"] => test::run(test::Tier::Quick),
         ["test", "--full"] => test::run(test::Tier::Full),
         ["demo", options @ ..] => demo::run(&demo::Options::parse(options)?),
+        ["screenshots"] => ui::screenshots(None),
+        ["screenshots", "--out", out] => ui::screenshots(Some(out)),
         ["dist", options @ ..] => dist::run(&dist::Options::parse(options)?).map(drop),
         ["vm", options @ ..] => vm::run(&vm::Options::parse(options)?),
         ["bench"] => bench::list(),

@@ -53,6 +53,8 @@ const NEEDS: &[Need] = &[
     Need { package: "make", why: "builds RocksDB and the samples", sign: Sign::Program("make") },
     Need { package: "g++", why: "compiles RocksDB", sign: Sign::Program("c++") },
     Need { package: "clang", why: "reads C headers for bindings", sign: Sign::Program("clang") },
+    Need { package: "nodejs", why: "builds the dashboard", sign: Sign::Program("node") },
+    Need { package: "npm", why: "installs the dashboard's packages", sign: Sign::Program("npm") },
     Need { package: "pkg-config", why: "finds libseccomp", sign: Sign::Program("pkg-config") },
     Need {
         package: "libseccomp-dev",
@@ -85,6 +87,8 @@ const TEST_NEEDS: &[Need] = &[
     Need { package: "openssl", why: "signs bundles", sign: Sign::Program("openssl") },
     Need { package: "perl", why: "runs scripts of tests", sign: Sign::Program("perl") },
     Need { package: "python3", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "python3") },
+    Need { package: "chromium", why: "opens the dashboard in tests", sign: Sign::Program("chromium") },
+    Need { package: "procps", why: "finds the server that a test kills", sign: Sign::Program("pgrep") },
     Need { package: "prometheus", why: "answers the queries of gates in tests", sign: Sign::Program("prometheus") },
 ];
 

@@ -8,7 +8,7 @@ use crate::{
     product::{self, RocksDbBuilds, SELECTION},
     setup,
     steps::{self, Steps},
-    tools, vm,
+    tools, ui, vm,
 };
 
 /// How much is tested. `.config/nextest.toml` says which tests belong to each tier.
@@ -23,6 +23,7 @@ pub enum Tier {
 /// Installs the packages and tools that `tier` needs.
 pub fn set_up(tier: Tier) -> Result<()> {
     setup::run(if tier == Tier::Full { setup::Purpose::FullTest } else { setup::Purpose::Test })?;
+    ui::install()?;
     tools::install(tools::OF_TESTS)
 }
 
@@ -34,6 +35,7 @@ pub fn run(tier: Tier) -> Result<()> {
     steps.step("set-up", || set_up(tier))?;
     steps.step("format", || cargo("fmt --all --check"))?;
     steps.step("dependencies", deny)?;
+    steps.step("types and format of the dashboard", ui::check)?;
     steps.step("clippy", || cargo(&format!("clippy {SELECTION} --all-targets -- -D warnings")))?;
     steps.step("build", || product::build().map(|_| ()))?;
     match tier {

@@ -21,29 +21,34 @@ use self::{
     report::Report,
     section::{Place, replace},
 };
-use crate::{setup, steps};
+use crate::{setup, steps, ui};
 
 /// Not [`crate::product::SELECTION`]: what is measured has no test support in it.
-const BUILD: &str = "build --locked --profile release --package groundswell --package swell-bench --bins";
+const BUILD: &str = "build --locked --profile release --package groundswell --package swell-bench --package swell-loadgen --bins";
+
+/// The one benchmark that is not part of `swell-bench`: `ui/tests/bench.mjs`, which prints the same lines.
+const UI: &str = "ui";
 
 /// Where results are kept, in the checkout.
 pub const RESULTS: &str = "docs/BENCHMARKS.md";
 
 /// Prints what can be run.
 pub fn list() -> Result<()> {
-    steps::run(&mut Command::new(build()?))
+    steps::run(&mut Command::new(build()?))?;
+    println!("{UI:<10} the dashboard with 50,000 targets, 2,000 pipelines and a log of a million lines");
+    Ok(())
 }
 
 /// Runs one and keeps its rows.
 pub fn run(name: &str) -> Result<()> {
-    let mut command = Command::new(build()?);
-    command.arg(name).current_dir(steps::root()).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut child = command.spawn().context("failed to start swell-bench")?;
-    let stdout = child.stdout.take().context("swell-bench has no standard output")?;
+    let mut command = command(name)?;
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut child = command.spawn().context("failed to start the benchmark")?;
+    let stdout = child.stdout.take().context("the benchmark has no standard output")?;
     let mut report = Report::default();
     let mut wrong = None;
     for line in BufReader::new(stdout).lines() {
-        let line = line.context("failed to read what swell-bench prints")?;
+        let line = line.context("failed to read what the benchmark prints")?;
         println!("   {line}");
         if let Err(error) = report.read(&line) {
             wrong.get_or_insert(error);
@@ -70,6 +75,17 @@ pub fn run(name: &str) -> Result<()> {
 /// Writes a data folder with a history; `arguments` are `swell-bench`'s.
 pub fn make_history(arguments: &[&str]) -> Result<()> {
     steps::run(Command::new(build()?).arg("make-history").args(arguments))
+}
+
+fn command(name: &str) -> Result<Command> {
+    let program = build()?;
+    if name == UI {
+        setup::run(setup::Purpose::Test)?;
+        return ui::script("bench.mjs", &program.with_file_name("swell"));
+    }
+    let mut command = Command::new(program);
+    command.arg(name).current_dir(steps::root());
+    Ok(command)
 }
 
 fn build() -> Result<std::path::PathBuf> {

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-use super::{licenses, sbom};
+use super::{Contents, licenses, sbom};
 use crate::steps;
 
 /// Files and folders of the checkout that ship.
@@ -30,8 +30,8 @@ impl Bundle {
     }
 }
 
-/// Bundles `binary`, which consists of `crates`, below `out`. Cargo's `metadata` says where their sources are.
-pub fn create(binary: &Path, crates: &str, metadata: &serde_json::Value, key: &Path, out: &Path) -> Result<Bundle> {
+/// Bundles `binary` below `out`.
+pub fn create(binary: &Path, contents: &Contents, key: &Path, out: &Path) -> Result<Bundle> {
     let said = steps::output(Command::new(binary).arg("--version"))?;
     let version = said.strip_prefix("swell ").with_context(|| format!("{} is not swell", binary.display()))?.to_owned();
     let name = format!("swell-{version}-{}", std::env::consts::ARCH);
@@ -41,9 +41,9 @@ pub fn create(binary: &Path, crates: &str, metadata: &serde_json::Value, key: &P
     steps::run(inside("install -D -m 755").arg(binary).arg("bin/swell"))?;
     steps::run(inside("cp -r -t .").args(SHIPPED.map(|name| steps::root().join(name))))?;
     let libseccomp = (!loads_libseccomp(binary)?).then(|| steps::output(&mut inside("pkg-config --modversion libseccomp")));
-    let sbom = sbom::create(&version, crates, libseccomp.transpose()?)?;
+    let sbom = sbom::create(&version, contents, libseccomp.transpose()?)?;
     fs::write(folder.join("sbom.cdx.json"), format!("{sbom:#}\n"))?;
-    fs::write(folder.join(licenses::FILE), licenses::create(&sbom, metadata)?)?;
+    fs::write(folder.join(licenses::FILE), licenses::create(&sbom, contents)?)?;
     steps::run(inside("openssl pkey -pubout -out release.pub -in").arg(key))?;
     let files = steps::output(&mut inside(r"find . -type f -printf %P\n"))?;
     let mut files: Vec<&str> = files.lines().collect();

@@ -10,18 +10,20 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
+use super::Contents;
+
 /// Name of the file in bundle and package.
 pub const FILE: &str = "THIRD-PARTY-LICENSES";
 
 /// Beginnings of the names of files that hold terms.
 const NAMES: [&str; 6] = ["LICEN", "UNLICEN", "COPYING", "COPYRIGHT", "NOTICE", "PATENTS"];
-const CODE: [&str; 6] = ["rs", "c", "h", "py", "sh", "json"];
+const CODE: [&str; 10] = ["rs", "c", "h", "py", "sh", "json", "js", "mjs", "ts", "map"];
 
 /// Debian's copy of the terms of libseccomp.
 const LIBSECCOMP: [&str; 2] = ["/usr/share/doc/libseccomp-dev/copyright", "/usr/share/common-licenses/LGPL-2.1"];
 
-/// Lists the components of `sbom`, then each text once with the files that have it. `metadata` is the output of `cargo metadata`.
-pub fn create(sbom: &Value, metadata: &Value) -> Result<String> {
+/// Lists the components of `sbom`, then each text once with the files that have it.
+pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
     let mut all =
         "swell contains the following software of others, unchanged, and Rust's standard library (MIT OR Apache-2.0).\n\
                    The sources are at the addresses given. To link swell with another libseccomp, build it from its source.\n\n"
@@ -31,9 +33,10 @@ pub fn create(sbom: &Value, metadata: &Value) -> Result<String> {
         let [name, version, license] = [&component["name"], &component["version"], &component["licenses"][0]["expression"]]
             .map(|text| text.as_str().unwrap_or(""));
         writeln!(all, "{name} {version}: {license}")?;
-        let (folder, files) = if component["purl"].as_str().is_some_and(|purl| purl.starts_with("pkg:cargo/")) {
-            let mut packages = metadata["packages"].as_array().into_iter().flatten();
-            let package = packages.find(|package| package["name"] == name && package["version"] == version);
+        let purl = component["purl"].as_str().unwrap_or("");
+        let is_this = |package: &&Value| package["name"] == name && package["version"] == version;
+        let (folder, files) = if purl.starts_with("pkg:cargo/") {
+            let package = contents.metadata["packages"].as_array().into_iter().flatten().find(is_this);
             let package = package.with_context(|| format!("cargo metadata lacks {name} {version}"))?;
             let folder = Path::new(package["manifest_path"].as_str().unwrap_or("")).parent().context("a crate has no folder")?;
             let mut files = files_with_terms(folder)?;
@@ -41,6 +44,15 @@ pub fn create(sbom: &Value, metadata: &Value) -> Result<String> {
             package["repository"].as_str().map_or(Ok(()), |address| writeln!(all, "    {address}"))?;
             if files.is_empty() {
                 writeln!(all, "    brings no text, so the standard one applies; authors: {}", package["authors"])?;
+            }
+            (folder, files)
+        } else if purl.starts_with("pkg:npm/") {
+            let path = contents.npm_packages.iter().find(is_this).and_then(|package| package["path"].as_str());
+            let folder = Path::new(path.with_context(|| format!("the npm package {name} has no folder"))?);
+            let files = files_with_terms(folder)?;
+            writeln!(all, "    the npm package of this name, in the dashboard")?;
+            if files.is_empty() {
+                writeln!(all, "    brings no text, so the standard one applies")?;
             }
             (folder, files)
         } else {

@@ -18,11 +18,22 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
 
-use crate::{Usage, setup, steps};
+use crate::{Usage, setup, steps, ui};
 
 /// Not [`crate::product::SELECTION`]: what ships has no test support in it.
 const SELECTION: &str = "--locked --package groundswell";
+
+/// The software of others in a program.
+struct Contents {
+    /// Lines of `NAME vVERSION|LICENSE|`.
+    crates: String,
+    /// The output of `cargo metadata`, which says where the sources of the crates are.
+    metadata: Value,
+    /// As [`ui::bundled_packages`] lists them.
+    npm_packages: Vec<Value>,
+}
 
 /// Options of the command.
 #[derive(Debug, Clone, Default)]
@@ -61,8 +72,12 @@ pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
     let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let metadata =
         steps::output(&mut steps::cargo(&format!("metadata --locked --format-version 1 --filter-platform {platform}"))?)?;
-    let bundle =
-        bundle::create(&binary, &steps::output(&mut steps::cargo(&tree)?)?, &serde_json::from_str(&metadata)?, &key, &out)?;
+    let contents = Contents {
+        crates: steps::output(&mut steps::cargo(&tree)?)?,
+        metadata: serde_json::from_str(&metadata)?,
+        npm_packages: ui::bundled_packages()?,
+    };
+    let bundle = bundle::create(&binary, &contents, &key, &out)?;
     let package = deb::create(&bundle, &key, &out, options.is_uncompressed)?;
     let shipped = if options.is_uncompressed { bundle.folder.clone() } else { bundle.archive()? };
     println!("\n{}\n{}", shipped.display(), package.display());

@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf};
 
 use serde_json::{Value, json};
 
-use super::{bundle, deb, trial_key};
+use super::{Contents, bundle, deb, trial_key};
 use crate::steps;
 
 const CRATES: &str =
@@ -28,8 +28,10 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
         "mkdir -p crate/zstd; cd crate; echo own terms | tee LICENSE > COPYING; echo terms of C > zstd/LICENSE; echo 'fn x' > license.rs",
     );
     let zstd = json!({ "name": "zstd-sys", "version": "2.0.1+zstd.1", "manifest_path": folder.0.join("crate/Cargo.toml") });
-    let metadata = json!({ "packages": [zstd] });
-    let bundle = bundle::create(&folder.0.join("program"), CRATES, &metadata, &key, &out).unwrap();
+    sh("mkdir font; echo terms of the font > font/LICENSE; echo 'icon x' > font/copyright.js");
+    let font = json!({ "name": "@fonts/inter", "version": "6.0.1", "license": "OFL-1.1", "path": folder.0.join("font") });
+    let contents = Contents { crates: CRATES.to_owned(), metadata: json!({ "packages": [zstd] }), npm_packages: vec![font] };
+    let bundle = bundle::create(&folder.0.join("program"), &contents, &key, &out).unwrap();
     bundle.archive().unwrap();
     deb::create(&bundle, &key, &out, false).unwrap();
 
@@ -45,11 +47,13 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
     assert_eq!(sh("ls root/usr/lib/systemd/system | wc -l; wc -l < root/DEBIAN/conffiles"), "4\n5");
     assert_eq!(sh("cd root/etc/swell; find . -name '*.toml' -perm /077"), "./gateway.toml");
     let licenses = sh("cat root/usr/share/doc/swell/THIRD-PARTY-LICENSES");
-    let texts = ["own terms", "terms of C", "Version 2.1, February 1999", "fn x", "xtask-dist"];
-    assert_eq!(texts.map(|text| licenses.matches(text).count()), [1, 1, 1, 0, 0], "{licenses}");
+    let texts = ["own terms", "terms of C", "Version 2.1, February 1999", "terms of the font", "fn x", "icon x", "xtask-dist"];
+    assert_eq!(texts.map(|text| licenses.matches(text).count()), [1, 1, 1, 1, 0, 0, 0], "{licenses}");
     let sbom: Value = serde_json::from_str(&sh("cat root/usr/share/doc/swell/sbom.cdx.json")).unwrap();
-    let [zstd, libseccomp] = &sbom["components"].as_array().unwrap()[..] else { panic!("{sbom}") };
+    let [zstd, libseccomp, font] = &sbom["components"].as_array().unwrap()[..] else { panic!("{sbom}") };
     assert_eq!(zstd["purl"], "pkg:cargo/zstd-sys@2.0.1%2Bzstd.1");
     assert_eq!(zstd["licenses"][0]["expression"], "MIT OR Apache-2.0");
     assert_eq!(libseccomp["name"], "libseccomp");
+    assert_eq!(font["purl"], "pkg:npm/%40fonts/inter@6.0.1");
+    assert_eq!(font["licenses"][0]["expression"], "OFL-1.1");
 }
