@@ -111,7 +111,9 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
             let agent = ChildProcess::agent(&program, &options, &addresses, number, &token(request).await?);
             children.push(tokio::spawn(keep(agent, stop.clone())));
         }
-        welcome(&options, servers.len(), &tokens);
+        // Without a link the page asks for a token.
+        let link = dev_tokens::sign_in_link(&options.data, options.listen).await;
+        welcome(&options, servers.len(), &tokens, &link.unwrap_or_else(|_| format!("http://{}/", options.listen)));
         anyhow::Ok(())
     };
     stop.run_until_cancelled(start).await.transpose()?;
@@ -236,7 +238,7 @@ fn name_and_zone(agent: u16) -> (String, &'static str) {
     (format!("web-{agent}"), if agent % 2 == 1 { "a" } else { "b" })
 }
 
-fn welcome(options: &Options, servers: usize, tokens: &Path) {
+fn welcome(options: &Options, servers: usize, tokens: &Path, dashboard: &str) {
     let servers =
         if servers == 1 { "a server with a runner".to_owned() } else { format!("{servers} servers with a runner each") };
     let token = tokens.join(Role::Admin.name());
@@ -245,9 +247,11 @@ fn welcome(options: &Options, servers: usize, tokens: &Path) {
     println!("  export SWELL_ADDR=http://{}", options.listen);
     println!("  export SWELL_TOKEN=$(cat {})", token.display());
     println!();
+    println!("  dashboard  {dashboard}");
     println!("  gateway    http://{}", options.gateway);
     println!("  data       {}", options.data.display());
     println!();
+    println!("The dashboard's link signs you in once, within ten minutes. `swell ui` prints another.");
     println!("Ctrl-C stops everything, including deployed services.");
 }
 

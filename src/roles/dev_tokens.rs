@@ -18,28 +18,43 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 pub async fn obtain(data: &Path, server: SocketAddr, request: Value) -> Result<String> {
     let (folder, name) = (data.join("tokens"), request["name"].as_str().unwrap_or_default());
     private_folder(&folder)?;
-    let (file, admin_file) = (folder.join(name), data.join("server/tokens/admin"));
+    let file = folder.join(name);
     let deadline = Instant::now() + ANSWER_WITHIN;
     loop {
-        match kept_or_created(&file, &admin_file, server, &request).await {
+        match kept_or_created(&file, data, server, &request).await {
             Err(error) if error.is::<reqwest::Error>() && Instant::now() < deadline => sleep(RETRY_AFTER).await,
             obtained => return obtained.with_context(|| format!("failed to create a token for {name}")),
         }
     }
 }
 
-async fn kept_or_created(file: &Path, admin_file: &Path, server: SocketAddr, request: &Value) -> Result<String> {
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER_WITHIN).build()?;
+async fn kept_or_created(file: &Path, data: &Path, server: SocketAddr, request: &Value) -> Result<String> {
+    let client = client()?;
     if let Some(kept) = tokens::read(file)? {
         let answer = client.get(format!("http://{server}/v1/whoami")).bearer_auth(&kept).send().await?;
         if answer.status() != StatusCode::UNAUTHORIZED {
             return Ok(kept);
         }
     }
-    let admin = tokens::read(admin_file)?.with_context(|| format!("{} is missing", admin_file.display()))?;
-    let answer = client.post(format!("http://{server}/v1/tokens")).bearer_auth(admin).json(request).send().await?;
+    let answer = client.post(format!("http://{server}/v1/tokens")).bearer_auth(admin_token(data)?).json(request).send().await?;
     let created: Value = answer.error_for_status()?.json().await?;
     let secret = created["token"].as_str().context("the server's answer has no token")?;
     tokens::write(file, secret)?;
     Ok(secret.to_owned())
+}
+
+/// A link with which one browser signs in to the dashboard as the administrator.
+pub async fn sign_in_link(data: &Path, server: SocketAddr) -> Result<String> {
+    let answer = client()?.post(format!("http://{server}/v1/sign-in-links")).bearer_auth(admin_token(data)?).send().await?;
+    let link: Value = answer.error_for_status()?.json().await?;
+    Ok(format!("http://{server}/#sign-in={}", link["code"].as_str().context("the server's answer has no code")?))
+}
+
+fn client() -> Result<reqwest::Client> {
+    Ok(reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER_WITHIN).build()?)
+}
+
+fn admin_token(data: &Path) -> Result<String> {
+    let file = data.join("server/tokens/admin");
+    tokens::read(&file)?.with_context(|| format!("{} is missing", file.display()))
 }

@@ -172,6 +172,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         commits,
         options: swell_http::Options {
             limits,
+            dashboard: swell_dashboard::FILES,
             quota: options.quota,
             registries: options.registries.clone(),
             cache_bytes_max: options.cache_bytes_max,

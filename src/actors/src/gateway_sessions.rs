@@ -117,6 +117,11 @@ impl GatewaySessions {
         self.0.measured().recent(pipeline, awake_clock::now())
     }
 
+    /// The gateways that have a session with any server.
+    pub fn connected_ids(&self) -> std::collections::BTreeSet<GatewayId> {
+        self.0.gateways().connected_ids().collect()
+    }
+
     /// Lets the grace of lost gateways begin anew.
     pub fn renew_grace(&self) {
         self.0.gateways().renew_grace(awake_clock::now());

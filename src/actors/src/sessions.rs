@@ -17,6 +17,7 @@ mod receiver;
 mod recorder;
 mod reports;
 mod routed;
+pub(super) mod series;
 mod shared;
 mod table;
 mod trim;
@@ -48,11 +49,11 @@ use shared::Shared;
 use swell_artifacts::store::ContentStore;
 use swell_model::{
     build::messages::{RunnerToServer, ServerToRunner},
-    ids::{PipelineName, RunnerName},
+    ids::{PipelineName, RolloutId, RunnerName},
     interfaces::{Link, LogSource, Proposer, SessionSink},
     routing::{
         messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
-        traffic::{RecentTotals, TrialKey, TrialTraffic},
+        traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
     },
     service_logs::LogRequest,
     tables::TablesError,
@@ -82,6 +83,11 @@ impl Sessions {
         Self::start_with(node, server, content, gateways, threads)
     }
 
+    /// Begins the series of the present step of `rollout`, which all servers can then read.
+    pub(super) fn begin_series(&self, rollout: RolloutId) -> series::BakeSeries {
+        self.agents.others.series.begin(rollout)
+    }
+
     fn start_with(
         node: Node,
         server: u64,
@@ -99,6 +105,7 @@ impl Sessions {
             agents: Arc::clone(&sessions),
             gateways: gateways.clone(),
             runners: Arc::clone(&runners.liveness),
+            series: Default::default(),
             answering: Default::default(),
         });
         let awaited_routes = AwaitedRoutes::new(gateways.obeyed());
@@ -203,6 +210,14 @@ impl SessionSink for Sessions {
 
     fn trial_traffic(&self, key: TrialKey) -> BoxFuture<'_, TrialTraffic> {
         Box::pin(self.agents.others.trial_traffic(key))
+    }
+
+    fn bake_series(&self, key: SeriesKey) -> BoxFuture<'_, Vec<SeriesPoint>> {
+        Box::pin(self.agents.others.bake_series(key))
+    }
+
+    fn connected_gateways(&self) -> BTreeSet<GatewayId> {
+        self.gateways.connected_ids()
     }
 
     fn runner<'s>(&'s self, name: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {

@@ -13,6 +13,9 @@ const FALSE_ALARMS: f64 = 0.01;
 /// A latency must also grow by this much to count as slower. Nobody notices 3 ms instead of 1 ms.
 const SLOWER_US_MIN: f64 = 25_000.0;
 
+/// The error rate must grow by at least this share of all requests.
+const ERROR_GROWTH_MIN: f64 = 0.002;
+
 /// Ratios of the new release to the old one that count as worse, in thousandths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
@@ -38,8 +41,13 @@ impl Limits {
         1.0 + (self.error_ratio() - 1.0) / 5.0
     }
 
+    /// The share of failed requests above which the new release counts as worse than one that fails `old_share`. Shares run from 0 to 1.
+    pub fn error_share_max(self, old_share: f64) -> f64 {
+        (old_share * self.error_ratio()).max(old_share + ERROR_GROWTH_MIN)
+    }
+
     /// The latency above which the new release counts as slower than `old_us`.
-    pub(crate) fn slow_us(self, old_us: f64) -> f64 {
+    pub fn slow_us(self, old_us: f64) -> f64 {
         (old_us * f64::from(self.p99) / 1000.0).max(old_us + SLOWER_US_MIN)
     }
 }

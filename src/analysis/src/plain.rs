@@ -11,9 +11,6 @@ use crate::{
 /// Failed or slow requests below which the rule never holds.
 const EVENTS_MIN: f64 = 5.0;
 
-/// The error rate must grow by at least this share of all requests.
-const ERROR_GROWTH_MIN: f64 = 0.002;
-
 /// Standard deviations by which a difference must exceed chance.
 const DEVIATIONS_MIN: f64 = 3.0;
 
@@ -23,7 +20,7 @@ pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> b
     let holds = |excused: u64| {
         let new = Rate::new(report.new.errors.saturating_sub(excused), report.new.requests);
         new.events >= EVENTS_MIN
-            && new.share() > (old.share() * rules.limits.error_ratio()).max(old.share() + ERROR_GROWTH_MIN)
+            && new.share() > rules.limits.error_share_max(old.share())
             && new.excess_over(old, 1.0) >= DEVIATIONS_MIN
     };
     // Looking for excuses takes far longer than the rule, and a good release rarely needs one.

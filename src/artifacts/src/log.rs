@@ -5,7 +5,8 @@
 //! `{"start":0,"end":6,"at":1700000000000,"stderr":false,"phase":"build","text":"hello\n"}`. `start` and `end` count the raw bytes of the
 //! log; the `start` of each line is the `end` of the one before, and the first begins at 0. A line holds at most [`CHUNK_BYTES_MAX`] raw bytes.
 //! The index is a skippable frame, so that `zstd -d` reads the whole. For each block it has, little-endian, its size (u32), its lines of
-//! output (u32) and the `end` of its last chunk (u64); then the number of blocks (u32).
+//! output (u32) and the `end` of its last chunk (u64); then the number of the first line that looks like an error (u64, from 1;
+//! 0 for none), and the number of blocks (u32). A line of output is within one chunk, unless it is longer than a chunk may be.
 
 use std::{
     io::{self, Write},
@@ -20,7 +21,7 @@ use futures::{
 };
 
 use super::store::{ContentStore, StoreError};
-use swell_model::{digest::Digest, interfaces::LogChunk};
+use swell_model::{build::excerpt::first_error, digest::Digest, interfaces::LogChunk};
 
 /// The most raw bytes of one chunk; a longer line of output is cut.
 pub const CHUNK_BYTES_MAX: usize = 16 << 10;
@@ -40,6 +41,7 @@ const BLOCK_BYTES_MAX: usize = BLOCK_BYTES + LINE_BYTES_MAX;
 const BLOCKS_MAX: u64 = 16 << 10;
 
 const INDEX_ENTRY_BYTES: u64 = 16;
+const TRAILER_BYTES: u64 = 12;
 const SKIPPABLE_FRAME: u32 = 0x184d_2a50;
 
 /// Why a stored log was not read.
@@ -65,6 +67,11 @@ pub struct LogEncoder<W: Write> {
     lines: u64,
     end: u64,
     index: Vec<u8>,
+    /// The last chunk, whose last line the next one may continue.
+    pending: Option<LogChunk>,
+    /// Lines in all blocks so far, and the number of the first that looks like an error.
+    all_lines: u64,
+    first_error: Option<u64>,
 }
 
 impl<W: Write> LogEncoder<W> {
@@ -72,24 +79,49 @@ impl<W: Write> LogEncoder<W> {
     pub fn new(out: W) -> io::Result<Self> {
         let mut packer = zstd::bulk::Compressor::new(ZSTD_LEVEL)?;
         packer.include_checksum(true)?;
-        Ok(Self { out, packer, block: Vec::new(), lines: 0, end: 0, index: Vec::new() })
+        Ok(Self {
+            out,
+            packer,
+            block: Vec::new(),
+            lines: 0,
+            end: 0,
+            index: Vec::new(),
+            pending: None,
+            all_lines: 0,
+            first_error: None,
+        })
     }
 
     /// Adds the next chunk, which begins where the last one ended. Errors: those of `out`.
     pub fn push(&mut self, chunk: &LogChunk) -> io::Result<()> {
+        let rest = match &mut self.pending {
+            Some(pending) => continue_line(pending, chunk.clone()),
+            None => Some(chunk.clone()),
+        };
+        rest.and_then(|rest| self.pending.replace(rest)).map_or(Ok(()), |complete| self.write(&complete))
+    }
+
+    fn write(&mut self, chunk: &LogChunk) -> io::Result<()> {
         if self.block.len() >= BLOCK_BYTES {
             self.end_block()?;
         }
         serde_json::to_writer(&mut self.block, chunk)?;
         self.block.push(b'\n');
-        (self.lines, self.end) = (self.lines + line_count(chunk), chunk.end);
+        self.first_error = self.first_error.or_else(|| Some(self.all_lines + first_error(&chunk.text)? + 1));
+        let lines = line_count(chunk);
+        (self.lines, self.all_lines, self.end) = (self.lines + lines, self.all_lines + lines, chunk.end);
         Ok(())
     }
 
     /// Ends the log. Errors: those of `out`.
     pub fn finish(mut self) -> io::Result<W> {
+        if let Some(last) = self.pending.take() {
+            self.write(&last)?;
+        }
         self.end_block()?;
-        self.index.put_u32_le((self.index.len() as u64 / INDEX_ENTRY_BYTES) as u32);
+        let blocks = (self.index.len() as u64 / INDEX_ENTRY_BYTES) as u32;
+        self.index.put_u64_le(self.first_error.unwrap_or(0));
+        self.index.put_u32_le(blocks);
         self.out.write_all([SKIPPABLE_FRAME, self.index.len() as u32].map(u32::to_le_bytes).as_flattened())?;
         self.out.write_all(&self.index)?;
         self.out.flush()?;
@@ -104,6 +136,18 @@ impl<W: Write> LogEncoder<W> {
         self.index.put_u64_le(self.end);
         self.out.write_all(&packed)
     }
+}
+
+/// Moves the first line of `next` to `last` if it continues the last line there, and fits. Returns the rest of `next`.
+fn continue_line(last: &mut LogChunk, next: LogChunk) -> Option<LogChunk> {
+    let line = next.text.split_inclusive('\n').next().unwrap_or_default();
+    let continues = !last.text.ends_with('\n') && (last.stderr, &last.phase) == (next.stderr, &next.phase);
+    if !(continues && is_exact(last) && is_exact(&next) && last.text.len() + line.len() <= CHUNK_BYTES_MAX) {
+        return Some(next);
+    }
+    last.text.push_str(line);
+    last.end += line.len() as u64;
+    without_lines(next, &mut 1)
 }
 
 /// Number of the lines in `chunk`. The last one counts also where it has not ended.
@@ -150,9 +194,34 @@ pub async fn read_log(
     start: u64,
     tail: Option<u32>,
 ) -> Result<BoxStream<'static, Result<LogChunk, LogError>>, LogError> {
-    let blocks = read_index(&*store, digest).await?;
-    let lines: u64 = blocks.iter().map(|block| block.lines).sum();
-    let mut surplus = tail.map_or(0, |tail| lines.saturating_sub(tail.into()));
+    let index = read_index(&*store, digest).await?;
+    let skipped = tail.map_or(0, |tail| index.line_count().saturating_sub(tail.into()));
+    Ok(read_blocks(store, digest, index.blocks, start, skipped))
+}
+
+/// The end of a log from some line on, with figures of the whole.
+pub struct LogLines {
+    pub line_count: u64,
+    /// Number of the first line that looks like an error, from 1.
+    pub first_error: Option<u64>,
+    /// Each chunk begins a line. Blocks are read when they are polled.
+    pub chunks: BoxStream<'static, Result<LogChunk, LogError>>,
+}
+
+/// The log `digest` without its first `skipped` lines.
+pub async fn read_lines(store: Arc<dyn ContentStore>, digest: Digest, skipped: u64) -> Result<LogLines, LogError> {
+    let index = read_index(&*store, digest).await?;
+    let (line_count, first_error) = (index.line_count(), index.first_error);
+    Ok(LogLines { line_count, first_error, chunks: read_blocks(store, digest, index.blocks, 0, skipped) })
+}
+
+fn read_blocks(
+    store: Arc<dyn ContentStore>,
+    digest: Digest,
+    blocks: Vec<Block>,
+    start: u64,
+    mut surplus: u64,
+) -> BoxStream<'static, Result<LogChunk, LogError>> {
     let wanted = blocks.into_iter().filter_map(move |block| {
         let skipped = surplus.min(block.lines);
         surplus -= skipped;
@@ -169,7 +238,19 @@ pub async fn read_log(
             Ok::<_, LogError>(stream::iter(wanted.map(Ok)))
         }
     });
-    Ok(blocks.try_flatten().boxed())
+    blocks.try_flatten().boxed()
+}
+
+/// The index at the end of a log.
+struct Index {
+    blocks: Vec<Block>,
+    first_error: Option<u64>,
+}
+
+impl Index {
+    fn line_count(&self) -> u64 {
+        self.blocks.iter().map(|block| block.lines).sum()
+    }
 }
 
 /// A block, as the index describes it.
@@ -179,12 +260,14 @@ struct Block {
     end: u64,
 }
 
-async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Vec<Block>, LogError> {
+async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Index, LogError> {
     let damaged = || LogError::Damaged(digest, "it has no valid index".to_owned());
     let size = store.stat(digest).await?.ok_or(StoreError::NotFound(digest))?.size;
-    let index_end = size.checked_sub(4).ok_or_else(damaged)?;
-    let count = read_range(store, digest, index_end..size).await?.try_into().map_err(|_| damaged())?;
-    let count = u64::from(u32::from_le_bytes(count));
+    let index_end = size.checked_sub(TRAILER_BYTES).ok_or_else(damaged)?;
+    let trailer: [u8; TRAILER_BYTES as usize] =
+        read_range(store, digest, index_end..size).await?.try_into().map_err(|_| damaged())?;
+    let mut trailer = trailer.as_slice();
+    let (first_error, count) = (trailer.get_u64_le(), u64::from(trailer.get_u32_le()));
     let index_start =
         index_end.checked_sub(count * INDEX_ENTRY_BYTES).filter(|_| (1..=BLOCKS_MAX).contains(&count)).ok_or_else(damaged)?;
     let (index, mut offset) = (read_range(store, digest, index_start..index_end).await?, 0);
@@ -194,7 +277,8 @@ async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Vec<Bloc
         let is_valid = bytes <= BLOCK_BYTES_MAX as u64 && offset <= index_start;
         is_valid.then_some(Block { packed: offset - bytes..offset, lines, end }).ok_or_else(damaged)
     };
-    index.chunks_exact(INDEX_ENTRY_BYTES as usize).map(block).collect()
+    let blocks = index.chunks_exact(INDEX_ENTRY_BYTES as usize).map(block).collect::<Result<_, _>>()?;
+    Ok(Index { blocks, first_error: Some(first_error).filter(|number| *number > 0) })
 }
 
 async fn read_range(store: &dyn ContentStore, digest: Digest, range: Range<u64>) -> Result<Vec<u8>, LogError> {

@@ -6,7 +6,7 @@ use crate::{
     command::{Git, Invocation},
     error::GitError,
 };
-use swell_model::repository::CommitId;
+use swell_model::{event::cut, repository::CommitId, units::Timestamp};
 
 /// The most bytes of the paths that one push changed; more cannot be filtered.
 const CHANGED_PATHS_BYTES_MAX: usize = 16 << 20;
@@ -18,6 +18,20 @@ const MEMORY_BYTES_MAX: u64 = 512 << 20;
 const FILES_AT_ONCE: usize = 400;
 /// The most bytes of files that are read at once, unless one is larger.
 const FILES_BYTES_AT_ONCE: usize = 8 << 20;
+
+/// The most bytes of the descriptions of commits that are read at once, and of one author or subject.
+const SUMMARIES_BYTES_MAX: usize = 1 << 20;
+const SUMMARY_TEXT_BYTES_MAX: usize = 600;
+
+/// A commit as its author describes it. Nothing of it is verified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommitSummary {
+    pub id: CommitId,
+    pub at: Timestamp,
+    pub author: String,
+    /// The first line of its message, cut at 200 columns.
+    pub subject: String,
+}
 
 /// The files of the commits in a mirror or a hosted repository.
 pub struct CommitFiles {
@@ -32,12 +46,36 @@ impl CommitFiles {
         self.git.command(what).memory_bytes_max(MEMORY_BYTES_MAX).reading(&self.git_dir).args(["--git-dir"]).args([&self.git_dir])
     }
 
-    /// The first line of a commit's message, cut at 100 characters.
+    /// Describes those of `commits` that are here.
     ///
-    /// Errors: `Failed` where the commit is not here.
-    pub async fn subject(&self, commit: &CommitId) -> Result<String, GitError> {
-        let log = self.local("reading a commit").args(["log", "-1", "--format=%<(100,trunc)%s", commit.as_str(), "--"]);
-        Ok(String::from_utf8_lossy(&log.stdout_bytes_max(4096).run_ok().await?).trim_end().to_owned())
+    /// Errors: `Failed`, `TooLarge`.
+    pub async fn describe(&self, commits: &[CommitId]) -> Result<Vec<CommitSummary>, GitError> {
+        if commits.is_empty() {
+            return Ok(Vec::new());
+        }
+        let named = commits.iter().map(ToString::to_string);
+        self.log(["--no-walk=unsorted", "--ignore-missing"].map(String::from).into_iter().chain(named).collect()).await
+    }
+
+    /// The newest commits that `to` contains and `from` does not, at most `limit`.
+    ///
+    /// Errors: `Failed` where one of the two is not here; `TooLarge`.
+    pub async fn between(&self, from: &CommitId, to: &CommitId, limit: usize) -> Result<Vec<CommitSummary>, GitError> {
+        self.log(vec![format!("--max-count={limit}"), format!("{from}..{to}")]).await
+    }
+
+    async fn log(&self, selection: Vec<String>) -> Result<Vec<CommitSummary>, GitError> {
+        let format = "--format=%H%x00%at%x00%<(100,trunc)%an%x00%<(200,trunc)%s";
+        let log = self.local("reading commits").args(["log", format]).args(selection).args(["--"]);
+        let output = log.stdout_bytes_max(SUMMARIES_BYTES_MAX).run_ok().await?;
+        let summary = |line: &str| {
+            let mut fields = line.splitn(4, '\0');
+            let (id, seconds) = (fields.next()?.parse().ok()?, fields.next()?.parse::<u64>().unwrap_or_default());
+            // Git cuts by columns, of which some characters take none.
+            let mut text = || Some(cut(fields.next()?.trim_end(), SUMMARY_TEXT_BYTES_MAX));
+            Some(CommitSummary { id, at: Timestamp(seconds.saturating_mul(1000)), author: text()?, subject: text()? })
+        };
+        Ok(String::from_utf8_lossy(&output).lines().filter_map(summary).collect())
     }
 
     /// The id of a commit's tree, which stands for all of its files.

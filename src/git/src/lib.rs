@@ -30,7 +30,7 @@ pub mod process;
 mod sources;
 mod vfork;
 
-pub use commit_files::CommitFiles;
+pub use commit_files::{CommitFiles, CommitSummary};
 pub use error::GitError;
 pub use mirror::{Checkout, Mirror, Mirrors, RemoteRefs};
 pub use sources::{CredentialSettings, GitSettings};

@@ -21,6 +21,7 @@ use super::{
     App,
     access_rules::{Needs, Rule},
     authentication::{Authenticated, authenticate, line},
+    browser,
     caller::Caller,
     consistency, input,
     problem::Problem,
@@ -102,6 +103,7 @@ async fn within(limit: Duration, answer: impl Future<Output = Response>) -> Resp
 }
 
 async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Principal>, Problem> {
+    browser::check_origin(&request.headers, &request.uri)?;
     let needed: &[Role] = match rule.needs {
         Needs::Nothing | Needs::Signature => return Ok(None),
         Needs::OneOf(roles) => roles,

@@ -24,6 +24,16 @@ pub enum Needs {
     Certificate,
 }
 
+impl Needs {
+    /// The least role with which a person may make the request. None if it takes no role, or one of a machine.
+    pub fn least_person(self) -> Option<Role> {
+        let Self::OneOf(roles) = self else { return None };
+        [Role::Viewer, Role::Developer, Role::Admin]
+            .into_iter()
+            .find(|person| roles.iter().any(|role| role.is_person() && person.allows(*role)))
+    }
+}
+
 /// The access rule of an endpoint.
 #[derive(Debug, Clone)]
 pub struct Rule {

@@ -18,6 +18,7 @@ use super::{
     access_rules::Rules,
     attempt_uploads::{AttemptUploads, CacheUploads},
     caller::Caller,
+    dashboard_files::DashboardFiles,
     denials::Denials,
     input::Guards,
     log_relay::LogRelay,
@@ -28,6 +29,7 @@ use super::{
     secrets::Secrets,
     server_list::ServerList,
     shared_event_tail::SharedEventTail,
+    summaries::Summaries,
     tls::ApiTls,
     token_freshness::TokenFreshness,
     token_uses::TokenUses,
@@ -103,6 +105,8 @@ pub struct Options {
     pub agent_threads: Option<Handle>,
     /// Unless set, only loopback is served.
     pub tls: Option<Arc<ApiTls>>,
+    /// The files of the dashboard by name, among them `index.html`. Unless set, there is none.
+    pub dashboard: &'static [(&'static str, &'static [u8])],
 }
 
 impl Default for Options {
@@ -120,6 +124,7 @@ impl Default for Options {
             identity: None,
             agent_threads: None,
             tls: None,
+            dashboard: &[],
         }
     }
 }
@@ -143,6 +148,8 @@ pub struct AppState {
     pub(super) quotas: Arc<Quotas>,
     pub(super) server_list: Arc<ServerList>,
     pub(super) waits: Arc<Waits>,
+    pub(super) summaries: Arc<Summaries>,
+    pub(super) dashboard: DashboardFiles,
     pub(super) large_deliveries: Arc<Semaphore>,
     pub(super) log_relay: Arc<LogRelay>,
     /// Bounds how many requests read the archive at a time.
@@ -177,6 +184,8 @@ impl App {
         let quotas = Arc::new(Quotas::new(api.options.quota, api.options.limits.clone()));
         Self(Arc::new(AppState {
             server_list: Arc::new(ServerList::new(api.node.clone())),
+            dashboard: DashboardFiles::new(api.options.dashboard),
+            summaries: Arc::default(),
             api,
             meters: Arc::default(),
             rules,

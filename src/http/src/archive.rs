@@ -10,7 +10,7 @@ use super::{app::App, page::DECODED_MAX, problem::Problem};
 use swell_artifacts::{
     segments::{
         Limits, SegmentError, SegmentReader,
-        events::{EventsRead, NewestEvents, Wanted, events_after, newest_about},
+        events::{EventsRead, NewestEvents, Wanted, events_after, events_before, newest_about},
         records::{self, Order, RecordsRead},
     },
     store::StoreError,
@@ -19,7 +19,7 @@ use swell_model::{
     archive::{ArchiveKind, SegmentSummary, segments_of},
     build::Build,
     cluster::Cluster,
-    event::{EventSeq, Subject},
+    event::{Event, EventSeq, Subject},
     ids::PipelineName,
     pipeline::Pipeline,
     rollout::{Rollout, RolloutHead},
@@ -130,6 +130,24 @@ pub async fn events(app: &App, cursor: EventSeq, wanted: Wanted<'_>, limit: usiz
     loop {
         let roots = archive.roots().await?;
         let events = events_after(&mut archive.reader, roots, cursor, wanted, limit).await;
+        if let Some(answer) = archive.answer(events) {
+            return answer;
+        }
+    }
+}
+
+/// About `limit` archived events before `before`, newest first, among which are all that are `wanted` and within `window`.
+pub async fn earlier_events(
+    app: &App,
+    before: EventSeq,
+    window: (Timestamp, Timestamp),
+    wanted: Wanted<'_>,
+    limit: usize,
+) -> Result<Vec<Event>, Problem> {
+    let mut archive = ArchiveRead::begin(app, ArchiveKind::Events).await?;
+    loop {
+        let roots = archive.roots().await?;
+        let events = events_before(&mut archive.reader, roots, before, window, (wanted, limit)).await;
         if let Some(answer) = archive.answer(events) {
             return answer;
         }

@@ -10,6 +10,7 @@ use hyper::{HeaderMap, Method, StatusCode, Uri, header::AUTHORIZATION, http::req
 use super::{
     access_rules::{Needs, Rule},
     app::{App, existing},
+    browser,
     caller::{Caller, unauthorized},
     denials::anonymous,
     peer::Peer,
@@ -31,11 +32,16 @@ use swell_security::tokens;
 const JOIN_AGAIN: &str =
     "remove `identity` from the machine's data folder, and start it with --join and a token from `swell cluster token`";
 
-/// The sender of a request: the holder of its secret, or else of the key of its connection. Waits only before it refuses.
+/// The sender of a request: the holder of its session or secret, or else of the key of its connection. Waits only before it refuses.
 pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Principal, Problem> {
     let peer = request.extensions.get::<Arc<Peer>>().ok_or_else(|| Problem::internal("a request has no peer"))?;
-    let proof = match (secret(&request.headers, needs == Needs::Git), &peer.key) {
-        (Some(secret), _) => Proof::Secret(tokens::hash(&secret), peer.address),
+    let Parts { headers, uri, method, .. } = request;
+    let token = match browser::session_key(headers) {
+        Some(key) => Some(browser::session_token(headers, uri, key, app.secrets.seal_key(), app.node.now())?),
+        None => secret(headers, needs == Needs::Git).map(|secret| tokens::hash(&secret)),
+    };
+    let proof = match (token, &peer.key) {
+        (Some(hash), _) => Proof::Secret(hash, peer.address),
         (None, Some(key)) => Proof::Key(key.hash),
         // No denial: git always asks without a token first.
         (None, None) => return Err(unauthorized("the request has no `Authorization: Bearer TOKEN` header")),
@@ -45,6 +51,17 @@ pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Pr
         Needs::Certificate => Usage::Renewal,
         _ => Usage::Other,
     };
+    prove(app, proof, usage, peer, || line(method, uri)).await
+}
+
+/// The holder of the token that `proof` shows. Records a refusal with the text of `request`.
+pub async fn prove(
+    app: &App,
+    proof: Proof,
+    usage: Usage,
+    peer: &Peer,
+    request: impl FnOnce() -> String,
+) -> Result<Principal, Problem> {
     let check = || app.read_here(|view| Ok(proof.check(view, usage, app.node.now())?));
     let mut finding = check()?;
     if matches!(finding, Finding::Unknown | Finding::Denied(_, Denial::TokenExpired | Denial::CertificateExpired)) {
@@ -58,7 +75,7 @@ pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Pr
         Finding::Denied(token, denial) => (holder(&token), (denial, denied(&token, denial, usage))),
         Finding::Unknown => (anonymous().with_origin(Origin { token: None, address: peer.address }), unknown(proof, usage)),
     };
-    app.denials.record(sender, denial, &line(&request.method, &request.uri));
+    app.denials.record(sender, denial, &request());
     Err(problem)
 }
 

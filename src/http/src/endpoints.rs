@@ -13,10 +13,11 @@ use super::{
     app::App,
     request_classes::RequestClass,
     resources::{
-        artifact_imports, artifacts, attempt_logins, attempts, audit, authority, backup, blobs, builds, caches, cluster,
-        discovery, environments, events, forges, git, health, hooks, images, joins, lifecycle, log_excerpts, logs, members,
-        pipelines, plans, previews, provenance, reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners,
-        secret_deliveries, secrets, service_logs, sessions, targets, test_results, tokens, triggers, why,
+        analysis, artifact_imports, artifacts, attempt_logins, attempts, audit, authority, backup, blobs, builds, caches,
+        cluster, commits, dashboard, discovery, environments, events, fleet_map, forges, gateways, git, health, hooks, images,
+        joins, lifecycle, log_excerpts, log_lines, logs, members, overview, pipelines, placements, plans, previews, provenance,
+        reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners, secret_deliveries, secrets,
+        service_logs, sessions, sign_in, targets, test_results, tokens, triggers, why,
     },
 };
 use swell_model::principal::Role;
@@ -31,7 +32,7 @@ pub struct Documented {
     pub routes: UtoipaMethodRouter<App>,
 }
 
-/// An endpoint that OpenAPI cannot describe: a WebSocket, the protocols of git and of runners.
+/// An endpoint that OpenAPI cannot describe: a WebSocket, the protocols of git and of runners, the dashboard's files.
 pub struct Undocumented {
     pub methods: &'static [Method],
     pub path: &'static str,
@@ -68,6 +69,10 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(health::figures)),
         of(READ, routes!(discovery::prometheus)),
         of(Needs::OneOf(&Role::WITH_TOKEN), routes!(cluster::whoami)),
+        of(READ, routes!(sign_in::create_link)),
+        // Its body holds the credential.
+        on(RequestClass::Dashboard, Needs::Nothing, routes!(sign_in::create_session)),
+        on(RequestClass::Dashboard, Needs::Nothing, routes!(sign_in::delete_session)),
         of(ADMIN, routes!(tokens::list)),
         of(ADMIN, routes!(tokens::create)),
         of(ADMIN, routes!(tokens::get)),
@@ -93,6 +98,8 @@ pub fn documented() -> Vec<Documented> {
         of(ADMIN, routes!(backup::export_seal_key)),
         on(RequestClass::Watch, READ, routes!(events::events)),
         of(READ, routes!(why::get)),
+        of(READ, routes!(overview::get)),
+        of(READ, routes!(placements::list)),
         of(READ, routes!(repositories::list)),
         of(WORK, routes!(repositories::create)),
         of(READ, routes!(repositories::get)),
@@ -101,6 +108,7 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(pipelines::list)),
         of(WORK, routes!(pipelines::create)),
         of(READ, routes!(pipelines::get)),
+        on(RequestClass::Watch, READ, routes!(commits::list)),
         of(READ, routes!(triggers::get)),
         of(WORK, routes!(triggers::set)),
         of(READ, routes!(forges::list)),
@@ -115,6 +123,7 @@ pub fn documented() -> Vec<Documented> {
         of(WORK, routes!(builds::verify)),
         on(RequestClass::Watch, READ, routes!(logs::log)),
         on(RequestClass::Watch, READ, routes!(log_excerpts::get)),
+        of(READ, routes!(log_lines::get)),
         of(READ, routes!(test_results::get)),
         // Services print what their users entrust to them.
         on(RequestClass::Watch, WORK, routes!(service_logs::read)),
@@ -143,6 +152,9 @@ pub fn documented() -> Vec<Documented> {
         of(ADMIN, routes!(environments::clear_quarantine)),
         of(READ, routes!(targets::list)),
         of(READ, routes!(targets::get)),
+        of(READ, routes!(fleet_map::layout)),
+        of(READ, routes!(fleet_map::map)),
+        of(READ, routes!(gateways::list)),
         of(ADMIN, routes!(targets::cordon)),
         of(ADMIN, routes!(targets::uncordon)),
         of(ADMIN, routes!(lifecycle::edit_environment)),
@@ -167,6 +179,7 @@ pub fn documented() -> Vec<Documented> {
         of(WORK, routes!(rollouts::create)),
         of(WORK, routes!(reconfigurations::create)),
         of(READ, routes!(rollouts::get)),
+        of(READ, routes!(analysis::get)),
         // Its token reaches a release that users do not get yet.
         of(WORK, routes!(previews::get)),
         of(WORK, routes!(rollouts::pause)),
@@ -191,7 +204,17 @@ pub fn undocumented() -> Vec<Undocumented> {
         class: RequestClass::Hook,
         routes: routing::post(hooks::deliver),
     };
+    let page = |path| Undocumented {
+        methods: GET,
+        path,
+        needs: Needs::Nothing,
+        streams: false,
+        class: RequestClass::Dashboard,
+        routes: routing::get(dashboard::get),
+    };
     vec![
+        page("/"),
+        page("/ui/{*path}"),
         hook("/hooks/{provider}"),
         hook("/hooks/{provider}/{pipeline}"),
         Undocumented {

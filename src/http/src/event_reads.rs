@@ -3,6 +3,7 @@
 use hyper::StatusCode;
 
 use super::problem::Problem;
+use swell_artifacts::segments::events::Wanted;
 use swell_model::event::{Event, EventSeq, Subject};
 use swell_raft::{EventStore, EventsError};
 
@@ -19,6 +20,25 @@ pub fn read_subject(events: &EventStore, subject: &Subject, after: EventSeq, lim
 /// The same of what the audit lists, from its index.
 pub fn read_audited(events: &EventStore, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
     read_index(events, after, || events.audited(after, limit).map_err(Problem::internal))
+}
+
+/// Up to `limit` events between `after` and `before`, newest first, from the index that `wanted` names.
+pub fn read_newest(
+    events: &EventStore,
+    wanted: Wanted<'_>,
+    (after, before): (EventSeq, EventSeq),
+    limit: usize,
+) -> Result<Vec<Event>, Problem> {
+    let found = match wanted {
+        Wanted::About(subject) => events.by_subject(subject, Some(before), true, limit),
+        wanted => events.newest(before, matches!(wanted, Wanted::Audited), limit),
+    };
+    let mut found = found.map_err(Problem::internal)?;
+    found.retain(|event| event.seq > after);
+    if events.is_fetching_after(found.last().filter(|_| found.len() == limit).map_or(after, |oldest| oldest.seq)) {
+        return Err(problem(events, EventsError::Fetching));
+    }
+    Ok(found)
 }
 
 /// An index alone does not tell whether events after `after` were deleted, or are still to come from another server.

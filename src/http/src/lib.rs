@@ -5,19 +5,20 @@
 //! - `routes`: router, access rules and OpenAPI document, made from that table
 //! - `constraints`: patterns, bounds and links in that document
 //! - `resources`: the handlers, a file for each kind of resource
-//! - `views`: the API's resources, with sentences made of typed reasons
 //! - `app`: the state that handlers share
 //! - `consistency`: catches up with the leader before a read
 //! - `input`, `page`, `problem`: what requests are parsed into, lists with cursors, errors
 //! - `access`, `access_rules`, `authentication`, `caller`: who sends a request, and whether they may
+//! - `browser`, `dashboard_files`: sessions of browsers, and the files of the dashboard
 //! - `admission`: holds the hello of an agent or gateway to its token
 //! - `peer`, `token_uses`, `denials`: connections that end with their token, and the record of refused requests
 //! - `connections`, `request_classes`: limits of connections, and of requests by what they are for
 //! - `quotas`, `framing`: limits of each sender, and of the form of requests
-//! - `event_reads`, `event_stream`, `shared_event_tail`: pages and live streams of events
+//! - `event_reads`, `event_pages`, `event_stream`, `shared_event_tail`: pages and live streams of events
 //! - `log_relay`, `log_merge`: asks agents for the output of services, and merges it by time
 //! - `archive`: reads what left state
-//! - `waits`: what builds and rollouts wait for, and `memo`, which keeps expensive answers
+//! - `waits`: what builds and rollouts wait for
+//! - `summaries`, `memo`: expensive answers that all who ask share
 //! - `meters`, `metrics`, `metrics_text`: what this server measures of itself, and metrics for Prometheus
 //! - `secrets`: sealing and opening secrets
 //! - `serve`, `tls`: the API on a socket, and its certificates
@@ -31,12 +32,15 @@ mod app;
 mod archive;
 mod attempt_uploads;
 mod authentication;
+mod browser;
 mod caller;
 mod connections;
 mod consistency;
 mod constraints;
+mod dashboard_files;
 pub mod denials;
 mod endpoints;
+mod event_pages;
 mod event_reads;
 mod event_stream;
 mod framing;
@@ -59,10 +63,10 @@ mod serve;
 mod server_list;
 mod session_socket;
 mod shared_event_tail;
+mod summaries;
 mod tls;
 mod token_freshness;
 mod token_uses;
-mod views;
 mod waits;
 
 pub use access_rules::{Needs, Rule};
@@ -73,8 +77,8 @@ pub use request_classes::{Limits, Machine, RequestClass};
 pub use routes::{openapi, router, rules};
 pub use secrets::Secrets;
 pub use serve::serve;
+pub use swell_api::event::event_json;
 pub use tls::{ApiTls, CertificateError, CertificateFiles, GivenCertificate};
-pub use views::event::event_json;
 
 use app::App;
 

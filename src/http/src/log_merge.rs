@@ -4,11 +4,11 @@
 use std::{collections::VecDeque, time::Duration};
 
 use futures::{StreamExt as _, stream};
-use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 use utoipa::ToSchema;
 
 use super::log_relay::{LogReader, NoPage};
+use swell_api::log::ServiceLogEntry;
 use swell_model::service_logs::{LogPage, LogStart, ServiceLine};
 
 /// Interval at which a followed target is asked for news.
@@ -22,32 +22,6 @@ const ASKED_MAX: usize = 16;
 
 /// The most full pages of a target in a row for which the others wait: 16 MiB. One that prints without end must not hide them.
 const FULL_PAGES_MAX: u32 = 512;
-
-/// An entry in the log of a pipeline's services.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(tag = "type", rename_all = "kebab-case")]
-pub enum ServiceLogEntry {
-    /// A line that a service printed.
-    Log {
-        /// Time of the line, by the target's clock.
-        at: u64,
-        /// Name of the target.
-        target: String,
-        /// Name of the service.
-        service: String,
-        /// Number of the process on its target: a higher one after each start.
-        run: u64,
-        /// Whether it was written to standard error.
-        stderr: bool,
-        /// The line as it was printed, without its line break. Remove control characters before it reaches a terminal.
-        text: String,
-    },
-    /// A remark of the server on output that is missing.
-    Notice {
-        /// The remark, as a sentence.
-        text: String,
-    },
-}
 
 /// The log of one target.
 struct Source {

@@ -35,7 +35,7 @@ struct Decided<V> {
     took: Duration,
 }
 
-impl<K: Copy + Eq + Hash, V> Memo<K, V> {
+impl<K: Clone + Eq + Hash, V> Memo<K, V> {
     /// A memo that keeps the latest `kept_max` answers.
     pub fn new(kept_max: usize) -> Self {
         Self { kept_max, answers: Mutex::default(), decided: Condvar::new() }
@@ -56,7 +56,7 @@ impl<K: Copy + Eq + Hash, V> Memo<K, V> {
     ) -> Result<Arc<V>, E> {
         let mut answers = self.lock();
         loop {
-            let slot = answers.entry(key).or_insert(Slot { latest: None, is_deciding: false });
+            let slot = answers.entry(key.clone()).or_insert(Slot { latest: None, is_deciding: false });
             let is_deciding = slot.is_deciding;
             if let Some(latest) = &slot.latest {
                 let is_kept = is_deciding || latest.at.elapsed() < kept_for.max(latest.took * KEPT_FOR_TIMES);
@@ -71,7 +71,7 @@ impl<K: Copy + Eq + Hash, V> Memo<K, V> {
             answers = self.decided.wait(answers).unwrap_or_else(PoisonError::into_inner);
         }
         drop(answers);
-        let deciding = Deciding { memo: self, key };
+        let deciding = Deciding { memo: self, key: key.clone() };
         let began = Instant::now();
         let answer = Arc::new(decide()?);
         let latest = Decided { answer: Arc::clone(&answer), applied, at: Instant::now(), took: began.elapsed() };
@@ -84,7 +84,7 @@ impl<K: Copy + Eq + Hash, V> Memo<K, V> {
                 .iter()
                 .filter(|(_, slot)| !slot.is_deciding)
                 .min_by_key(|(_, slot)| slot.latest.as_ref().map(|latest| latest.at));
-            let Some(oldest) = oldest.map(|(key, _)| *key) else { break };
+            let Some(oldest) = oldest.map(|(key, _)| key.clone()) else { break };
             answers.remove(&oldest);
         }
         drop(answers);
@@ -98,12 +98,12 @@ impl<K: Copy + Eq + Hash, V> Memo<K, V> {
 }
 
 /// A decision that is being made; lets others go on when it ends, also by an error or a panic.
-struct Deciding<'m, K: Copy + Eq + Hash, V> {
+struct Deciding<'m, K: Clone + Eq + Hash, V> {
     memo: &'m Memo<K, V>,
     key: K,
 }
 
-impl<K: Copy + Eq + Hash, V> Drop for Deciding<'_, K, V> {
+impl<K: Clone + Eq + Hash, V> Drop for Deciding<'_, K, V> {
     fn drop(&mut self) {
         if let Some(slot) = self.memo.lock().get_mut(&self.key) {
             slot.is_deciding = false;

@@ -1,10 +1,11 @@
 //! Pagination: the cursor is the key of the last item, so that items added or removed meanwhile shift nothing.
 //! Knows nothing of what is listed.
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::problem::Problem;
+pub use swell_api::page::Page;
 use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
 
 /// The default page size.
@@ -14,16 +15,6 @@ pub const LIMIT_MAX: usize = 500;
 /// How many records one request looks at for a filter that few of them match: it costs what the largest page does. The page may then be
 /// short, with a cursor.
 pub const DECODED_MAX: usize = LIMIT_MAX;
-
-/// One page of a list.
-#[derive(Debug, Clone, Serialize, ToSchema)]
-pub struct Page<T> {
-    pub items: Vec<T>,
-    /// The `cursor` of the next page; null on the last page.
-    pub next: Option<String>,
-    /// Log index of the state that the page was read from.
-    pub as_of: u64,
-}
 
 /// Pagination of a list.
 #[derive(Debug, Deserialize, IntoParams)]

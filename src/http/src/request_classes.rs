@@ -51,10 +51,12 @@ pub enum RequestClass {
     Hook,
     /// Output of failed instances, which all targets of a wave may send at once.
     Output,
+    /// Files of the dashboard and its sign-in, which anybody may ask for.
+    Dashboard,
 }
 
 impl RequestClass {
-    pub(super) const COUNT: usize = RequestClass::Output as usize + 1;
+    pub(super) const COUNT: usize = RequestClass::Dashboard as usize + 1;
 
     /// In the order of their declaration.
     const ALL: [Self; Self::COUNT] = [
@@ -73,6 +75,7 @@ impl RequestClass {
         Self::Certificates,
         Self::Hook,
         Self::Output,
+        Self::Dashboard,
     ];
 
     /// Whether its requests wait for news, which a server has only while it is in touch with the majority.
@@ -87,6 +90,7 @@ impl RequestClass {
             | RequestClass::Read
             | RequestClass::Secrets
             | RequestClass::Certificates
+            | RequestClass::Dashboard
             | RequestClass::Hook => 1,
             RequestClass::Agents
             | RequestClass::Gateways
@@ -119,6 +123,7 @@ impl RequestClass {
             RequestClass::Certificates => "joins and renewals",
             RequestClass::Hook => "deliveries of forges",
             RequestClass::Output => "uploads of output",
+            RequestClass::Dashboard => "requests for the dashboard",
         }
     }
 
@@ -181,6 +186,9 @@ const RESULTS: usize = 64;
 const CACHES: usize = 64;
 const LAYERS: usize = 32;
 const SECRETS: usize = 64;
+
+/// Requests for files of the dashboard, which are answered from memory, and sign-ins.
+const DASHBOARD_FILES: usize = 256;
 
 /// Half of a fleet of 50,000: what a server has when one of three is lost, and some more.
 const AGENTS_WANTED: usize = 25_600;
@@ -256,6 +264,7 @@ impl Limits {
             RequestClass::Certificates => self.certificates,
             RequestClass::Hook => HOOKS,
             RequestClass::Output => self.outputs,
+            RequestClass::Dashboard => DASHBOARD_FILES,
         }
     }
 }

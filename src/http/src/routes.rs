@@ -155,7 +155,7 @@ impl Document {
     }
 }
 
-/// Adds to every operation the token that it needs, its errors and its constraints.
+/// Adds to every operation the token that it needs, the least role of a person that may call it (`x-role`), its errors and its constraints.
 fn finished(mut document: utoipa::openapi::OpenApi) -> Value {
     let bearer = SecurityScheme::Http(HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build());
     document.components.get_or_insert_default().add_security_scheme("token", bearer);
@@ -167,6 +167,9 @@ fn finished(mut document: utoipa::openapi::OpenApi) -> Value {
             let rule = rules.iter().find(|rule| rule.path == path.as_str() && rule.method == method);
             if rule.is_some_and(|rule| rule.needs != Needs::Nothing) {
                 operation.security = Some(vec![SecurityRequirement::new::<_, [&str; 0], &str>("token", [])]);
+            }
+            if let Some(role) = rule.and_then(|rule| rule.needs.least_person()) {
+                operation.extensions = Some([("x-role", role.name())].into_iter().collect());
             }
             let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
             let problem =

@@ -49,6 +49,10 @@ impl Secrets {
         Ok(NewVersion { content: Content::Sealed(sealed), is_text: value.as_text().is_some() })
     }
 
+    pub(crate) fn seal_key(&self) -> &SealKey {
+        &self.seal_key
+    }
+
     /// Refers to the version that `place` in Vault has now.
     pub(crate) async fn refer(&self, place: &str) -> Result<NewVersion, VaultError> {
         let (reference, value) = self.vault()?.newest(place).await?;

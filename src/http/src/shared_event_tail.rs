@@ -11,7 +11,8 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{problem::Problem, views::event::EventView};
+use super::problem::Problem;
+use swell_api::event::EventView;
 use swell_model::{
     change::AppliedBatch,
     cluster::Cluster,

@@ -9,21 +9,17 @@ use std::{
 };
 
 use super::{memo::Memo, problem::Problem};
+use swell_api::wait::{RolloutWait, waits_for};
 use swell_model::{
-    actor_failure::{ActorFailure, actor_failure_key},
     build::{
         Build, BuildState,
         queue::{QueueStatus, queue_status},
         schedule::BuildWait,
     },
-    event::Subject,
     ids::{BuildId, RolloutId},
     interfaces::SessionSink,
-    rollout::{
-        Rollout, RolloutHead, Stage, WaitReason,
-        decide::{Conditions, next},
-    },
-    tables::{ReadTables, TablesError},
+    rollout::{Rollout, RolloutHead, Stage},
+    tables::TablesError,
 };
 use swell_raft::View;
 
@@ -39,14 +35,6 @@ pub struct Waits {
     /// By a hash of the connected runners, which come and go without a change of state.
     queue: Memo<u64, QueueStatus>,
     rollouts: Memo<RolloutId, StageWait>,
-}
-
-/// What a rollout waits for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RolloutWait {
-    Reason(WaitReason),
-    /// Its actor on the leading server, which keeps failing.
-    ActorFailing(ActorFailure),
 }
 
 /// What a rollout waits for in one stage. An answer about another stage is wrong, however recent it is.
@@ -113,13 +101,4 @@ impl Waits {
         let is_enough = |wait: &StageWait, _| wait.stage == Stage::of(rollout);
         Ok(self.rollouts.get(rollout.id, view.applied(), kept_for, is_enough, decide)?.waits_for.clone())
     }
-}
-
-/// Decides what a rollout waits for that has not ended. Reads every target that is left, so it is expensive for large rollouts.
-pub fn waits_for<T: ReadTables>(tables: &T, rollout: &Rollout) -> Result<Option<RolloutWait>, TablesError> {
-    if let Some(failure) = tables.get::<ActorFailure>(&actor_failure_key(&Subject::Rollout(rollout.id)))? {
-        return Ok(Some(RolloutWait::ActorFailing(failure)));
-    }
-    let seen = Conditions::from_state(tables, rollout, rollout.elapsed)?;
-    Ok(next(tables, rollout, &seen)?.waits_for.map(RolloutWait::Reason))
 }

@@ -47,6 +47,18 @@ pub struct Event {
 }
 
 impl Event {
+    /// The name of the pipeline that the event is about. None for some routine steps of builds and rollouts.
+    pub fn pipeline(&self) -> Option<&str> {
+        match &self.subject {
+            Subject::Pipeline(name) => Some(name.as_str()),
+            Subject::Release(release) => Some(release.pipeline.as_str()),
+            _ => {
+                let of_release = || Some(self.data.get(&DataKey::Release)?.rsplit_once('@')?.0);
+                self.data.get(&DataKey::Pipeline).map(String::as_str).or_else(of_release)
+            }
+        }
+    }
+
     /// Whether the audit lists it: what people did, changes of tokens, uses of secrets, denials, and lost events. Stores keep an index of these.
     pub fn is_audited(&self) -> bool {
         self.principal.role.is_person()

@@ -97,6 +97,8 @@ names! {
     /// The token got another expiry; its secret stays.
     TokenRenewed => "token.renewed",
     TokenRevoked => "token.revoked",
+    /// A browser was signed in with a one-time link.
+    TokenLinkUsed => "token.link-used",
     SecretVersionAdded => "secret.version-added",
     SecretVersionRevoked => "secret.version-revoked",
     /// A value got another scope.
@@ -310,6 +312,54 @@ names! {
 }
 
 impl EventKind {
+    /// Whether the event is a step of work that other events sum up, or housekeeping. A list of changes leaves these out.
+    pub const fn is_routine(self) -> bool {
+        use EventKind::*;
+        matches!(
+            self,
+            ClusterEpochBegun
+                | ClusterTimeConfirmed
+                | ClusterEventsArchived
+                | BackupStarted
+                | TokenLinkUsed
+                | SecretRead
+                | SecretGranted
+                | AccessDenied
+                | RepositoryBundlesMerged
+                | CleanupFinished
+                | PipelinePushSkipped
+                | BuildQueued
+                | BuildRequeued
+                | BuildAssigned
+                | BuildStarted
+                | BuildTestingStarted
+                | BuildPackagingStarted
+                | BuildUploadingStarted
+                | BuildPhaseEnded
+                | BuildAttemptLost
+                | BuildSucceeded
+                | BuildSuperseded
+                | BuildArchived
+                | ArtifactDeleted
+                | ReleaseArchived
+                | EnvironmentTargetsCaughtUp
+                | EnvironmentRestartAdvanced
+                | EnvironmentWarmTimeEnded
+                | FleetPresenceChanged
+                | RolloutBlocked
+                | RolloutStarted
+                | RolloutCanaryCheckStarted
+                | RolloutExpanded
+                | RolloutWaveStarted
+                | RolloutTargetsAssigned
+                | RolloutProgressed
+                | RolloutGateJudged
+                | RolloutTrafficShifted
+                | RolloutTargetsReverted
+                | RolloutArchived
+        )
+    }
+
     /// The event of a build that enters `state` from another one. A new build has [`EventKind::BuildQueued`].
     pub const fn of_build_state(state: BuildState) -> Self {
         match state {

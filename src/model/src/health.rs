@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 pub use crate::rollout::FailingRequests;
 use crate::{
@@ -21,7 +22,8 @@ use crate::{
 };
 
 /// Health of one pipeline on one target.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum TargetHealth {
     /// Every service answers, and nothing fails.
     Healthy,
@@ -54,7 +56,7 @@ impl TargetHealth {
     }
 
     /// Gives each of `targets` exactly one health.
-    fn split(observed: &ObservedTargets, targets: TargetChunk, connected: TargetChunk) -> [(Self, TargetChunk); 4] {
+    pub(crate) fn split(observed: &ObservedTargets, targets: TargetChunk, connected: TargetChunk) -> [(Self, TargetChunk); 4] {
         let reachable = targets & connected;
         let sound = reachable - observed.failing;
         [
@@ -67,7 +69,7 @@ impl TargetHealth {
 }
 
 /// Health of a deployment, in a word.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum HealthState {
     /// No target should run it.

@@ -15,8 +15,8 @@ use crate::{
     principal::Principal,
     rejection::Rejection,
     routing::{
-        messages::{GatewayHello, GatewayToServer, ServerToGateway},
-        traffic::{RecentTotals, TrialKey, TrialTraffic},
+        messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+        traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
     },
     secret::{Purpose, SecretError, SecretValue},
     service_logs::LogRequest,
@@ -140,6 +140,12 @@ pub trait SessionSink: Send + Sync {
 
     /// What the gateways of all servers that answer have measured in one round of analysis. Bounds its wait.
     fn trial_traffic(&self, key: TrialKey) -> BoxFuture<'_, TrialTraffic>;
+
+    /// The assessments that the leader has made in a running bake, oldest first. Empty if it does not answer. Bounds its wait.
+    fn bake_series(&self, key: SeriesKey) -> BoxFuture<'_, Vec<SeriesPoint>>;
+
+    /// The gateways that are connected to any server.
+    fn connected_gateways(&self) -> BTreeSet<GatewayId>;
 
     /// Serves a gateway's session until it ends.
     fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()>;

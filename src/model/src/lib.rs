@@ -4,6 +4,7 @@
 //! - `build`, `rollout`, `fleet`, `image`, `pipeline`, `release`, `repository`, `routing`, `secret`, `server`, `token`, `identity`
 //! - `trigger`: forges, their deliveries, and pipelines that follow a repository elsewhere
 //! - `health`: how a deployment is now, by the last reports of its targets
+//! - `attention`: the deployments and builds that a person should look at
 //! - `pipeline_file`: the sections and keys of `swell.toml`
 //!
 //! What all of them share:
@@ -21,6 +22,7 @@
 pub mod actor_failure;
 pub mod apply;
 pub mod archive;
+pub mod attention;
 pub mod backup;
 pub mod build;
 pub mod change;

@@ -1,7 +1,11 @@
 //! From what people call a commit to the commit: a ref of a hosted repository as state has it, or of another as git reads it there.
 //! Knows nothing of who asks.
 
-use swell_git::{GitError, Mirrors};
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use swell_git::{CommitFiles, GitError, Mirrors};
 use swell_model::{
     ids::RepositoryName,
     interfaces::ProposeError,
@@ -67,12 +71,14 @@ impl ResolveError {
 pub struct Commits {
     node: Node,
     mirrors: Option<Mirrors>,
+    /// Allows one fetch at a time for people who only read.
+    fetching: Arc<Semaphore>,
 }
 
 impl Commits {
     /// Without `mirrors`, refs of remote repositories cannot be resolved.
     pub fn new(node: Node, mirrors: Option<Mirrors>) -> Self {
-        Self { node, mirrors }
+        Self { node, mirrors, fetching: Arc::new(Semaphore::new(1)) }
     }
 
     /// Checks a source before it is proposed: the log keeps what the rules refuse, too, and an address may hold a password.
@@ -96,6 +102,26 @@ impl Commits {
             Source::Hosted(repository) => self.resolve_hosted(repository.clone(), wanted).await,
             Source::Remote(url) => self.resolve_remote(pipeline, url, wanted).await,
         }
+    }
+
+    /// Opens this server's mirror of `url`, the source of `pipeline`. Updates it first if it lacks one of `wanted`. An update that has
+    /// begun goes on when the caller gives up.
+    ///
+    /// # Errors
+    /// [`ResolveError`], when the mirror cannot be opened. An update that fails is no error: the commits are missing then.
+    pub async fn mirrored(&self, pipeline: &Pipeline, url: &str, wanted: &[CommitId]) -> Result<CommitFiles, ResolveError> {
+        let mirrors = self.mirrors.as_ref().ok_or(ResolveError::NoMirrors)?;
+        let mirror = mirrors.for_pipeline(pipeline).await?.of(url, None).await?;
+        let files = mirror.commit_files();
+        let found = files.describe(wanted).await.unwrap_or_default();
+        if wanted.iter().any(|id| found.iter().all(|commit| commit.id != *id)) {
+            let turn = Arc::clone(&self.fetching).acquire_owned().await;
+            let fetched = tokio::spawn(async move { (mirror.fetch().await, turn).0 }).await;
+            if let Ok(Err(error)) = fetched {
+                tracing::debug!(pipeline = %pipeline.name, %error, "failed to fetch commits for a reader");
+            }
+        }
+        Ok(files)
     }
 
     async fn resolve_hosted(&self, name: RepositoryName, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {

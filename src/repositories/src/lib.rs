@@ -28,6 +28,7 @@ pub use hosted::{Access, HostedRepositories};
 pub use raft_sink::RaftPushSink;
 pub use sink::{PushRequest, PushSink, RepositoryState, SinkError, UPDATES_MAX};
 pub use stale_caches::remove_stale_caches;
+pub use swell_git::{CommitFiles, CommitSummary};
 
 #[cfg(test)]
 mod tests;

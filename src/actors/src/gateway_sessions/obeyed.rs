@@ -92,7 +92,12 @@ impl ObeyedRoutes {
     /// The gateways that have a session, or had one within the grace.
     pub fn known(&self, now: Duration) -> BTreeSet<GatewayId> {
         let lately = self.lost.iter().filter(|(since, _)| now.saturating_sub(*since) < self.grace);
-        self.connected.values().chain(lately.map(|(_, gateway)| gateway)).map(|gateway| gateway.id.clone()).collect()
+        self.connected_ids().chain(lately.map(|(_, gateway)| gateway.id.clone())).collect()
+    }
+
+    /// The gateways that have a session with any server.
+    pub fn connected_ids(&self) -> impl Iterator<Item = GatewayId> {
+        self.connected.values().map(|gateway| gateway.id.clone())
     }
 
     /// Lets the grace of lost gateways begin anew, unless it is over.

@@ -1,25 +1,21 @@
 //! Takes the readings for the checks of a rollout's present step: the measurements of gateways, and the answers of HTTP and Prometheus
 //! gates. What they mean is for `model::rollout::checks` to say.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-
-use serde::Serialize;
-use swell_analysis::Assessment;
+use std::{sync::Arc, time::Duration};
 
 use super::gates::GateTasks;
-use crate::leader_context::LeaderContext;
+use crate::{leader_context::LeaderContext, sessions::series::BakeSeries};
 use swell_artifacts::store::stream_of;
 use swell_model::{
     command::RolloutAction,
     digest::Digest,
-    ids::ServiceName,
     interfaces::SessionSink as _,
     rollout::{
         Deployment, Evidence, RolloutHead, Stage, TrafficEvidence,
         checks::{GatewaySilence, Readings, TrafficReading, assess, next_check},
         deployment_key,
     },
-    routing::traffic::TrialKey,
+    routing::traffic::{SeriesPoint, TrialKey},
     tables::{ReadTables as _, TablesError},
     units::Millis,
 };
@@ -35,24 +31,21 @@ pub(super) struct Checks {
     pub stage: Stage,
     gates: GateTasks,
     silence: GatewaySilence,
-    /// The assessments so far, by service and region.
-    series: BTreeMap<(ServiceName, Option<String>), Vec<Point>>,
+    series: BakeSeries,
     read_at: Option<Millis>,
-}
-
-/// An assessment during a bake. Its figures count from the start of the bake.
-#[derive(Serialize)]
-struct Point {
-    watched_ms: u64,
-    #[serde(flatten)]
-    assessment: Assessment,
 }
 
 impl Checks {
     /// Starts the gates of the present step of `rollout`, which has been watched for `elapsed`.
     pub fn start(context: &LeaderContext, rollout: &RolloutHead, elapsed: Millis) -> Result<Self, TablesError> {
         let gates = GateTasks::start(context, rollout, elapsed)?;
-        Ok(Self { stage: Stage::of(rollout), gates, silence: GatewaySilence::default(), series: BTreeMap::new(), read_at: None })
+        Ok(Self {
+            stage: Stage::of(rollout),
+            gates,
+            silence: GatewaySilence::default(),
+            series: context.sessions.begin_series(rollout.id),
+            read_at: None,
+        })
     }
 
     /// Takes the readings, unless it has just done so, and returns the action that follows from them. `now` is of a monotonic clock.
@@ -88,14 +81,15 @@ impl Checks {
         let traffic = context.sessions.trial_traffic(key.clone()).await;
         let spacing_ms = (rollout.settings.bake.0 / POINTS_MAX).max(1000);
         for TrafficEvidence { service, region, assessment, watched, .. } in assess(rollout, &split, &traffic) {
-            let points = self.series.entry((service, region)).or_default();
+            let mut series = self.series.points();
+            let points = series.entry((service, region)).or_default();
             if points.len() as u64 >= POINTS_MAX {
                 // Overtime or a pause goes on: every other point stays.
                 let mut places = 0..;
                 points.retain(|_| places.next().is_some_and(|place| place % 2 == 0));
             }
             if points.last().is_none_or(|last| watched.0 >= last.watched_ms.saturating_add(spacing_ms * 9 / 10)) {
-                points.push(Point { watched_ms: watched.0, assessment });
+                points.push(SeriesPoint { watched_ms: watched.0, assessment });
             }
         }
         self.silence.reading(&context.node.view(), &split, (key, traffic), now).map(Some)
@@ -103,8 +97,9 @@ impl Checks {
 
     /// Returns the digest of the series that led to `evidence`, and stores it in the background: a rollback does not wait for a disk.
     fn store_series(&self, context: &LeaderContext, evidence: &TrafficEvidence) -> Option<Digest> {
-        let points = self.series.get(&(evidence.service.clone(), evidence.region.clone()))?;
-        let last = Point { watched_ms: evidence.watched.0, assessment: evidence.assessment };
+        let series = self.series.points();
+        let points = series.get(&(evidence.service.clone(), evidence.region.clone()))?;
+        let last = SeriesPoint { watched_ms: evidence.watched.0, assessment: evidence.assessment };
         let earlier = points.iter().filter(|point| point.watched_ms < last.watched_ms);
         let json = serde_json::to_vec(&Vec::from_iter(earlier.chain([&last]))).ok()?;
         let (digest, content) = (Digest::of(&json), Arc::clone(&context.content));

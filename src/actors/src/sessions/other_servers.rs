@@ -16,7 +16,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::table::SessionTable;
+use super::{series::RunningSeries, table::SessionTable};
 use crate::{
     gateway_sessions::{GatewaySessions, GatewayStatus},
     lease::Lease,
@@ -25,7 +25,7 @@ use crate::{
 };
 use swell_model::{
     ids::{AgentId, PipelineName, RunnerName},
-    routing::traffic::{RecentTotals, TrialKey, TrialTraffic},
+    routing::traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
 };
 use swell_peers::Peers;
 
@@ -46,6 +46,7 @@ enum Question {
     TrialTraffic(TrialKey),
     /// Asks for the last minute of this pipeline, or of all.
     RecentTraffic(Option<PipelineName>),
+    BakeSeries(SeriesKey),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -54,6 +55,7 @@ enum Answer {
     OtherAgent(Option<IpAddr>),
     TrialTraffic(TrialTraffic),
     RecentTraffic(RecentTotals),
+    BakeSeries(Vec<SeriesPoint>),
     LeaseExpired,
 }
 
@@ -71,6 +73,7 @@ pub(super) struct OtherServers {
     pub agents: Arc<SessionTable>,
     pub gateways: GatewaySessions,
     pub runners: Arc<RunnerLiveness>,
+    pub series: RunningSeries,
     /// The servers that answered the last question for their status.
     pub answering: Mutex<BTreeSet<u64>>,
 }
@@ -124,6 +127,19 @@ impl OtherServers {
         totals
     }
 
+    /// The assessments of a running bake, from the server that watches it.
+    pub async fn bake_series(&self, key: SeriesKey) -> Vec<SeriesPoint> {
+        let own = self.series.of(&key);
+        if !own.is_empty() {
+            return own;
+        }
+        let watched = self.ask_all(&Question::BakeSeries(key)).await.into_iter().find_map(|answer| match answer {
+            Answer::BakeSeries(points) if !points.is_empty() => Some(points),
+            _ => None,
+        });
+        watched.unwrap_or_default()
+    }
+
     async fn ask_all(&self, question: &Question) -> Vec<Answer> {
         let servers = self.answering().clone();
         let asking: Vec<_> = servers.into_iter().map(|server| timeout(TRAFFIC_WITHIN, self.mesh.ask(server, question))).collect();
@@ -137,6 +153,7 @@ impl OtherServers {
             Question::OtherAgent { target, agent } => Answer::OtherAgent(self.agents.other_agent(target, &agent)),
             Question::TrialTraffic(key) => Answer::TrialTraffic(self.gateways.trial_traffic(&key)),
             Question::RecentTraffic(pipeline) => Answer::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref())),
+            Question::BakeSeries(key) => Answer::BakeSeries(self.series.of(&key)),
         }
     }
 

@@ -321,6 +321,40 @@ fn blocks_of(index: &EventsIndex, wanted: Wanted<'_>) -> Vec<usize> {
     blocks.into_iter().flatten().map(|number| *number as usize).collect()
 }
 
+/// Whole blocks of sealed events before `before`, newest first, until they hold `limit` events. Reads only segments that overlap `window`.
+/// Returns fewer where the limits of `reader` are reached, and none only at the beginning of the archive.
+///
+/// # Errors
+/// When a segment cannot be read, or the limits do not suffice for one block.
+pub async fn events_before(
+    reader: &mut SegmentReader,
+    roots: Vec<SegmentSummary>,
+    before: EventSeq,
+    (from, to): (Timestamp, Timestamp),
+    (wanted, limit): (Wanted<'_>, usize),
+) -> Result<Vec<Event>> {
+    let may_hold = |segment: &SegmentSummary| segment.may_overlap(from, to) && segment.numbers.min() <= Some(before.index);
+    let mut events = Vec::new();
+    let read = async {
+        for segment in list::holding(reader, roots, may_hold).await? {
+            let index: EventsIndex = reader.index(&segment, Ok).await?;
+            let is_earlier = |number: &usize| index.blocks.get(*number).is_none_or(|block| block.first < before);
+            for number in blocks_of(&index, wanted).into_iter().rev().filter(is_earlier) {
+                events
+                    .extend(block(reader, &segment, &index, number).await?.into_iter().rev().filter(|event| event.seq < before));
+                if events.len() >= limit {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    };
+    match read.await {
+        Err(SegmentError::OverLimit { .. }) if !events.is_empty() => Ok(events),
+        read => read.map(|()| events),
+    }
+}
+
 /// The newest events about a subject, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewestEvents {

@@ -21,8 +21,8 @@ use crate::{
     caller::Caller,
     input::{At, Guards, Params},
     problem::Problem,
-    views::build::BuildView,
 };
+use swell_api::build::BuildView;
 use swell_artifacts::{
     blocking_read::read_blocking,
     manifest::{Manifest, Origin},

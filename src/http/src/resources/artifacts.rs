@@ -17,8 +17,8 @@ use crate::{
     input::{At, Params},
     page::{self, Page},
     problem::Problem,
-    views::release::ArtifactView,
 };
+use swell_api::release::ArtifactView;
 use swell_artifacts::{
     serve::{serve_content, serve_sized},
     store::Stored,

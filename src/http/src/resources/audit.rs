@@ -1,10 +1,11 @@
 //! `/v1/audit/chain`: recomputes the hash chain of events, a bounded part a request.
 
 use axum::{Json, extract::State};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::{app::App, archive, event_reads::read_events, input::Params, problem::Problem};
+use swell_api::cluster::ChainView;
 use swell_artifacts::segments::events::Wanted;
 use swell_model::event::{EventSeq, follow_chain};
 
@@ -22,21 +23,6 @@ pub struct ChainQuery {
     /// Ends with this event at the latest.
     #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,9}$")]
     up_to: Option<String>,
-}
-
-/// Part of the chain of events, hashed anew from what is stored.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ChainView {
-    /// Number of events in the part; 0 where none follows.
-    events: usize,
-    /// Last event of the part, and `after` of the next one.
-    up_to: String,
-    /// Hash from which the part continues. It must be `head` of the part before, or zeros at the beginning.
-    previous: String,
-    /// Hash after the last event. Null if the chain is broken.
-    head: Option<String>,
-    /// First event that does not follow the one before it.
-    broken_at: Option<String>,
 }
 
 /// Verifies the hash chain of up to 2,000 events, archived or not.

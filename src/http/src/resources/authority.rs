@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
@@ -14,6 +13,7 @@ use crate::{
     input::{Body, Guards, Why},
     problem::Problem,
 };
+use swell_api::cluster::AuthorityView;
 use swell_model::identity::{Authority, IdentityAction};
 use swell_security::ServerIdentity;
 
@@ -22,23 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a rotation waits for the other servers to confirm it.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
-
-/// The certificate authority (CA) that signs the certificates of all machines.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct AuthorityView {
-    /// One more than the number of rotations.
-    number: u64,
-    /// SHA-256 of its public key, by which clients recognize the cluster.
-    hash: String,
-    /// Its certificate as PEM, for curl, git and browsers.
-    certificate: String,
-    /// Time of its creation.
-    created_at: u64,
-    /// Only in the answer to a rotation: the names of the servers that did not confirm it, by id. They may still take entries from whoever
-    /// has the former CA's key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    unconfirmed_servers: Option<BTreeMap<u64, String>>,
-}
 
 /// Shows the certificate authority of the cluster.
 #[utoipa::path(

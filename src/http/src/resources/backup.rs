@@ -10,19 +10,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{app::App, caller::Caller, input::Body, problem::Problem};
+use swell_api::cluster::BackupStatusView;
 use swell_backup::{BackupError, Backups, Recipients};
 use swell_model::backup::BackupStatus;
-
-/// State of the cluster's backups.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct BackupStatusView {
-    /// Time at which the newest backup was finished.
-    created_at: Option<u64>,
-    /// Number of objects that the newest backup lacks, since no server could deliver them.
-    missing_objects: u64,
-    /// Last time at which the seal key was exported, alone or in a backup.
-    seal_key_exported_at: Option<u64>,
-}
 
 /// Shows when the cluster was last backed up.
 #[utoipa::path(

@@ -13,9 +13,9 @@ use crate::{
     input::{At, Body, Guards, Params, Why},
     page::{self, Page},
     problem::Problem,
-    views::build::BuildView,
     waits::Waits,
 };
+use swell_api::build::BuildView;
 use swell_artifacts::segments::records::Order;
 use swell_model::{
     archive::ArchiveKind,

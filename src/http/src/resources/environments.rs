@@ -12,10 +12,10 @@ use crate::{
     input::{At, Body, Guards, Params},
     page::{self, Listing, Page},
     problem::Problem,
-    views::{
-        fleet::{DeploymentView, EnvironmentView},
-        targets::NAMED_MAX,
-    },
+};
+use swell_api::{
+    fleet::{DeploymentView, EnvironmentView},
+    targets::NAMED_MAX,
 };
 use swell_model::{
     command::{EnvironmentAction, Outcome},

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
-    Extension, Json,
+    Extension,
     body::Body,
     extract::{
         State,
@@ -23,8 +23,8 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::App,
-    archive,
-    event_reads::{read_audited, read_events, read_subject},
+    archive, browser,
+    event_pages::{Only, Selection, newest_first, oldest_first},
     event_stream::{EventStream, StreamItem, SubjectFilter},
     input::Params,
     page::{self, Page},
@@ -32,20 +32,17 @@ use crate::{
     quotas::Share,
     request_classes::Slot,
     shared_event_tail::json_of,
-    views::event::EventView,
 };
-use swell_artifacts::segments::events::{NewestEvents, Wanted};
+use swell_api::event::EventView;
+use swell_artifacts::segments::events::NewestEvents;
 use swell_model::{
     archive::ArchiveKind,
-    event::{Event, EventSeq, Subject},
+    event::{EventSeq, Subject},
+    ids::PipelineName,
     units::{Millis, Timestamp},
 };
 use swell_projections::event_tail::EncodedEvent;
 
-/// How many events one read of a page returns.
-const READ_EVENTS_MAX: usize = 256;
-/// How many events one page decodes, for a filter that few of them match. The page may then be short, with a cursor.
-const DECODED_MAX: usize = 2000;
 /// How many events about one build or rollout are shown with it.
 const ABOUT_MAX: usize = 200;
 /// Events about a build or rollout that happened so long after its end are not looked for in the archive.
@@ -63,9 +60,21 @@ pub struct EventQuery {
     after: Option<String>,
     /// Returns only events about these subjects, separated by commas: `rollout/r7`, or all of a kind: `build/`.
     subject: Option<String>,
-    /// Pages only: `audit` returns only what people did, changes of tokens, and denials.
+    /// Pages only: `audit` returns only what people did, changes of tokens, and denials; `changes` leaves out routine steps.
     #[param(inline)]
     only: Option<Only>,
+    /// Pages only: returns only what the person with this name did.
+    by: Option<String>,
+    /// Pages only: returns only events that name this pipeline, or one of its releases.
+    #[param(value_type = Option<String>)]
+    pipeline: Option<PipelineName>,
+    /// Pages only: returns only events from this time on, in milliseconds since 1970.
+    since: Option<u64>,
+    /// Pages only: returns only events up to this time.
+    until: Option<u64>,
+    /// Pages only: `newest` begins with the last event and goes back in time. Default: `oldest`.
+    #[param(inline)]
+    order: Option<Order>,
     /// Pages only: `next` of the previous page. Cannot be combined with `after`.
     cursor: Option<String>,
     /// Pages only: number of items, 1 to 500. Default: 50.
@@ -73,11 +82,12 @@ pub struct EventQuery {
     limit: Option<usize>,
 }
 
-/// Part of the event log that has an index.
-#[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
+/// Order of a page.
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
-enum Only {
-    Audit,
+enum Order {
+    Oldest,
+    Newest,
 }
 
 /// Lists events, or follows them: as server-sent events (`Accept: text/event-stream`), over a WebSocket (an upgrade), or else as a
@@ -105,98 +115,39 @@ pub async fn events(
         let hint = "send `after` for the first page, then only `cursor`, with `next` of the previous page";
         return Err(Problem::unprocessable("`after` and `cursor` are both given", hint));
     }
+    let is_newest_first = query.order == Some(Order::Newest);
+    if is_newest_first && query.after.is_some() {
+        return Err(Problem::unprocessable(
+            "`after` is given with `order=newest`",
+            "use `since` to say how far back the list goes",
+        ));
+    }
     let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).filter(|id| !id.is_empty()).map(str::to_owned);
     let after: Option<EventSeq> = page::cursor(&last_id.or(query.after).or(query.cursor))?;
     let streams = headers.get(ACCEPT).and_then(|kind| kind.to_str().ok()).is_some_and(|kind| kind.contains("text/event-stream"));
+    let EventQuery { only, by, pipeline, since, until, .. } = query;
     if upgrade.is_err() && !streams {
-        let selection = Selection { filter, only: query.only };
-        return one_page(&app, after, selection, query.limit).await.map(IntoResponse::into_response);
+        let selection = Selection { filter, only, by, pipeline, since: since.map(Timestamp), until: until.map(Timestamp) };
+        let page = match is_newest_first {
+            true => newest_first(&app, after, selection, query.limit).await,
+            false => oldest_first(&app, after, selection, query.limit).await,
+        };
+        return page.map(IntoResponse::into_response);
     }
-    if query.only.is_some() {
-        return Err(Problem::invalid("`only` selects events of a page, not of a stream", "leave it out, or ask for pages"));
+    if only.is_some() || by.is_some() || pipeline.is_some() || since.or(until).is_some() || is_newest_first {
+        return Err(Problem::invalid(
+            "a stream can only be filtered by `subject`",
+            "leave the other filters out, or ask for pages",
+        ));
     }
     let stream = EventStream::start(app, share, after, filter).await?;
     match upgrade {
-        Ok(upgrade) => Ok(upgrade.max_message_size(4096).on_upgrade(move |socket| over_websocket(socket, stream, slot))),
+        Ok(upgrade) => Ok(upgrade
+            .protocols([browser::SUBPROTOCOL])
+            .max_message_size(4096)
+            .on_upgrade(move |socket| over_websocket(socket, stream, slot))),
         Err(_) => Ok(over_sse(stream)),
     }
-}
-
-/// The events that a page is asked for.
-struct Selection {
-    filter: SubjectFilter,
-    only: Option<Only>,
-}
-
-impl Selection {
-    /// The index that has them all, and as a rule the fewest others. The audit has every join of a machine, and the subject `cluster` every
-    /// change of the fleet's presence.
-    fn index(&self) -> Wanted<'_> {
-        match (self.filter.wanted(), self.only) {
-            (Wanted::All | Wanted::About(Subject::Cluster), Some(Only::Audit)) => Wanted::Audited,
-            (wanted, _) => wanted,
-        }
-    }
-
-    fn matches(&self, event: &Event) -> bool {
-        self.filter.matches(event) && self.only.is_none_or(|Only::Audit| event.is_audited())
-    }
-}
-
-async fn one_page(
-    app: &App,
-    after: Option<EventSeq>,
-    selection: Selection,
-    limit: Option<usize>,
-) -> Result<Json<Page<EventView>>, Problem> {
-    let limit = page::limit(limit)?;
-    let events = app.node.events();
-    let sealed_up_to = app.read(|view| Ok(archive::sealed_up_to(view)?)).await?;
-    // Without a position, a page begins with the oldest event of all.
-    let mut cursor = after.unwrap_or_default();
-    if cursor < sealed_up_to {
-        let indexed = selection.index();
-        let decoded_max = if matches!(indexed, Wanted::All) { DECODED_MAX } else { limit };
-        let read = archive::events(app, cursor, indexed, decoded_max).await?;
-        let mut wanted = read.events.into_iter().filter(|event| selection.matches(event));
-        let found: Vec<Event> = wanted.by_ref().take(limit).collect();
-        let is_cut = wanted.next().is_some();
-        let next = found.last().filter(|_| is_cut).map_or(read.up_to, |last| last.seq);
-        let as_of = app.node.view().applied();
-        return Ok(Json(Page { items: found.into_iter().map(EventView::from).collect(), next: Some(next.to_string()), as_of }));
-    }
-    app.read(move |view| {
-        let indexed = match selection.index() {
-            Wanted::Audited => Some(read_audited(&events, cursor, limit)?),
-            Wanted::About(subject) => Some(read_subject(&events, subject, cursor, limit)?),
-            Wanted::All => None,
-        };
-        if let Some(found) = indexed {
-            let next = found.last().filter(|_| found.len() >= limit).map(|event| event.seq.to_string());
-            let wanted = found.into_iter().filter(|event| selection.matches(event));
-            return Ok(Json(Page { items: wanted.map(EventView::from).collect(), next, as_of: view.applied() }));
-        }
-        let (mut items, mut decoded) = (Vec::new(), 0);
-        loop {
-            let found = read_events(&events, cursor, READ_EVENTS_MAX)?;
-            let is_last = found.is_empty();
-            for event in found {
-                cursor = event.seq;
-                decoded += 1;
-                if selection.matches(&event) {
-                    items.push(EventView::from(event));
-                }
-                if items.len() >= limit || decoded >= DECODED_MAX {
-                    break;
-                }
-            }
-            if is_last || items.len() >= limit || decoded >= DECODED_MAX {
-                let next = (!is_last && cursor < events.last()).then(|| cursor.to_string());
-                return Ok(Json(Page { items, next, as_of: view.applied() }));
-            }
-        }
-    })
-    .await
 }
 
 /// The items of a stream, without end, as many at a time as there are: first its cursor, so that a client knows where it starts.
@@ -289,16 +240,10 @@ pub async fn about(app: &App, subject: Subject, from: Timestamp, to: Option<Time
 mod tests {
     use super::*;
     use crate::shared_event_tail::encode;
-    use swell_model::apply::testing::{World, request};
-
-    #[test]
-    fn audit_of_the_cluster_or_of_many_subjects_is_read_from_its_own_index() {
-        let is_from_audit = |subject| {
-            let filter = SubjectFilter::parse(Some(subject)).ok()?;
-            Some(matches!(Selection { filter, only: Some(Only::Audit) }.index(), Wanted::Audited))
-        };
-        assert_eq!(["cluster", "token/", "build/b1"].map(is_from_audit), [true, true, false].map(Some));
-    }
+    use swell_model::{
+        apply::testing::{World, request},
+        event::Event,
+    };
 
     #[test]
     fn streams_share_the_frame_of_an_event() {

@@ -2,10 +2,11 @@
 
 use axum::{Json, extract::State, response::IntoResponse};
 use hyper::{StatusCode, header::CONTENT_TYPE};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::{app::App, input::Params, metrics, problem::Problem};
+use swell_api::cluster::{CheckView, ReadyView};
 use swell_artifacts::store::{Level, Usage};
 use swell_model::{
     server::{ServerState, Servers},
@@ -24,27 +25,6 @@ pub async fn live() -> &'static str {
 pub struct ReadyQuery {
     /// Includes each check in the answer; any value.
     verbose: Option<String>,
-}
-
-/// Readiness of this server.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ReadyView {
-    /// Whether all checks passed.
-    ready: bool,
-    /// Results of the checks, with `verbose`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    checks: Vec<CheckView>,
-}
-
-/// Result of one check.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct CheckView {
-    /// Name of the check.
-    name: String,
-    /// Whether the check passed.
-    ok: bool,
-    /// Finding of the check in one line.
-    detail: String,
 }
 
 /// Shows whether this server is ready: it knows a leader, takes part in the cluster, and its content store answers.

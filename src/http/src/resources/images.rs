@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
@@ -18,6 +18,7 @@ use crate::{
     page::{self, Listing, Page},
     problem::Problem,
 };
+use swell_api::release::ImageView;
 use swell_artifacts::image::{self as transfer, ImageError};
 use swell_model::{
     build::assignment::{AttemptKey, assigned_build},
@@ -30,36 +31,6 @@ use swell_model::{
     secret::Purpose,
     tables::{Key, key},
 };
-
-/// An OCI image in which builds can run.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ImageView {
-    /// Digest of its configuration: the image id.
-    digest: String,
-    /// Names that stand for it now.
-    names: Vec<String>,
-    /// Kind of CPU, such as `amd64`.
-    architecture: String,
-    /// Number of its layers.
-    layers: usize,
-    /// Size of its layers as they are stored. Images may share some.
-    size_bytes: u64,
-    /// Time of its last import.
-    imported_at: u64,
-}
-
-impl From<StoredImage> for ImageView {
-    fn from(StoredImage { image, names, imported_at }: StoredImage) -> Self {
-        Self {
-            digest: image.digest.to_string(),
-            names: names.iter().map(ToString::to_string).collect(),
-            architecture: image.architecture,
-            layers: image.layers.len(),
-            size_bytes: image.layers.iter().map(|layer| layer.size).sum(),
-            imported_at: imported_at.0,
-        }
-    }
-}
 
 /// The choice of an image, and its name in the cluster.
 #[derive(Debug, Deserialize, IntoParams)]

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 
 use super::{
     authority::signer,
-    tokens::{TokenView, created, granted_environments, parsed},
+    tokens::{created, granted_environments, parsed},
 };
 use crate::{
     app::{Answer, App},
@@ -22,6 +22,7 @@ use crate::{
     peer::Peer,
     problem::Problem,
 };
+use swell_api::token::TokenView;
 use swell_model::{
     cluster::Cluster,
     identity::{Applicant, Claims, Credentials, IdentityAction, IdentityRejection, JoinAnswer, join::Join},

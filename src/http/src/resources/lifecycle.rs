@@ -18,13 +18,13 @@ use crate::{
     caller::Caller,
     input::{At, Body, Guards, Params, Why},
     problem::Problem,
-    views::{
-        lifecycle::{ImpactView, LeftoversView},
-        pipeline::SourceView,
-        scheduling::EditScheduling,
-        source_access::GitLoginView,
-        targets::{NAMED_MAX, TargetSet},
-    },
+};
+use swell_api::{
+    lifecycle::{ImpactView, LeftoversView},
+    pipeline::SourceView,
+    scheduling::EditScheduling,
+    source_access::GitLoginView,
+    targets::{NAMED_MAX, TargetSet},
 };
 use swell_model::{
     apply,

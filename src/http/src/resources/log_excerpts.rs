@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{Json, extract::State};
 use futures::{StreamExt as _, stream::BoxStream};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::{
     sync::Semaphore,
     task::spawn_blocking,
@@ -18,6 +18,7 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
+use swell_api::log::{ExcerptLineView, ExcerptView};
 use swell_model::{
     build::excerpt::{CONTEXT_LINES_MAX, Excerpt, ExcerptLine, LineFilter, SEARCH_CHARS_MAX},
     ids::BuildId,
@@ -49,32 +50,6 @@ pub struct ExcerptQuery {
     /// Lines before and after each match. Default: 5 around errors, none in a search.
     #[param(maximum = 50)]
     context: Option<u32>,
-}
-
-/// Some lines of a log.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ExcerptView {
-    /// The first matches with their neighbors, up to about 1,000 lines.
-    pub lines: Vec<ExcerptLineView>,
-    /// Number of lines that were read.
-    pub line_count: u64,
-    /// Number of those that match, returned or not.
-    pub match_count: u64,
-    /// False if the attempt still runs, or reading took too long.
-    pub complete: bool,
-}
-
-/// A line of a log, with its place.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ExcerptLineView {
-    /// Number of the line, from 1.
-    pub number: u64,
-    /// Time of the output, in milliseconds since 1970.
-    pub at: u64,
-    /// About 2 KiB of the line at most, without colors. Remove control characters before it reaches a terminal.
-    pub text: String,
-    /// False for a line that only stands near a match.
-    pub matches: bool,
 }
 
 /// Searches the log of an attempt, or folds it around its errors.

@@ -13,7 +13,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use hyper::{StatusCode, header::CONTENT_TYPE};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::builds;
@@ -22,6 +22,7 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
+use swell_api::log::LogLine;
 use swell_artifacts::{
     log::{LogError, line_count, read_log, without_lines},
     store::StoreError,
@@ -51,30 +52,6 @@ pub struct LogQuery {
     /// Begins with this many lines before the present end.
     #[param(maximum = 10000)]
     tail: Option<u32>,
-}
-
-/// A piece of a log: lines that were written together.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub struct LogLine {
-    /// Offset in the attempt's raw log, in bytes.
-    pub start: u64,
-    /// Offset of the next piece, in bytes.
-    pub end: u64,
-    /// Time of the output, in milliseconds since 1970.
-    pub at: u64,
-    /// Whether it was written to standard error.
-    pub stderr: bool,
-    /// Phase of the build.
-    pub phase: String,
-    /// Output of the phase, in the order in which it was written.
-    pub text: String,
-}
-
-impl From<LogChunk> for LogLine {
-    fn from(chunk: LogChunk) -> Self {
-        let LogChunk { start, end, at, stderr, phase, text } = chunk;
-        Self { start, end, at: at.0, stderr, phase, text }
-    }
 }
 
 /// Streams the log of an attempt, a JSON object per line. Resume with `start`.
@@ -218,7 +195,8 @@ async fn kept(
     read_log(Arc::clone(&app.content), digest, start, tail).await.map_err(unreadable)
 }
 
-fn unreadable(error: LogError) -> Problem {
+/// The problem that a stored log cannot be read.
+pub(super) fn unreadable(error: LogError) -> Problem {
     match error {
         LogError::Store(StoreError::NotFound(_)) => {
             let detail = "the log was deleted when its build left state for the archive";

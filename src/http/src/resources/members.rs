@@ -12,8 +12,9 @@ use crate::{
     caller::Caller,
     input::{At, Body, Guards, Params},
     problem::Problem,
-    views::members::MembersView,
 };
+use swell_api::members::{MemberContentView, MembersView};
+use swell_artifacts::store::ServerUsage;
 use swell_backup::count_missing_objects;
 use swell_model::{
     apply::dry_run,
@@ -32,7 +33,11 @@ const REMOVED_WITHIN: Duration = Duration::from_secs(10);
     responses((status = OK, body = MembersView)),
 )]
 pub async fn list(State(app): State<App>) -> Result<Json<MembersView>, Problem> {
-    Ok(Json(MembersView::of(&app.node.survey().await?, app.content.usage_by_server())))
+    let content = app.content.usage_by_server().into_iter().map(|(id, ServerUsage { store, usage })| {
+        (id, MemberContentView { store, free_bytes: usage.free_bytes, level: usage.level.name().to_owned(), debt: usage.debt })
+    });
+    let content = content.collect();
+    Ok(Json(MembersView::of(&app.node.survey().await?, content)))
 }
 
 /// Conditions of a server's removal.

@@ -1,5 +1,6 @@
 //! A file for each kind of resource of the API. Table of contents.
 
+pub mod analysis;
 pub mod artifact_imports;
 pub mod artifacts;
 pub mod attempt_logins;
@@ -11,10 +12,14 @@ pub mod blobs;
 pub mod builds;
 pub mod caches;
 pub mod cluster;
+pub mod commits;
+pub mod dashboard;
 pub mod discovery;
 pub mod environments;
 pub mod events;
+pub mod fleet_map;
 pub mod forges;
+pub mod gateways;
 pub mod git;
 pub mod health;
 pub mod hooks;
@@ -22,12 +27,16 @@ pub mod images;
 pub mod joins;
 pub mod lifecycle;
 pub mod log_excerpts;
+pub mod log_lines;
 pub mod logs;
 pub mod members;
+pub mod overview;
 pub mod pipelines;
+pub mod placements;
 pub mod plans;
 pub mod previews;
 pub mod provenance;
+pub mod sign_in;
 pub mod triggers;
 
 pub mod reconfigurations;

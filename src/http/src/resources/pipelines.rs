@@ -10,8 +10,10 @@ use crate::{
     input::{At, Body, Guards, Params},
     page::{self, Listing, Page},
     problem::Problem,
-    views::pipeline::{PipelineView, SourceView},
-    views::skipped_push::skipped_pushes,
+};
+use swell_api::{
+    pipeline::{PipelineView, SourceView},
+    skipped_push::skipped_pushes,
 };
 use swell_model::{
     actor_failure::{ActorFailure, actor_failure_key},

@@ -6,12 +6,12 @@ use axum::{Json, extract::State};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::{releases, rollbacks};
-use crate::{app::App, input::Body, problem::Problem, views::plan::PlanView};
+use super::{commits, releases, rollbacks};
+use crate::{app::App, input::Body, problem::Problem};
+use swell_api::plan::PlanView;
 use swell_model::{
     ids::{EnvironmentName, PipelineName, ReleaseId},
     pipeline::{Pipeline, Source},
-    repository::CommitId,
     rollout::{Purpose, planning::planned},
     routing::traffic::RecentTotals,
     tables::{ReadTables as _, key},
@@ -65,11 +65,9 @@ pub async fn create(State(app): State<App>, Body(wanted): Body<CreatePlan>) -> R
         Ok((PlanView::new(view, &planned, &environment, &release, purpose, &recent)?, pipeline, release.commit))
     });
     let (mut plan, pipeline, commit) = read.await?;
-    plan.subject = tokio::time::timeout(SUBJECT_WITHIN, subject(&app, pipeline, &commit)).await.ok().flatten();
+    // A rollback does not wait for a repository elsewhere.
+    if let Some(pipeline) = pipeline.filter(|pipeline| matches!(pipeline.source, Source::Hosted(_))) {
+        plan.subject = commits::described(&app, &pipeline, &[commit], SUBJECT_WITHIN).await.pop().map(|commit| commit.subject);
+    }
     Ok(Json(plan))
-}
-
-async fn subject(app: &App, pipeline: Option<Pipeline>, commit: &CommitId) -> Option<String> {
-    let Source::Hosted(repository) = pipeline?.source else { return None };
-    app.git.as_ref()?.commit_files(&repository).await.ok()?.subject(commit).await.ok()
 }

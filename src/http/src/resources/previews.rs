@@ -2,24 +2,14 @@
 
 use axum::{Json, extract::State, response::IntoResponse};
 use hyper::{StatusCode, header::CACHE_CONTROL};
-use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::rollouts;
-use crate::{app::App, input::At, problem::Problem, views::judgment::unjudged_because};
+use crate::{app::App, input::At, problem::Problem};
+use swell_api::{judgment::unjudged_because, traffic::PreviewView};
 use swell_model::{
     ids::RolloutId,
     rollout::{PREVIEW_HEADER, RolloutHead, RolloutState, Split},
 };
-
-/// Request header that reaches the new release of a rollout, whatever its share of the traffic.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct PreviewView {
-    /// Name of the header.
-    header: String,
-    /// Value of the header, valid until the rollout ends or turns back.
-    token: String,
-}
 
 /// Shows the header with which testers reach the new release through a gateway. The judge does not count their requests.
 #[utoipa::path(

@@ -2,9 +2,7 @@
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::Serialize;
 use serde_json::Value;
-use utoipa::ToSchema;
 
 use super::releases;
 use crate::{
@@ -12,6 +10,7 @@ use crate::{
     input::At,
     problem::Problem,
 };
+use swell_api::cluster::SigningKeyView;
 use swell_artifacts::{
     manifest::Manifest,
     store::{read_small, stream_of},
@@ -26,15 +25,6 @@ use swell_model::{
 };
 use swell_security::provenance::{ENVELOPE_BYTES_MAX, SigningKey};
 use swell_system::clock::unix_ms;
-
-/// The key with which the cluster signs provenance.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct SigningKeyView {
-    /// SHA-256 of the public key, as `keyid` of signatures has it.
-    id: String,
-    /// The public Ed25519 key, as PEM.
-    public_key: String,
-}
 
 /// Shows the public key that verifies provenance.
 #[utoipa::path(

@@ -13,8 +13,8 @@ use crate::{
     caller::Caller,
     input::{Body, Guards},
     problem::Problem,
-    views::rollout::RolloutView,
 };
+use swell_api::rollout::RolloutView;
 use swell_model::{
     command::RolloutAction,
     event::Subject,

@@ -11,8 +11,8 @@ use crate::{
     input::{At, Params},
     page::{self, Page},
     problem::Problem,
-    views::release::ReleaseView,
 };
+use swell_api::release::ReleaseView;
 use swell_artifacts::segments::records::Order;
 use swell_model::{
     archive::ArchiveKind,
@@ -98,15 +98,18 @@ fn is_gapless(live: &Part<Release, ReleaseId>, order: &Order) -> bool {
     responses((status = OK, body = ReleaseView)),
 )]
 pub async fn get(State(app): State<App>, At(id): At<ReleaseId>) -> Result<Answer<ReleaseView>, Problem> {
-    let wanted = id.clone();
-    let release = match app.read(move |view| Ok(view.get::<Release>(&release_key(&wanted))?)).await? {
-        Some(release) => release,
-        None => {
-            let archived = archive::find(&app, ArchiveKind::Releases, Some(&id.pipeline), id.number).await?;
-            archived.ok_or(Rejection::NotFound(Subject::Release(id)))?
-        }
-    };
+    let release = live_or_archived(&app, id).await?;
     app.read(move |view| Ok(Answer::read(view, ReleaseView::full(release), None))).await
+}
+
+/// The release `id` from state, else from the archive, or the problem that it does not exist.
+pub async fn live_or_archived(app: &App, id: ReleaseId) -> Result<Release, Problem> {
+    let wanted = id.clone();
+    if let Some(release) = app.read(move |view| Ok(view.get::<Release>(&release_key(&wanted))?)).await? {
+        return Ok(release);
+    }
+    let archived = archive::find(app, ArchiveKind::Releases, Some(&id.pipeline), id.number).await?;
+    archived.ok_or_else(|| Rejection::NotFound(Subject::Release(id)).into())
 }
 
 /// The release `id`, or the problem that it does not exist.

@@ -10,8 +10,8 @@ use crate::{
     input::{At, Body, Guards, Params},
     page::{self, Listing, Page},
     problem::Problem,
-    views::pipeline::RepositoryView,
 };
+use swell_api::pipeline::RepositoryView;
 use swell_model::{
     command::RepositoryAction,
     event::Subject,

@@ -10,8 +10,8 @@ use crate::{
     caller::Caller,
     input::{Body, Guards},
     problem::Problem,
-    views::fleet::DeploymentView,
 };
+use swell_api::fleet::DeploymentView;
 use swell_model::{
     command::EnvironmentAction,
     fleet::connected,

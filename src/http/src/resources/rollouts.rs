@@ -15,9 +15,9 @@ use crate::{
     input::{At, Body, Guards, Params, Why},
     page::{self, Page},
     problem::Problem,
-    views::rollout::RolloutView,
     waits::Waits,
 };
+use swell_api::rollout::RolloutView;
 use swell_artifacts::segments::records::Order;
 use swell_model::{
     archive::ArchiveKind,
@@ -71,13 +71,39 @@ pub async fn list(State(app): State<App>, Params(query): Params<RolloutFilter>) 
         .as_deref()
         .map(|name| page::states(name, "rollouts", &RolloutState::ALL, RolloutState::name, RolloutState::is_end))
         .transpose()?;
+    let Part { items: rollouts, more_below: last } =
+        newest(&app, query.pipeline, query.environment, states, before, limit).await?;
+    let waits = Arc::clone(&app.waits);
+    app.read(move |view| {
+        let items = rollouts.iter().map(|rollout| listed(view, &waits, rollout)).collect::<Result<_, _>>()?;
+        Ok(Json(Page { items, next: last.map(|last| RolloutId(last).to_string()), as_of: view.applied() }))
+    })
+    .await
+}
+
+/// The view of a rollout in a list.
+pub fn listed(view: &View, waits: &Waits, rollout: &Rollout) -> Result<RolloutView, Problem> {
+    let mut item = RolloutView::brief(rollout, waits.of_listed_rollout(view, rollout)?);
+    item.add_split(rollout, view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?.as_ref());
+    Ok(item)
+}
+
+/// Up to `limit` rollouts below `before` that match the filters, newest first and without their targets, from state and the archive.
+pub async fn newest(
+    app: &App,
+    pipeline: Option<PipelineName>,
+    in_environment: Option<EnvironmentName>,
+    states: Option<Vec<RolloutState>>,
+    before: Option<RolloutId>,
+    limit: usize,
+) -> Result<Part<Rollout, u64>, Problem> {
     let only_open = states.as_ref().is_some_and(|states| states.iter().all(|state| !state.is_end()));
-    let order = Order::Number { pipeline: query.pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };
-    let (pipeline, in_environment) = (query.pipeline.clone(), query.environment.clone());
+    let order = Order::Number { pipeline: pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };
+    let (wanted_pipeline, wanted_environment) = (pipeline.clone(), in_environment.clone());
     let is_filtered = in_environment.is_some() || states.is_some();
     let wanted = move |rollout: &RolloutHead| {
-        query.pipeline.as_ref().is_none_or(|pipeline| rollout.pipeline == *pipeline)
-            && query.environment.as_ref().is_none_or(|environment| rollout.environment == *environment)
+        wanted_pipeline.as_ref().is_none_or(|pipeline| rollout.pipeline == *pipeline)
+            && wanted_environment.as_ref().is_none_or(|environment| rollout.environment == *environment)
             && states.as_ref().is_none_or(|states| states.contains(&rollout.state))
     };
     let is_wanted = wanted.clone();
@@ -101,23 +127,11 @@ pub async fn list(State(app): State<App>, Params(query): Params<RolloutFilter>) 
         let items = heads.into_iter().map(|head| Rollout::without_targets(view, head)).collect::<Result<_, _>>()?;
         Ok(Part { items, more_below: more_below.map(|id| id.0) })
     });
-    let mut part = live.await?;
-    if !only_open {
-        let keep = is_filtered.then_some(move |rollout: &Rollout| wanted(rollout));
-        part = archive::continued(&app, &order, limit, part, keep).await?;
+    let part = live.await?;
+    if only_open {
+        return Ok(part);
     }
-    let waits = Arc::clone(&app.waits);
-    app.read(move |view| {
-        let Part { items: rollouts, more_below: last } = part;
-        let mut items = Vec::with_capacity(rollouts.len());
-        for rollout in &rollouts {
-            let mut item = RolloutView::brief(rollout, waits.of_listed_rollout(view, rollout)?);
-            item.add_split(rollout, view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?.as_ref());
-            items.push(item);
-        }
-        Ok(Json(Page { items, next: last.map(|last| RolloutId(last).to_string()), as_of: view.applied() }))
-    })
-    .await
+    archive::continued(app, &order, limit, part, is_filtered.then_some(move |rollout: &Rollout| wanted(rollout))).await
 }
 
 /// A page of open rollouts, newest first. They are few and kept by pipeline, so that all of them, or all of `pipeline`, are looked through.

@@ -13,8 +13,8 @@ use crate::{
     input::{At, Body, Guards, Params},
     page::{self, Listing, Page},
     problem::Problem,
-    views::fleet::RunnerView,
 };
+use swell_api::fleet::RunnerView;
 use swell_model::{
     build::{LiveAttempt, Runner},
     command::FleetAction,

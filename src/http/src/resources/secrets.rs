@@ -13,8 +13,8 @@ use crate::{
     input::{At, Body, Guards, Params},
     page::{self, Listing, Page},
     problem::Problem,
-    views::secret::{SecretScope, SecretView},
 };
+use swell_api::secret::{SecretScope, SecretView};
 use swell_integrations::vault::VaultError;
 use swell_model::{
     ids::{EnvironmentName, SecretName},

@@ -21,10 +21,10 @@ use crate::{
     app::{App, existing},
     caller::Caller,
     input::{At, Params},
-    log_merge::{MergedLog, ServiceLogEntry},
+    log_merge::MergedLog,
     problem::Problem,
-    views::targets::name_of,
 };
+use swell_api::{log::ServiceLogEntry, targets::name_of};
 use swell_model::{
     event::Subject,
     fleet::{TargetByName, connected, is_member},

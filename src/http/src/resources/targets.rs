@@ -13,8 +13,8 @@ use crate::{
     input::{At, Body, Guards, Params},
     page::{self, Page},
     problem::Problem,
-    views::fleet::{ChunkRecords, ObservationView, TargetView},
 };
+use swell_api::fleet::{ChunkRecords, ObservationView, TargetView};
 use swell_model::{
     command::FleetAction,
     event::Subject,
@@ -38,6 +38,10 @@ pub struct TargetFilter {
     /// Returns only targets of this environment.
     #[param(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
+    /// Returns only the target with this number, as the map of the fleet has it.
+    index: Option<u32>,
+    /// Returns only targets whose names begin with this text.
+    prefix: Option<String>,
     /// Returns only targets in this region.
     region: Option<String>,
     /// Returns only targets in zones with this name.
@@ -70,12 +74,22 @@ pub async fn list(State(app): State<App>, Params(query): Params<TargetFilter>) -
             query.region.as_ref().is_none_or(|region| target.info.region == *region)
                 && query.zone.as_ref().is_none_or(|zone| target.info.zone == *zone)
         };
-        let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
         let find = |named: &TargetByName| match may_be_wanted(named.index) {
             true => Ok(view.get::<Target>(&key(named.index))?.filter(wanted)),
             false => Ok(None),
         };
-        let (targets, last) = page::collect_indexed(view, scan, limit, find)?;
+        let prefix = query.prefix.as_deref().unwrap_or_default();
+        let (mut targets, last) = match query.index {
+            Some(index) => {
+                (view.get(&key(index))?.filter(|target| may_be_wanted(index) && wanted(target)).into_iter().collect(), None)
+            }
+            None => {
+                let start = after.map(|name| name.to_string()).max(before_names_with(prefix));
+                page::collect_indexed(view, page::scan(Key::all(), start.as_deref().map(key)), limit, find)?
+            }
+        };
+        targets.retain(|target| target.info.name.as_str().starts_with(prefix));
+        let last = last.filter(|last| last.name.as_str().starts_with(prefix));
         let (mut items, mut chunks) = (Vec::new(), BTreeMap::new());
         for target in targets {
             let chunk = match chunks.entry(chunk_of(target.index)) {
@@ -87,6 +101,13 @@ pub async fn list(State(app): State<App>, Params(query): Params<TargetFilter>) -
         Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
     })
     .await
+}
+
+/// A text that sorts just before all names that begin with `prefix`. No name has a character after `~`.
+fn before_names_with(prefix: &str) -> Option<String> {
+    let mut text = prefix.to_owned();
+    let last = text.pop()?;
+    Some(format!("{text}{}~", char::from_u32(u32::from(last).checked_sub(1)?)?))
 }
 
 fn members(view: &View, environment: Option<&EnvironmentName>) -> Result<Option<RoaringBitmap>, Problem> {

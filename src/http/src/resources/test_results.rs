@@ -4,7 +4,8 @@ use axum::{Json, extract::State};
 use hyper::StatusCode;
 
 use super::builds;
-use crate::{app::App, input::At, problem::Problem, views::test_results::TestResultsView};
+use crate::{app::App, input::At, problem::Problem};
+use swell_api::test_results::TestResultsView;
 use swell_artifacts::store::{StoreError, read_small};
 use swell_model::{
     build::test_results::{FAILED_TESTS_BYTES_MAX, FAILED_TESTS_MAX, FailedTest},

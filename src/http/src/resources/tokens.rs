@@ -7,7 +7,7 @@ use std::{
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
     page::{self, Page},
     problem::Problem,
 };
+use swell_api::token::TokenView;
 use swell_model::{
     command::Outcome,
     event::Subject,
@@ -24,75 +25,10 @@ use swell_model::{
     principal::Role,
     rejection::Rejection,
     tables::{Key, ReadTables, key},
-    token::{Credential, Grant, TargetGrant, Token, TokenAction, TokenByName, TokenState, default_lifetime},
+    token::{Grant, TargetGrant, Token, TokenAction, TokenByName, TokenState, default_lifetime},
     units::Millis,
 };
 use swell_security::tokens;
-
-/// A token of a person or machine.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct TokenView {
-    /// Id of the token, such as `t3f9a0c51d27e`. Not secret.
-    id: String,
-    /// The secret. Only in the answer that creates the token.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    token: Option<String>,
-    /// Name of its holder.
-    name: String,
-    /// Role of its holder.
-    role: String,
-    /// `secret`, `certificate` (a machine that joined) or `join` (a token with which machines join).
-    kind: String,
-    /// The uses that a join token has left, and what joiners may claim: `uses=3 zones=a,b`.
-    terms: Option<String>,
-    /// `active`, `expiring` (within 14 days), `expired` or `revoked`. A rotation of the CA revokes the join tokens from before.
-    #[schema(value_type = String)]
-    state: TokenState,
-    /// Region with which an agent must join.
-    region: Option<String>,
-    /// Zone with which an agent must join.
-    zone: Option<String>,
-    /// Labels with which an agent must join.
-    labels: BTreeMap<String, String>,
-    /// Addresses that an agent may name. Empty: only the one that it connects from.
-    addresses: Vec<String>,
-    /// Environments whose routes a gateway gets. Empty: all.
-    environments: Vec<String>,
-    /// Principal that created it.
-    created_by: String,
-    /// Time of its creation.
-    created_at: u64,
-    /// Time at which it expires, or ended.
-    expires_at: u64,
-}
-
-impl TokenView {
-    fn new(token: &Token, state: TokenState) -> Self {
-        let target = token.grant.target.as_ref();
-        let (kind, terms) = match &token.credential {
-            Credential::Secret => ("secret", None),
-            Credential::Key => ("certificate", None),
-            Credential::Join { terms, .. } => ("join", Some(terms.to_string())),
-        };
-        Self {
-            id: token.id().to_string(),
-            token: None,
-            name: token.grant.name.clone(),
-            role: token.grant.role.to_string(),
-            kind: kind.to_owned(),
-            terms,
-            state,
-            region: target.map(|target| target.region.clone()),
-            zone: target.map(|target| target.zone.clone()),
-            labels: target.map(|target| target.labels.clone()).unwrap_or_default(),
-            addresses: target.iter().flat_map(|target| &target.addresses).map(ToString::to_string).collect(),
-            environments: token.grant.environments.iter().flatten().map(ToString::to_string).collect(),
-            created_by: token.created_by.to_string(),
-            created_at: token.created_at.0,
-            expires_at: token.expires_at.0,
-        }
-    }
-}
 
 /// Filters of a list of tokens.
 #[derive(Debug, Deserialize, IntoParams)]

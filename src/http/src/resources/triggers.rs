@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::ToSchema;
 
 use crate::{
@@ -11,6 +11,7 @@ use crate::{
     input::{At, Body, Guards},
     problem::Problem,
 };
+use swell_api::pipeline::TriggerView;
 use swell_model::{
     event::Subject,
     ids::{PipelineName, SecretName},
@@ -21,45 +22,6 @@ use swell_model::{
     trigger::{Trigger, TriggerAction, TriggerSettings},
     units::Millis,
 };
-
-/// The way in which a pipeline learns of pushes.
-#[derive(Debug, Default, Serialize, ToSchema)]
-pub struct TriggerView {
-    /// Whether pushes are built. Always true for a hosted repository.
-    builds_pushes: bool,
-    /// Name of the forge that has its repository.
-    forge: Option<String>,
-    /// Longest time between two comparisons with the repository.
-    poll_ms: Option<u64>,
-    /// Name of the secret that signs deliveries to `/hooks/PROVIDER/PIPELINE`.
-    hook_secret: Option<String>,
-    /// Whether pull requests of forks are built.
-    forks: bool,
-    /// Full name of the repository's default branch, once it is known.
-    default_ref: Option<String>,
-    /// Time of the last delivery that had news.
-    delivered_at: Option<u64>,
-    /// Reason why the repository could not be read last time.
-    poll_failure: Option<String>,
-    /// Reason why the last commit status was not taken.
-    status_failure: Option<String>,
-}
-
-impl From<Trigger> for TriggerView {
-    fn from(trigger: Trigger) -> Self {
-        Self {
-            builds_pushes: true,
-            poll_ms: Some(trigger.poll().0),
-            forge: trigger.forge.map(|(name, _)| name.to_string()),
-            hook_secret: trigger.settings.hook_secret.map(|name| name.to_string()),
-            forks: trigger.settings.forks,
-            default_ref: trigger.default_ref,
-            delivered_at: trigger.delivered_at.map(|at| at.0),
-            poll_failure: trigger.poll_failure,
-            status_failure: trigger.status_failure,
-        }
-    }
-}
 
 /// Shows the trigger of a pipeline, and why it fails if it does.
 #[utoipa::path(

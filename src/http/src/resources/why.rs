@@ -3,17 +3,11 @@
 use std::sync::Arc;
 
 use axum::{Json, extract::State};
-use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{builds, events, rollouts};
-use crate::{
-    app::App,
-    input::At,
-    problem::Problem,
-    views::{build::BuildView, event::EventView, reason, rollout::RolloutView},
-    waits::Waits,
-};
+use crate::{app::App, input::At, problem::Problem, waits::Waits};
+use swell_api::{event::EventView, reason, why::WhyView};
 use swell_artifacts::segments::events::NewestEvents;
 use swell_model::{
     build::{Build, BuildState},
@@ -22,25 +16,6 @@ use swell_model::{
     rollout::{EndReason, Rollout, TargetSample, TrafficEvidence},
 };
 use swell_raft::View;
-
-/// Explanation of the state of a build or rollout.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct WhyView {
-    /// Id of the build or rollout, such as `r7`.
-    id: String,
-    /// The state and its reason, in a sentence.
-    summary: String,
-    /// What to do about it, if anything can be done.
-    hint: Option<String>,
-    /// The build, if `id` names one.
-    build: Option<BuildView>,
-    /// The rollout, if `id` names one.
-    rollout: Option<RolloutView>,
-    /// Its newest 200 events, oldest first.
-    events: Vec<EventView>,
-    /// Whether older events may be missing from `events`. `/v1/events` lists all events of a subject.
-    events_truncated: bool,
-}
 
 /// Explains the state of a build (`b42`) or rollout (`r7`), also of one that is in the archive.
 #[utoipa::path(
@@ -101,7 +76,7 @@ fn of_rollout(
     let first_hint = || shown.failures.first().map(|failed| failed.failure.hint.clone());
     let hint = is_stuck.then(|| reason::not_restored_hint(rollout)).or_else(|| reason::verdict_hint(rollout));
     let hint = hint.or_else(|| shown.health.as_ref()?.hint.clone()).or_else(first_hint);
-    let now = shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));
+    let now = shown.health.as_ref().map(|health| format!("; now {}: {}", health.state.name(), health.summary));
     Ok(WhyView {
         id: id.to_string(),
         summary: sentence(id, &format!("is {}", shown.state), because) + &now.unwrap_or_default(),

@@ -39,8 +39,8 @@ use swell_model::{
     interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer, SessionSink},
     principal::{Principal, Role},
     routing::{
-        messages::{GatewayHello, GatewayToServer, ServerToGateway},
-        traffic::{RecentTotals, TrialKey, TrialTraffic},
+        messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+        traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
         update::RouteUpdate,
     },
     service_logs::LogRequest,
@@ -204,6 +204,8 @@ pub struct Sessions {
     pub recent: Mutex<RecentTotals>,
     /// What gateways have measured in any round.
     pub trial: Mutex<TrialTraffic>,
+    /// The leader's assessments in any bake.
+    pub series: Mutex<Vec<SeriesPoint>>,
 }
 
 impl SessionSink for Sessions {
@@ -221,6 +223,14 @@ impl SessionSink for Sessions {
 
     fn trial_traffic(&self, _: TrialKey) -> BoxFuture<'_, TrialTraffic> {
         Box::pin(async { self.trial.lock().unwrap().clone() })
+    }
+
+    fn bake_series(&self, _: SeriesKey) -> BoxFuture<'_, Vec<SeriesPoint>> {
+        Box::pin(async { self.series.lock().unwrap().clone() })
+    }
+
+    fn connected_gateways(&self) -> std::collections::BTreeSet<GatewayId> {
+        [GatewayId("g1".into())].into()
     }
 
     fn runner<'s>(&'s self, _: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {

@@ -388,7 +388,10 @@ fn cancel<T: Tables>(context: &mut Context<'_, T>, id: BuildId, why: Option<&Str
         // The runner stops the attempt, which then ends as canceled.
         if !build.cancel_requested {
             build.cancel_requested = true;
-            context.event(Subject::Build(id), EventKind::BuildCancelRequested).why_given(why);
+            context
+                .event(Subject::Build(id), EventKind::BuildCancelRequested)
+                .data(DataKey::Pipeline, &build.pipeline)
+                .why_given(why);
         }
         return save(context, build);
     }

@@ -1,6 +1,7 @@
 //! The egress ledger: the hosts that a build reached or was refused, how often, and with how many bytes. Knows nothing of sockets.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::pipeline_file::{DESTINATIONS_MAX, HOST_BYTES_MAX};
 
@@ -8,7 +9,7 @@ use crate::pipeline_file::{DESTINATIONS_MAX, HOST_BYTES_MAX};
 const REFUSALS_MAX: usize = 16;
 
 /// The end of a build's try to reach a host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum EgressOutcome {
     Reached,

@@ -1,7 +1,7 @@
 //! Picks the lines of a log that match, with their neighbors: a search, or the log folded around its errors. Takes the same memory
 //! whatever the log. Knows nothing of where logs are kept.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::LazyLock};
 
 use regex::Regex;
 
@@ -28,6 +28,14 @@ const ERRORS: &str = concat!(
     r"|npm (?:ERR!|error)|panicked at|^Traceback |^not ok |: \*\*\* |undefined reference|Segmentation fault|: (?:command )?not found",
     r"|Permission denied|No such file or directory|No space left on device",
 );
+
+/// The place of the first line of `text` that looks like an error, counted from 0.
+pub fn first_error(text: &str) -> Option<u64> {
+    static PATTERN: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(&format!("(?mR){ERRORS}")).ok());
+    let text = without_colors(text);
+    let found = PATTERN.as_ref()?.find(&text)?;
+    Some(text[..found.start()].matches('\n').count() as u64)
+}
 
 /// One line of an excerpt.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::cache::Reuse;
 use super::facts::AttemptFacts;
@@ -28,7 +29,7 @@ pub const ACKNOWLEDGE_WITHIN: Millis = Millis::from_secs(5);
 pub const RUNNER_GRACE: Millis = Millis::from_secs(30);
 
 /// State of a build. [`BuildState::may_become`] has the transitions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum BuildState {
     /// Waiting for a runner.
@@ -131,7 +132,7 @@ impl fmt::Display for BuildState {
 }
 
 /// A phase of an attempt, in the order in which they run. One that the pipeline file does not have is recorded as skipped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
     /// A clean checkout of exactly the commit, and reading the pipeline file.
@@ -455,7 +456,7 @@ pub struct Runner {
 }
 
 /// Whether a runner is assigned builds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RunnerState {
     Ready,

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::{
     fleet::{
@@ -14,7 +16,8 @@ use crate::{
 };
 
 /// Whether the agent of a target is connected, and if not, whether anyone still waits for it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum TargetState {
     Connected,
     /// Its agent is away, but not for long enough to be lost: rollouts wait for it.

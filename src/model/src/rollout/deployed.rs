@@ -13,7 +13,11 @@ pub(crate) fn deployments_in<T: ReadTables>(tables: &T, environment: &Environmen
     tables.scan(&Scan::prefix(key(environment.as_str())), SCAN_RECORDS_MAX)
 }
 
-pub(crate) fn deployments_of<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Vec<Deployment>, TablesError> {
+/// The deployments of `pipeline`, by environment.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn deployments_of<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Vec<Deployment>, TablesError> {
     let places: Vec<DeploymentByPipeline> = tables.scan(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?;
     places.iter().filter_map(|place| tables.get(&deployment_key(&place.environment, pipeline)).transpose()).collect()
 }

@@ -9,6 +9,7 @@ pub mod decide;
 pub(crate) mod deployed;
 mod deployment;
 pub mod instances;
+pub mod placement;
 pub mod plan;
 pub mod planning;
 mod reason;
@@ -25,6 +26,7 @@ mod warm;
 
 pub use self::{
     aggregate::Rollout,
+    deployed::deployments_of,
     deployment::{
         Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, FailingRequests, HISTORY_MAX, PastRollout, Quarantined,
         default_goal, deployment_key, rollback_under_way,

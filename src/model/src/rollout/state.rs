@@ -5,6 +5,7 @@ use std::fmt;
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use swell_analysis::Weight;
+use utoipa::ToSchema;
 
 use crate::{
     fleet::observation::TargetFailure,
@@ -28,7 +29,7 @@ pub const ELAPSED_EVERY: Millis = Millis::from_secs(5);
 pub const ELAPSED_SHARE: u64 = 10;
 
 /// State of a rollout. [`RolloutState::may_become`] has the transitions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RolloutState {
     /// Waits for its plan, or for what [`RolloutHead::blocked`](super::RolloutHead::blocked) names.
@@ -117,7 +118,7 @@ impl fmt::Display for RolloutState {
 }
 
 /// Direction of a rollout, which decides what guards it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Purpose {
     /// Moves to a release wave by wave, each judged by its gates.
@@ -230,7 +231,7 @@ impl Gate {
 }
 
 /// Conclusion of a gate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     /// The rollout goes on.
@@ -329,7 +330,8 @@ pub struct FailedTarget {
 pub type PreviousAssignments = Vec<(Option<ReleaseId>, RoaringBitmap)>;
 
 /// Progress of one wave.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum WaveStatus {
     /// Not begun, or not finished before the rollout ended.
     Waiting,

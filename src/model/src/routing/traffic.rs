@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use swell_analysis::{Report, Totals};
+use swell_analysis::{Assessment, Report, Totals};
 
 use super::table::ServiceKey;
 pub use crate::rollout::BlownFuse;
@@ -65,6 +65,21 @@ impl TrialKey {
         let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
         Some(Self { pipeline, environment, rollout: split.rollout, round: split.rounds })
     }
+}
+
+/// Identifies the assessments of a rollout's present bake, for one service at the gateways of one region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeriesKey {
+    pub rollout: RolloutId,
+    pub service: ServiceName,
+    pub region: Option<String>,
+}
+
+/// An assessment during a bake. Its figures count from the start of the bake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeriesPoint {
+    pub watched_ms: u64,
+    pub assessment: Assessment,
 }
 
 /// The fresh reports of several gateways on one round, added up.

@@ -20,6 +20,8 @@ pub enum TokenAction {
     },
     /// Ends a token for good: `token.revoked`. Changes nothing the second time.
     Revoke { token: TokenId, why: Option<String> },
+    /// Records that a browser was signed in with a link that `token` made: `token.link-used`. Rejected once the token is revoked.
+    RecordLinkUse { token: TokenId },
     /// Records that requests of the principal were refused: `access.denied`. Proposed by the server that refused them, which bounds how
     /// often.
     RecordDenial {

@@ -63,6 +63,11 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenActio
             }
             Ok(Subject::Token(*token))
         }
+        TokenAction::RecordLinkUse { token } => {
+            let used = unrevoked(context, *token)?;
+            event(context, &used, EventKind::TokenLinkUsed);
+            Ok(Subject::Token(*token))
+        }
         TokenAction::RecordDenial { denial, request, count } => {
             let subject = own.map_or(Subject::Cluster, Subject::Token);
             let event = context.event(subject.clone(), EventKind::AccessDenied);

@@ -2,6 +2,7 @@
 //! The keys of machines age with the cluster's uptime instead, so that no clock and no outage locks a fleet out.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::{action::Denial, credential::Credential, grant::Grant};
 use crate::{
@@ -39,7 +40,7 @@ pub struct Token {
 }
 
 /// State of a token at some time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TokenState {
     Active,

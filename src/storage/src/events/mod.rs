@@ -30,6 +30,7 @@ use super::{
 use swell_model::{
     event::{Event, EventSeq, Subject},
     tables::key,
+    units::Timestamp,
 };
 
 pub use gaps::Gap;
@@ -316,6 +317,33 @@ impl EventStore {
         options.set_iterate_lower_bound(key_of_seq(next(after)));
         options.set_iterate_upper_bound(key_of_seq(end));
         self.indexed(AUDITED, 0, options, IteratorMode::Start, limit)
+    }
+
+    /// Up to `limit` events before `before`, newest first: all, or only those that the audit lists. Skips gaps.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn newest(&self, before: EventSeq, only_audited: bool, limit: usize) -> Result<Vec<Event>, StorageError> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(key_of_seq(before.min(next(self.last()))));
+        self.indexed(if only_audited { AUDITED } else { BY_SEQ }, 0, options, IteratorMode::End, limit)
+    }
+
+    /// A position from which on every event happened after `at`, at most one log entry too late.
+    /// Searches by halves: the time of events never runs backwards.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn end_at(&self, at: Timestamp) -> Result<EventSeq, StorageError> {
+        let start_of = |index| EventSeq { index, ordinal: 0 };
+        let (mut low, mut high) = (0, self.last().index + 1);
+        while low < high {
+            let middle = high - (high - low) / 2;
+            let is_later = self.newest(start_of(middle), false, 1)?.first().is_some_and(|event| event.at > at);
+            (low, high) = if is_later { (low, middle - 1) } else { (middle, high) };
+        }
+        // The events of the entry `low` may have different times.
+        Ok(start_of(low + 1))
     }
 
     /// The events whose sequence numbers stand in the keys of an index, after `prefix` bytes.

@@ -1,6 +1,7 @@
 //! The values that runners, servers and commands exchange about caches. Knows nothing of how they travel.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::{digest::Digest, ids::BuildId, units::Millis};
 
@@ -103,7 +104,7 @@ pub struct Reuse {
 }
 
 /// The state in which an attempt found one cache.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CacheResult {
     /// It has the same key.

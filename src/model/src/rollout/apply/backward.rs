@@ -13,7 +13,7 @@ use crate::{
         EndReason, Gate, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState,
         apply::{
             create::quarantine,
-            steps::{end, illegal, lease_stable, move_to, open, open_batch, open_head, save, save_head},
+            steps::{end, illegal, lease_stable, move_to, named_event, open, open_batch, open_head, save, save_head},
             traffic,
         },
         availability,
@@ -26,7 +26,7 @@ use crate::{
 /// Aborts a rollout, from every state that is not an end.
 pub(crate) fn abort<T: Tables>(context: &mut Context<'_, T>, id: RolloutId, why: Option<String>) -> Result<Subject, RuleError> {
     let mut rollout = open_head(context, id, RefusedStep::Abort)?;
-    context.event(Subject::Rollout(id), EventKind::RolloutAbortRequested).why_given(why.as_ref());
+    named_event(context, &rollout, EventKind::RolloutAbortRequested).why_given(why.as_ref());
     if rollout.state == RolloutState::RollingBack {
         return save_head(context, rollout);
     }

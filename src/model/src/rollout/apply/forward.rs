@@ -15,7 +15,7 @@ use crate::{
         apply::event_reason::EventReason,
         apply::{
             backward,
-            steps::{end, illegal, move_to, open, open_batch, open_head, pause, save, save_head},
+            steps::{end, illegal, move_to, named_event, open, open_batch, open_head, pause, save, save_head},
             traffic,
         },
         availability,
@@ -227,7 +227,7 @@ pub(crate) fn promote<T: Tables>(
                 rollout.sets.accepted |= &tally.changed - &tally.healthy;
             }
             rollout.paused = None;
-            let event = context.event(Subject::Rollout(id), EventKind::RolloutResumed);
+            let event = named_event(context, &rollout, EventKind::RolloutResumed);
             event.data(DataKey::Targets, rollout.sets.accepted.len()).why_given(why.as_ref());
             return save(context, rollout);
         }
@@ -248,7 +248,7 @@ pub(crate) fn promote<T: Tables>(
 pub(crate) fn resume<T: Tables>(context: &mut Context<'_, T>, id: RolloutId) -> Result<Subject, RuleError> {
     let mut head = open_head(context, id, RefusedStep::Resume)?;
     let Some(pause) = head.paused.take() else { return Err(illegal(&head, RefusedStep::ResumeUnpaused)) };
-    context.event(Subject::Rollout(id), EventKind::RolloutResumed);
+    named_event(context, &head, EventKind::RolloutResumed);
     if !matches!(pause.reason, PauseReason::Suspect(_) | PauseReason::Inconclusive(_)) {
         return save_head(context, head);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use roaring::RoaringBitmap;
 
 use crate::{
-    apply::context::Context,
+    apply::context::{Context, Draft},
     event::{DataKey, EventKind, Subject},
     fleet::{ObservedSets, chunk::chunk_numbers, members, members_in_chunks, port_leases},
     ids::RolloutId,
@@ -18,9 +18,22 @@ use crate::{
     tables::{Record, Tables},
 };
 
+/// Appends an event about `rollout` that names its pipeline, environment and release, so that it can be read on its own.
+pub(super) fn named_event<'c, T: Tables>(
+    context: &'c mut Context<'_, T>,
+    rollout: &RolloutHead,
+    kind: EventKind,
+) -> &'c mut Draft {
+    context
+        .event(Subject::Rollout(rollout.id), kind)
+        .data(DataKey::Pipeline, &rollout.pipeline)
+        .data(DataKey::Environment, &rollout.environment)
+        .data(DataKey::Release, &rollout.release)
+}
+
 /// Pauses `rollout`. One that is paused already keeps its first reason.
 pub(super) fn pause<T: Tables>(context: &mut Context<'_, T>, rollout: &mut RolloutHead, reason: PauseReason) {
-    reason.describe(context.event(Subject::Rollout(rollout.id), EventKind::RolloutPaused));
+    reason.describe(named_event(context, rollout, EventKind::RolloutPaused));
     rollout.paused.get_or_insert(Pause { reason, by: context.principal.clone(), at: context.at });
 }
 
@@ -73,11 +86,7 @@ pub(super) fn move_to<T: Tables>(
     let (at, from) = (context.at, rollout.state);
     rollout.state = next;
     rollout.ended_at = next.is_end().then_some(at);
-    let event = context.event(Subject::Rollout(rollout.id), EventKind::of_rollout_state(next)).moved(from, next);
-    event
-        .data(DataKey::Pipeline, &rollout.pipeline)
-        .data(DataKey::Environment, &rollout.environment)
-        .data(DataKey::Release, &rollout.release);
+    let event = named_event(context, rollout, EventKind::of_rollout_state(next)).moved(from, next);
     if let Some(reason) = reason {
         reason.describe(event);
     }

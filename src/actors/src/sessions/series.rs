@@ -1,0 +1,47 @@
+//! The assessments of the bakes that this server watches as the leader, for charts. Knows nothing of what they mean.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+};
+
+use swell_model::{
+    ids::{RolloutId, ServiceName},
+    routing::traffic::{SeriesKey, SeriesPoint},
+};
+
+type Points = BTreeMap<(ServiceName, Option<String>), Vec<SeriesPoint>>;
+
+/// The assessments of one bake, by service and region. Readers find them until this is dropped.
+pub struct BakeSeries(Arc<Mutex<Points>>);
+
+impl BakeSeries {
+    /// The assessments, to add to them.
+    pub fn points(&self) -> MutexGuard<'_, Points> {
+        lock(&self.0)
+    }
+}
+
+/// The series of all running bakes.
+#[derive(Default)]
+pub struct RunningSeries(Mutex<BTreeMap<RolloutId, Weak<Mutex<Points>>>>);
+
+impl RunningSeries {
+    /// Begins the series of the present step of `rollout`, in the place of an earlier one.
+    pub fn begin(&self, rollout: RolloutId) -> BakeSeries {
+        let (points, mut running) = (Arc::default(), lock(&self.0));
+        running.retain(|_, points| points.strong_count() > 0);
+        running.insert(rollout, Arc::downgrade(&points));
+        BakeSeries(points)
+    }
+
+    /// The assessments so far. Empty if this server does not watch that bake.
+    pub fn of(&self, key: &SeriesKey) -> Vec<SeriesPoint> {
+        let points = lock(&self.0).get(&key.rollout).and_then(Weak::upgrade);
+        points.and_then(|points| lock(&points).get(&(key.service.clone(), key.region.clone())).cloned()).unwrap_or_default()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,99 @@
+//! The API's view of a rollout's bakes over time, for charts.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{
+    judgment::Compared,
+    traffic::{ArmView, FindingView, percent},
+};
+use swell_analysis::Limits;
+use swell_model::{
+    rollout::{RolloutHead, TrafficEvidence, Verdict},
+    routing::traffic::SeriesPoint,
+};
+
+/// The judge's measurements during a rollout.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct AnalysisView {
+    /// The last 20 bakes that were judged by traffic, oldest first. A running bake is the last.
+    pub rounds: Vec<RoundView>,
+}
+
+/// One bake, for the service whose figures tell most.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RoundView {
+    /// Number of the wave, from 1.
+    pub wave: u32,
+    /// Number of the step of that wave, from 1.
+    pub step: u32,
+    /// The new release's share of the traffic, in percent.
+    pub share: f64,
+    /// Name of the service.
+    pub service: String,
+    /// Region whose gateways measured it, if regions are changed one by one.
+    pub region: Option<String>,
+    /// The verdict; null while the bake runs.
+    pub verdict: Option<Verdict>,
+    /// The last finding of the judge.
+    pub finding: FindingView,
+    /// Up to about 180 readings, oldest first. Those before a change of the leader are missing.
+    pub points: Vec<PointView>,
+}
+
+/// One reading. Its figures count from the start of the bake.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PointView {
+    /// Time since the start of the bake.
+    pub watched_ms: u64,
+    /// Requests of the new release.
+    pub new: ArmView,
+    /// Requests of the old release.
+    pub old: ArmView,
+    /// Share of failed requests above which the new release counts as worse, in percent; null while the old one has no request.
+    pub error_limit: Option<f64>,
+    /// The 99th percentile above which it counts as slower.
+    pub p99_limit_ms: Option<f64>,
+    /// Progress of the strongest sequential test, in percent, up to 200. At 100 the release fails.
+    pub evidence: f64,
+}
+
+impl RoundView {
+    /// The bake at `(wave, step)`, both from 0, which has led to `last`. `earlier` may include `last`.
+    pub fn new(
+        rollout: &RolloutHead,
+        (wave, step): (u32, u32),
+        verdict: Option<Verdict>,
+        earlier: &[SeriesPoint],
+        last: &TrafficEvidence,
+    ) -> Self {
+        let (compared, limits) = (Compared::of(rollout), rollout.settings.analysis.limits());
+        let end = SeriesPoint { watched_ms: last.watched.0, assessment: last.assessment };
+        let points = earlier.iter().filter(|point| point.watched_ms < end.watched_ms).chain([&end]);
+        Self {
+            wave: wave + 1,
+            step: step + 1,
+            share: percent(last.weight),
+            service: last.service.to_string(),
+            region: last.region.clone(),
+            verdict,
+            finding: last.assessment.finding.into(),
+            points: points.map(|point| PointView::of(point, &compared, limits)).collect(),
+        }
+    }
+}
+
+impl PointView {
+    fn of(SeriesPoint { watched_ms, assessment }: &SeriesPoint, compared: &Compared, limits: Limits) -> Self {
+        let (new, old) = ArmView::both(assessment, compared);
+        Self {
+            watched_ms: *watched_ms,
+            error_limit: (old.requests > 0)
+                .then(|| 100.0 * limits.error_share_max(old.errors as f64 / old.requests as f64).min(1.0)),
+            p99_limit_ms: assessment.old.p99_us.map(|old_us| limits.slow_us(old_us as f64) / 1000.0),
+            evidence: f64::from(assessment.evidence) / 10.0,
+            new,
+            old,
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! The API's view of a build: its state, its attempts, and what it waits for.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::build_reason;
+use super::cache::CacheView;
+use super::egress::EgressView;
+use super::test_results::TestCountsView;
+use swell_model::{
+    build::{
+        Attempt, AttemptEnd, Build, BuildFailure, BuildState, Cause, Phase, PhaseRecord, queue::wait_of, schedule::BuildWait,
+    },
+    units::Timestamp,
+};
+
+/// Build of a commit.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct BuildView {
+    /// Id, such as `b42`.
+    pub id: String,
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Commit that is built.
+    pub commit: String,
+    /// Ref that the commit was requested by.
+    pub git_ref: String,
+    /// Reason for the build.
+    pub cause: BuildCause,
+    /// Sentence that says whether the artifact of an earlier build was reproduced, once a build with the cause `verify` has made its own.
+    pub verification: Option<String>,
+    /// Present state.
+    pub state: BuildState,
+    /// Whether the state is final.
+    pub ended: bool,
+    /// What it waits for; null while it runs and after its end.
+    pub waits_for: Option<String>,
+    /// Stable code of the reason why it waits, such as `no-runner` or `concurrency`.
+    pub wait_code: Option<String>,
+    /// Whether it is being canceled.
+    pub cancel_requested: bool,
+    /// Why the last attempt failed.
+    pub failure: Option<String>,
+    /// Attempts, oldest first; empty in lists.
+    pub attempts: Vec<AttemptView>,
+    /// Number of attempts.
+    pub attempt_count: u32,
+    /// Requested CPU, in thousandths.
+    pub cpu_millis: u32,
+    /// Memory that the build requests, in bytes.
+    pub memory_bytes: u64,
+    /// Digest of the artifact, once it is stored.
+    pub artifact: Option<String>,
+    /// Id of the build with the same inputs whose artifact it took instead of running.
+    pub unchanged_since: Option<String>,
+    /// Id of the release, once it exists.
+    pub release: Option<String>,
+    /// Principal that requested it.
+    pub by: String,
+    /// Time of the request.
+    pub created_at: u64,
+    /// Time at which it last entered the queue.
+    pub queued_at: u64,
+    /// Time of its end.
+    pub ended_at: Option<u64>,
+    /// Revision, also sent as `ETag`.
+    pub revision: u64,
+}
+
+/// Reason for a build.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum BuildCause {
+    Push,
+    Manual,
+    Schedule,
+    /// It is to reproduce the artifact of an earlier build.
+    Verify,
+    /// Its artifact was built elsewhere.
+    Import,
+}
+
+/// End of an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum AttemptOutcome {
+    Succeeded,
+    Failed,
+    TimedOut,
+    /// The infrastructure failed it.
+    Lost,
+    Canceled,
+}
+
+/// Attempt at a build, on one runner.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct AttemptView {
+    /// Number of the attempt, from 1.
+    pub number: u32,
+    /// Name of the runner.
+    pub runner: String,
+    /// Time of its assignment to the runner.
+    pub assigned_at: u64,
+    /// Whether the runner has acknowledged it.
+    pub acknowledged: bool,
+    /// Phases that have started.
+    pub phases: Vec<PhaseView>,
+    /// Why its phases ran without isolation, if they did.
+    pub unisolated: Option<String>,
+    /// Digest of the image that it ran in, once it has ended; none for the runner's own system.
+    pub image: Option<String>,
+    /// Digest of the bill of materials in its artifact.
+    pub sbom: Option<String>,
+    /// Its traffic with the outside, once it has ended.
+    pub egress: EgressView,
+    /// Its caches, once it has ended.
+    pub caches: Vec<CacheView>,
+    /// Counts from its JUnit reports, once it has ended.
+    pub tests: Option<TestCountsView>,
+    /// Digest of its log, once it has ended.
+    pub log: Option<String>,
+    /// Its end; null while it runs.
+    pub end: Option<AttemptOutcome>,
+    /// Failure of the attempt, if it failed.
+    pub failure: Option<FailureView>,
+    /// Time of its end.
+    pub ended_at: Option<u64>,
+}
+
+/// Phase of an attempt.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PhaseView {
+    /// Name of the phase.
+    pub phase: Phase,
+    /// Time of its start.
+    pub started_at: u64,
+    /// Time of its end; null while it runs.
+    pub ended_at: Option<u64>,
+    /// Whether it was skipped because the pipeline file does not define it.
+    pub skipped: bool,
+    /// Exit code of its main process; 128 plus the number of the signal that ended it.
+    pub exit_code: Option<i32>,
+    /// Most memory used at once, in bytes.
+    pub memory_peak_bytes: Option<u64>,
+    /// CPU time used.
+    pub cpu_time_ms: Option<u64>,
+}
+
+/// Failure of an attempt, with the end of its output.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct FailureView {
+    /// Phase that failed, if it was one.
+    pub phase: Option<Phase>,
+    /// Sentence that says what failed and why.
+    pub reason: String,
+    /// What to do about it.
+    pub hint: String,
+    /// End of the output, at most 4 KiB.
+    pub output: String,
+}
+
+impl BuildView {
+    /// The build with its attempts. `queued` is its entry of [`swell_model::build::queue::QueueStatus::waits`].
+    pub fn full(build: Build, queued: Option<BuildWait>) -> Self {
+        let attempts = build.attempts.iter().map(|attempt| AttemptView::of(&build, attempt)).collect();
+        Self { attempts, ..Self::brief(&build, queued) }
+    }
+
+    /// The build without its attempts.
+    pub fn brief(build: &Build, queued: Option<BuildWait>) -> Self {
+        let wait = wait_of(build, queued);
+        let last = build.attempts.last();
+        let failure = last.and_then(|attempt| failure(build, attempt)).map(|failure| failure.reason);
+        Self {
+            id: build.id.to_string(),
+            pipeline: build.pipeline.to_string(),
+            commit: build.commit.to_string(),
+            git_ref: build.git_ref.clone(),
+            cause: match build.cause {
+                Cause::Push => BuildCause::Push,
+                Cause::Manual => BuildCause::Manual,
+                Cause::Import => BuildCause::Import,
+                Cause::Schedule(_) => BuildCause::Schedule,
+                Cause::Verify(_) => BuildCause::Verify,
+            },
+            verification: build_reason::verification(build),
+            state: build.state,
+            ended: build.state.is_end(),
+            waits_for: wait.as_ref().map(build_reason::wait),
+            wait_code: wait.as_ref().map(|wait| wait.code().to_owned()),
+            cancel_requested: build.cancel_requested,
+            failure,
+            attempts: Vec::new(),
+            attempt_count: build.attempts.len() as u32,
+            cpu_millis: build.resources.cpu_millis,
+            memory_bytes: build.resources.memory.0,
+            artifact: build.artifact.map(|digest| digest.to_string()),
+            unchanged_since: build.reuse.unchanged_since.map(|build| build.to_string()),
+            release: build.release.as_ref().map(ToString::to_string),
+            by: build.by.to_string(),
+            created_at: build.created_at.0,
+            queued_at: build.queued_at.0,
+            ended_at: millis(build.ended_at),
+            revision: build.revision,
+        }
+    }
+}
+
+impl AttemptView {
+    fn of(build: &Build, attempt: &Attempt) -> Self {
+        Self {
+            number: attempt.number,
+            runner: attempt.runner.to_string(),
+            assigned_at: attempt.assigned_at.0,
+            acknowledged: attempt.acknowledged,
+            phases: attempt.phases.iter().map(PhaseView::of).collect(),
+            unisolated: attempt.unisolated.clone(),
+            image: attempt.facts.image.map(|digest| digest.to_string()),
+            sbom: attempt.facts.sbom.map(|digest| digest.to_string()),
+            egress: EgressView::of(&attempt.facts.egress),
+            caches: attempt.facts.caches.iter().map(CacheView::of).collect(),
+            tests: attempt.facts.tests.map(Into::into),
+            log: attempt.log.map(|digest| digest.to_string()),
+            end: attempt.end.as_ref().map(outcome),
+            failure: failure(build, attempt),
+            ended_at: millis(attempt.ended_at),
+        }
+    }
+}
+
+impl PhaseView {
+    fn of(record: &PhaseRecord) -> Self {
+        Self {
+            phase: record.phase,
+            started_at: record.started_at.0,
+            ended_at: millis(record.ended_at),
+            skipped: record.skipped,
+            exit_code: record.exit_code,
+            memory_peak_bytes: record.memory_peak.map(|size| size.0),
+            cpu_time_ms: record.cpu_time.map(|time| time.0),
+        }
+    }
+}
+
+fn outcome(end: &AttemptEnd) -> AttemptOutcome {
+    match end {
+        AttemptEnd::Succeeded => AttemptOutcome::Succeeded,
+        AttemptEnd::Failed(_) => AttemptOutcome::Failed,
+        AttemptEnd::TimedOut(_) => AttemptOutcome::TimedOut,
+        AttemptEnd::Lost(_) => AttemptOutcome::Lost,
+        AttemptEnd::Canceled => AttemptOutcome::Canceled,
+    }
+}
+
+fn failure(build: &Build, attempt: &Attempt) -> Option<FailureView> {
+    match attempt.end.as_ref()? {
+        AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => Some(FailureView::of(failure)),
+        AttemptEnd::Lost(reason) => Some(FailureView {
+            phase: None,
+            reason: super::reason::loss(reason, &format!("runner {}", attempt.runner)),
+            hint: build_reason::loss_hint(build, attempt, reason),
+            output: String::new(),
+        }),
+        AttemptEnd::Succeeded | AttemptEnd::Canceled => None,
+    }
+}
+
+impl FailureView {
+    fn of(failure: &BuildFailure) -> Self {
+        Self {
+            phase: Some(failure.phase),
+            reason: failure.reason.clone(),
+            hint: failure.hint.clone(),
+            output: failure.output.clone(),
+        }
+    }
+}
+
+/// A time as the API writes it.
+pub fn millis(at: Option<Timestamp>) -> Option<u64> {
+    at.map(|at| at.0)
+}

@@ -1,0 +1,79 @@
+//! The API's view of an event.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use swell_model::event::Event;
+
+/// Entry of the event log.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct EventView {
+    /// Sequence number, such as `120.3`, also the cursor to continue after it.
+    pub seq: String,
+    /// Time of the event, by the leader's clock.
+    pub at: u64,
+    /// Principal that caused it, such as `developer:ada`.
+    pub by: String,
+    /// Id of the token that proved the principal, if a request caused it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_id: Option<String>,
+    /// IP address that the request came from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// Resource that it is about, such as `build/b42`.
+    pub subject: String,
+    /// Kind of the event, such as `build.queued`. Stable.
+    pub kind: String,
+    /// The event in a sentence, without its reason.
+    pub summary: String,
+    /// Name of the pipeline that it is about. Missing for some routine steps of builds and rollouts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pipeline: Option<String>,
+    /// State before the event, if it changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// State after the event, if it changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// Why it happened, as text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// Stable code of the reason for which the rules refused what it is about, such as `frozen`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+    /// Details by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub data: BTreeMap<String, String>,
+    /// Hash over all earlier events.
+    pub previous: String,
+}
+
+impl From<Event> for EventView {
+    fn from(event: Event) -> Self {
+        let why = super::reason::event_why(&event);
+        Self {
+            seq: event.seq.to_string(),
+            at: event.at.0,
+            by: event.principal.to_string(),
+            token_id: event.principal.origin.as_ref().and_then(|origin| origin.token).map(|token| token.to_string()),
+            address: event.principal.origin.as_ref().map(|origin| origin.address.to_string()),
+            subject: event.subject.to_string(),
+            kind: event.kind.to_string(),
+            summary: super::summary::summary(&event),
+            pipeline: event.pipeline().map(str::to_owned),
+            from: event.from,
+            to: event.to,
+            why,
+            code: event.rejection.map(|rejection| rejection.code().to_owned()),
+            data: event.data.into_iter().map(|(key, value)| (key.to_string(), value)).collect(),
+            previous: event.previous.to_string(),
+        }
+    }
+}
+
+/// An event as `/v1/events` shows it, for notifications.
+pub fn event_json(event: Event) -> serde_json::Value {
+    serde_json::json!(EventView::from(event))
+}

@@ -1,0 +1,64 @@
+//! The evidence of a verdict as numbers and names, for programs. [`crate::reason::evidence`] makes the sentence.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::targets::TargetSet;
+use swell_model::rollout::{Evidence, QueryResult};
+
+/// Evidence for a verdict. Numbers count targets, unless their names say otherwise.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub enum Facts {
+    /// The targets of the wave became healthy. Those in `down_before` were down already, and those `left_out` follow later.
+    Converged { healthy: u64, failed: u64, down_before: u64, left_out: u64 },
+    /// The changed targets were watched for the bake time.
+    Baked { healthy: u64, changed: u64, duration_ms: u64 },
+    /// More targets failed than may, or none of the wave is healthy.
+    TargetsFailed { failed: TargetSet },
+    /// So many targets are down that no other may be changed.
+    TargetsUnavailable { unchanged: TargetSet, unavailable: TargetSet },
+    /// A person promoted the rollout.
+    Promoted { by: String },
+    /// The judge compared users' requests for this long. The verdict's `traffic` has the figures.
+    Traffic { watched_ms: u64, shadow: bool },
+    /// A gateway took all traffic from the new release, whose requests failed in a row.
+    Fuse { gateway: String, service: String },
+    /// Gateways sent no measurements.
+    GatewaysSilent { names: Vec<String>, count: u64 },
+    /// An HTTP gate sent requests of its own.
+    Http { path: String, requests: u64, failed_requests: u64 },
+    /// A Prometheus gate ran its query. `value` is that of the new release, and null if there was no number.
+    Query { query: String, value: Option<String>, old_value: Option<String> },
+}
+
+impl Facts {
+    /// The facts of `evidence`.
+    pub fn of(evidence: &Evidence) -> Self {
+        match evidence.clone() {
+            Evidence::Converged { healthy, failed, down_before, left_out } => {
+                Self::Converged { healthy, failed, down_before, left_out }
+            }
+            Evidence::Baked { healthy, changed, duration } => Self::Baked { healthy, changed, duration_ms: duration.0 },
+            Evidence::TooManyFailures { failed, .. } | Evidence::NoneHealthy { failed, .. } => {
+                Self::TargetsFailed { failed: failed.into() }
+            }
+            Evidence::UnavailabilityExhausted { unchanged, unavailable } => {
+                Self::TargetsUnavailable { unchanged: unchanged.into(), unavailable: unavailable.into() }
+            }
+            Evidence::Promoted { by, .. } => Self::Promoted { by: by.to_string() },
+            Evidence::Traffic(traffic) => Self::Traffic { watched_ms: traffic.watched.0, shadow: traffic.is_shadow },
+            Evidence::Fuse(fuse) => Self::Fuse { gateway: fuse.gateway, service: fuse.service.to_string() },
+            Evidence::GatewaysSilent { names, count } => Self::GatewaysSilent { names, count },
+            Evidence::Http { path, requests, failed, .. } => Self::Http { path, requests, failed_requests: failed },
+            Evidence::Query { query, result } => {
+                let (value, old_value) = match result {
+                    QueryResult::Value { value, .. } => (Some(value), None),
+                    QueryResult::Compared { new_mean, old_mean, .. } => (Some(new_mean), Some(old_mean)),
+                    QueryResult::Unanswered(_) => (None, None),
+                };
+                Self::Query { query, value, old_value }
+            }
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! The API's views of environments, deployments, targets and runners.
+
+use std::collections::BTreeMap;
+
+use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{
+    failure::TargetFailureView,
+    health::{HealthView, RestartView, RunningView},
+    judgment::Compared,
+    targets::TargetSet,
+    traffic::{RecentTrafficView, SplitView},
+};
+use swell_model::{
+    build::{Runner, RunnerState},
+    fleet::{
+        Environment, LostTargets, ObservedTargets, RegisteredGateway, Target, TargetState,
+        chunk::chunk_of,
+        connected, members,
+        observation::{InstanceState, Observation, Progress},
+    },
+    rollout::{Deployment, RolloutState, default_goal},
+    routing::{messages::ServedServices, traffic::RecentTotals},
+    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+};
+
+/// The most environments or services of a gateway that are named.
+const SERVED_NAMED_MAX: usize = 10;
+
+/// Set of targets and the policy for changing them.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct EnvironmentView {
+    /// Name of the environment.
+    pub name: String,
+    /// Labels that its targets have.
+    pub selector: BTreeMap<String, String>,
+    /// Targets with these labels; with names only where the environment is created or asked for by its name.
+    pub members: TargetSet,
+    /// The freeze, if deploys are forbidden.
+    pub frozen: Option<FreezeView>,
+    /// Least time of every bake.
+    pub min_bake_ms: Option<u64>,
+    /// Largest first wave: a number of targets or a share.
+    pub max_first_wave: Option<String>,
+    /// Whether a bake with too few requests pauses the rollout, whatever the pipeline file says.
+    pub pause_inconclusive: bool,
+    /// Time of its creation.
+    pub created_at: u64,
+    /// Revision, also sent as `ETag`.
+    pub revision: u64,
+}
+
+/// Freeze of an environment.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct FreezeView {
+    /// Reason of the freeze.
+    pub why: String,
+    /// Principal that froze it.
+    pub by: String,
+    /// Time of the freeze.
+    pub at: u64,
+}
+
+impl EnvironmentView {
+    /// The environment with the names of at most `named_max` targets.
+    pub fn new<T: ReadTables>(tables: &T, environment: Environment, named_max: usize) -> Result<Self, TablesError> {
+        let members = match environment.target_count.min(named_max as u64) {
+            0 => TargetSet { count: environment.target_count, names: Vec::new() },
+            _ => TargetSet::of(tables, &members(tables, &environment.name)?, named_max)?,
+        };
+        Ok(Self {
+            members,
+            name: environment.name.to_string(),
+            selector: environment.selector,
+            frozen: environment.frozen.map(|f| FreezeView { why: f.why, by: f.by.to_string(), at: f.at.0 }),
+            min_bake_ms: environment.policy.min_bake.map(|bake| bake.0),
+            max_first_wave: environment.policy.max_first_wave.map(|most| most.to_string()),
+            pause_inconclusive: environment.policy.pause_inconclusive,
+            created_at: environment.created_at.0,
+            revision: environment.revision,
+        })
+    }
+}
+
+/// A pipeline's releases in an environment.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct DeploymentView {
+    /// Name of the environment.
+    pub environment: String,
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Release that every target runs, except those that an open rollout has changed.
+    pub stable: Option<String>,
+    /// Health of its targets, by their last reports.
+    pub health: HealthView,
+    /// Users' requests of the last minute; null if the gateways have reported none.
+    pub traffic: Option<RecentTrafficView>,
+    /// Division of the traffic during a rollout and after it; null while one release has all of it and no other is kept.
+    pub split: Option<SplitView>,
+    /// The restart that is under way, or else the last one.
+    pub restart: Option<RestartView>,
+    /// Id of the open rollout.
+    pub rollout: Option<String>,
+    /// Id of the rollout that waits for the open one.
+    pub next: Option<String>,
+    /// Release that a rollback returns to, if there is one.
+    pub former: Option<String>,
+    /// Ended rollouts, newest first.
+    pub history: Vec<PastView>,
+    /// Releases that may not be deployed until they are cleared.
+    pub quarantined: Vec<QuarantinedView>,
+}
+
+/// Rollout that has ended in this environment.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PastView {
+    /// Id of the release.
+    pub release: String,
+    /// Id of the rollout.
+    pub rollout: String,
+    /// Final state of the rollout.
+    pub end: RolloutState,
+    /// Time of its end.
+    pub at: u64,
+}
+
+/// Release that was rolled back.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct QuarantinedView {
+    /// Id of the release.
+    pub release: String,
+    /// Id of the rollout that was rolled back.
+    pub rollout: String,
+    /// Reason of the rollback.
+    pub why: String,
+    /// Time of the rollback.
+    pub at: u64,
+}
+
+impl DeploymentView {
+    /// The deployments with their health.
+    pub fn all<T: ReadTables>(tables: &T, deployments: Vec<Deployment>, recent: &RecentTotals) -> Result<Vec<Self>, TablesError> {
+        let connected = connected(tables)?;
+        deployments.into_iter().map(|deployment| Self::new(tables, deployment, &connected, recent)).collect()
+    }
+
+    /// One deployment. `connected` has all targets whose agents are connected.
+    pub fn new<T: ReadTables>(
+        tables: &T,
+        deployment: Deployment,
+        connected: &RoaringBitmap,
+        recent: &RecentTotals,
+    ) -> Result<Self, TablesError> {
+        let past = |past: swell_model::rollout::PastRollout| PastView {
+            release: past.release.to_string(),
+            rollout: past.rollout.to_string(),
+            end: past.end,
+            at: past.at.0,
+        };
+        let quarantined = |kept: swell_model::rollout::Quarantined| QuarantinedView {
+            release: kept.release.to_string(),
+            rollout: kept.rollout.to_string(),
+            why: super::reason::rollback(&kept.reason, &Compared::with_new(&kept.release)),
+            at: kept.at.0,
+        };
+        Ok(Self {
+            health: HealthView::of(tables, &deployment, connected)?,
+            traffic: RecentTrafficView::of(&deployment, recent),
+            split: deployment.split.as_ref().map(SplitView::of),
+            restart: deployment.restart.as_ref().map(|restart| RestartView::of(tables, restart)).transpose()?,
+            former: default_goal(tables, &deployment)?.map(|release| release.to_string()),
+            environment: deployment.environment.to_string(),
+            pipeline: deployment.pipeline.to_string(),
+            stable: deployment.stable.map(|release| release.to_string()),
+            rollout: deployment.rollout.map(|id| id.to_string()),
+            next: deployment.rollback.or(deployment.next).map(|id| id.to_string()),
+            history: deployment.history.into_iter().map(past).collect(),
+            quarantined: deployment.quarantined.into_iter().map(quarantined).collect(),
+        })
+    }
+}
+
+/// Machine that releases run on.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TargetView {
+    /// Name of the target.
+    pub name: String,
+    /// Number of the target, in order of joining.
+    pub index: u32,
+    /// Region of the target.
+    pub region: String,
+    /// Zone within the region.
+    pub zone: String,
+    /// Labels, by which environments select it.
+    pub labels: BTreeMap<String, String>,
+    /// Address at which gateways reach its instances.
+    pub address: String,
+    /// `connected`, `disconnected`, or `lost` once its agent has been away for a minute.
+    pub state: TargetState,
+    /// Time at which it was declared lost, if it is.
+    pub lost_at: Option<u64>,
+    /// Releases that it runs, by pipeline.
+    pub running: Vec<RunningView>,
+    /// Reason for which it is excluded from rollouts and traffic, if it is.
+    pub cordoned: Option<String>,
+    /// Whether it was taken out of its environments.
+    pub drained: bool,
+    /// Version of its agent.
+    pub agent_version: String,
+    /// Time at which it first joined.
+    pub joined_at: u64,
+    /// Its last report about each pipeline; empty in lists.
+    pub observations: Vec<ObservationView>,
+    /// Revision, also sent as `ETag`.
+    pub revision: u64,
+}
+
+/// A target's last report about a pipeline.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ObservationView {
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Release that the target should run.
+    pub release: Option<String>,
+    /// Progress toward the release.
+    pub progress: Progress,
+    /// Whether every service has a healthy instance.
+    pub serving: bool,
+    /// Instances whose processes run on the target.
+    pub instances: Vec<InstanceView>,
+    /// Last failure that the target reported for the release.
+    pub failure: Option<TargetFailureView>,
+    /// Time of the report.
+    pub at: u64,
+}
+
+/// Running instance of a service.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct InstanceView {
+    /// Name of the service.
+    pub service: String,
+    /// Id of the release.
+    pub release: String,
+    /// Ports by name.
+    pub ports: BTreeMap<String, u16>,
+    /// `starting`, `serving`, `unhealthy`, `draining`, or `warm` while it is kept beside a newer release.
+    pub state: InstanceState,
+    /// Number of restarts.
+    pub restarts: u32,
+}
+
+/// The records that a target shares with its neighbors in a chunk.
+pub struct ChunkRecords {
+    pub observed: Vec<ObservedTargets>,
+    lost: Option<LostTargets>,
+}
+
+impl ChunkRecords {
+    /// Reads the records of the chunk that covers `target`.
+    pub fn of<T: ReadTables>(tables: &T, target: u32) -> Result<Self, TablesError> {
+        let chunk = key(chunk_of(target));
+        Ok(Self { lost: tables.get(&chunk)?, observed: tables.scan(&Scan::prefix(chunk), SCAN_RECORDS_MAX)? })
+    }
+}
+
+impl TargetView {
+    /// The target without observations. `connected` has it if its agent is connected.
+    pub fn brief(target: Target, connected: &RoaringBitmap, chunk: &ChunkRecords) -> Self {
+        let lost_at = chunk.lost.as_ref().and_then(|lost| lost.since.get(&target.index));
+        let state = TargetState::of(target.index, connected, chunk.lost.as_ref());
+        let running = |observed| RunningView::of(observed, target.index, state == TargetState::Connected);
+        Self {
+            lost_at: lost_at.map(|at| at.0),
+            running: chunk.observed.iter().filter_map(running).collect(),
+            name: target.info.name.to_string(),
+            index: target.index,
+            region: target.info.region,
+            zone: target.info.zone,
+            labels: target.info.labels,
+            address: target.info.address.to_string(),
+            state,
+            cordoned: target.cordoned,
+            drained: target.is_drained,
+            agent_version: target.info.agent_version,
+            joined_at: target.joined_at.0,
+            observations: Vec::new(),
+            revision: target.revision,
+        }
+    }
+}
+
+impl From<Observation> for ObservationView {
+    fn from(observation: Observation) -> Self {
+        let report = observation.report;
+        let instances = report.instances.into_iter().map(|instance| InstanceView {
+            service: instance.service.to_string(),
+            release: instance.release.to_string(),
+            ports: instance.ports.into_iter().map(|(name, port)| (name.to_string(), port)).collect(),
+            state: instance.state,
+            restarts: instance.restarts,
+        });
+        Self {
+            pipeline: report.pipeline.to_string(),
+            release: report.release.map(|release| release.to_string()),
+            progress: report.progress,
+            serving: report.serving,
+            instances: instances.collect(),
+            failure: report.failure.map(Into::into),
+            at: observation.at.0,
+        }
+    }
+}
+
+/// Machine that runs builds.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RunnerView {
+    /// Name of the runner.
+    pub name: String,
+    /// `ready`, `unavailable` while it is not connected or accepts no work, `draining` or `drained`.
+    pub state: RunnerState,
+    /// Labels by which pipelines select it.
+    pub labels: BTreeMap<String, String>,
+    /// Whether it has a scale hook.
+    pub pooled: bool,
+    /// CPU offered to builds, in thousandths.
+    pub cpu_millis: u32,
+    /// Memory offered to builds.
+    pub memory_bytes: u64,
+    /// Ids of the builds that run there.
+    pub builds: Vec<String>,
+    /// Time of its registration.
+    pub registered_at: u64,
+}
+
+impl RunnerView {
+    /// The runner with the builds that run there.
+    pub fn new(runner: Runner, builds: Vec<String>, is_available: bool) -> Self {
+        Self {
+            state: runner.state(builds.len(), is_available),
+            labels: runner.labels,
+            pooled: runner.is_pooled,
+            name: runner.name.to_string(),
+            cpu_millis: runner.resources.cpu_millis,
+            memory_bytes: runner.resources.memory.0,
+            builds,
+            registered_at: runner.registered_at.0,
+        }
+    }
+}
+
+/// Machine that forwards users' requests.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct GatewayView {
+    /// Name of the gateway. Several may have the same.
+    pub name: String,
+    /// Whether it has a session with a server. One without is listed for a minute.
+    pub connected: bool,
+    /// The services that it routes to, in a phrase.
+    pub serves: String,
+}
+
+impl GatewayView {
+    /// The gateway, with at most ten of its environments or services.
+    pub fn new(connected: bool, gateway: RegisteredGateway) -> Self {
+        let mut names: Vec<String> = match &gateway.serves {
+            ServedServices::All => vec!["all environments".to_owned()],
+            ServedServices::Environments(environments) => environments.iter().map(ToString::to_string).collect(),
+            ServedServices::Only(services) => services.iter().map(ToString::to_string).collect(),
+        };
+        let more = names.drain(names.len().min(SERVED_NAMED_MAX)..).count();
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        Self { name: gateway.name, connected, serves: names.join(", ") + &more }
+    }
+}

@@ -1,0 +1,195 @@
+//! The API's views of how deployments are now, and of their restarts.
+
+use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{
+    failure::FailedTargetView,
+    judgment, reason,
+    targets::{TargetSet, name_of},
+};
+use swell_model::{
+    fleet::{
+        ObservedTargets, connected,
+        observation::{Observation, observation_key},
+    },
+    health::{DeploymentHealth, FailingRequests, HealthState, TargetHealth},
+    ids::PipelineName,
+    rollout::{Deployment, Restart, RestartState, RolloutHead, RolloutState, SAMPLE_NAMES_MAX, TargetSample, deployment_key},
+    tables::{ReadTables, TablesError},
+};
+
+/// Present health of a pipeline in an environment. A target counts in one of `healthy`, `starting`, `unhealthy`, `unreachable`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HealthView {
+    /// The figures below, in a word.
+    pub state: HealthState,
+    /// The figures below, in a phrase.
+    pub summary: String,
+    /// What to do while it fails its users' requests.
+    pub hint: Option<String>,
+    /// Number of targets that should run the pipeline.
+    pub total: u64,
+    /// Number of targets on which every service answers.
+    pub healthy: u64,
+    /// Targets on which not every service answers yet.
+    pub starting: TargetSet,
+    /// Targets on which a service crashes, fails its probes or does not start.
+    pub unhealthy: TargetSet,
+    /// Targets whose agents are not connected.
+    pub unreachable: TargetSet,
+    /// Number of times that the present instances were started again after their processes ended.
+    pub restarts: u64,
+    /// Releases that targets report, newest first.
+    pub versions: Vec<VersionView>,
+    /// Failure of the first unhealthy target.
+    pub failure: Option<FailedTargetView>,
+}
+
+/// Targets that a release has reached.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct VersionView {
+    /// Id of the release.
+    pub release: String,
+    /// Number of targets that run it or try to.
+    pub targets: u64,
+    /// Number of those that are reachable and healthy on it.
+    pub healthy: u64,
+}
+
+impl HealthView {
+    /// The health of `deployment`. `connected` has all targets whose agents are connected.
+    pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment, connected: &RoaringBitmap) -> Result<Self, TablesError> {
+        let health = DeploymentHealth::of(tables, deployment, connected)?;
+        let (healthy, total) = (health.count(TargetHealth::Healthy), health.total());
+        let mut summary = format!("{healthy} of {total} targets healthy");
+        let mut named = |kind: TargetHealth| {
+            let sample = TargetSample::of(tables, &health.targets(kind))?;
+            if sample.count > 0 {
+                summary += &format!("; {} {}", reason::targets(&sample), kind.name());
+            }
+            Ok::<_, TablesError>(TargetSet::from(sample))
+        };
+        let (unhealthy, unreachable) = (named(TargetHealth::Unhealthy)?, named(TargetHealth::Unreachable)?);
+        let starting = named(TargetHealth::Starting)?;
+        if health.restarts > 0 {
+            summary += &format!("; {} restart{}", health.restarts, if health.restarts == 1 { "" } else { "s" });
+        }
+        if let Some(FailingRequests { requests, errors }) = health.failing {
+            summary += &format!("; it fails its users, beginning with {} in one minute", judgment::failed_of(errors, requests));
+        }
+        let Deployment { pipeline, environment, .. } = deployment;
+        let hint =
+            health.failing.map(|_| format!("if the release is at fault, run `swell rollback {pipeline} --env {environment}`"));
+        let versions = health.releases.iter().rev().map(|(release, of)| VersionView {
+            release: release.to_string(),
+            targets: of.targets,
+            healthy: of.healthy,
+        });
+        Ok(Self {
+            state: health.state(),
+            summary,
+            hint,
+            total,
+            healthy,
+            starting,
+            unhealthy,
+            unreachable,
+            restarts: health.restarts,
+            versions: versions.collect(),
+            failure: first_failure(tables, &deployment.pipeline, &health.targets(TargetHealth::Unhealthy))?,
+        })
+    }
+
+    /// The health of what `rollout` deployed. None where it did not, or another release has followed or is about to.
+    pub fn after<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Option<Self>, TablesError> {
+        if rollout.state != RolloutState::Deployed {
+            return Ok(None);
+        }
+        let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+        let present =
+            deployment.filter(|deployment| deployment.stable.as_ref() == Some(&rollout.release) && deployment.rollout.is_none());
+        present.map(|deployment| Self::of(tables, &deployment, &connected(tables)?)).transpose()
+    }
+}
+
+fn first_failure<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+    targets: &RoaringBitmap,
+) -> Result<Option<FailedTargetView>, TablesError> {
+    let Some(target) = targets.min() else { return Ok(None) };
+    let Some(Observation { report, at, .. }) = tables.get(&observation_key(pipeline, target))? else { return Ok(None) };
+    let target = name_of(tables, target)?;
+    Ok(report.failure.map(|failure| FailedTargetView { target, reverting: false, at: at.0, failure: failure.into() }))
+}
+
+/// A release on a target.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RunningView {
+    /// Id of the release that the target runs or tries to.
+    pub release: String,
+    /// Health of the release there.
+    pub health: TargetHealth,
+    /// Number of times that its instances were started again after their processes ended.
+    pub restarts: u32,
+}
+
+impl RunningView {
+    /// The release that `target` reported last, if any.
+    pub fn of(observed: &ObservedTargets, target: u32, is_connected: bool) -> Option<Self> {
+        Some(Self {
+            release: observed.releases.get(target)?.as_ref()?.to_string(),
+            health: TargetHealth::of(observed, target, is_connected),
+            restarts: observed.restarts.get(&target).copied().unwrap_or(0),
+        })
+    }
+}
+
+/// Replacement of instances by new ones of the same release.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RestartView {
+    /// Number of the restart; a later one has a higher number.
+    pub number: u64,
+    /// `restarting`, or its end: `restarted`, `failed`, or `superseded` by a rollout.
+    pub state: RestartState,
+    /// Its progress and what it waits for, in a phrase.
+    pub summary: String,
+    /// Number of targets to restart.
+    pub total: u64,
+    /// Number of targets that were restarted and became healthy.
+    pub restarted: u64,
+    /// Targets that restart now; after its end, those that had not become healthy.
+    pub batch: TargetSet,
+    /// Principal that requested it.
+    pub by: String,
+    /// Time of the request.
+    pub at: u64,
+}
+
+impl RestartView {
+    /// The restart with the names of the first targets of its batch.
+    pub fn of<T: ReadTables>(tables: &T, restart: &Restart) -> Result<Self, TablesError> {
+        let &Restart { number, state, total, restarted, .. } = restart;
+        let batch = reason::targets(&TargetSample::of(tables, &restart.batch)?);
+        let rest = match state {
+            RestartState::Restarting if batch.is_empty() => "; waiting for a target that can restart".to_owned(),
+            RestartState::Restarting => format!("; restarting {batch}"),
+            RestartState::Superseded => "; a rollout took its place".to_owned(),
+            RestartState::Failed if !batch.is_empty() => format!("; {batch} did not become healthy"),
+            RestartState::Failed | RestartState::Restarted if restarted < total => format!("; {} not reached", total - restarted),
+            RestartState::Failed | RestartState::Restarted => String::new(),
+        };
+        Ok(Self {
+            number,
+            state,
+            summary: format!("{restarted} of {total} targets restarted{rest}"),
+            total,
+            restarted,
+            batch: TargetSet::of(tables, &restart.batch, SAMPLE_NAMES_MAX)?,
+            by: restart.by.to_string(),
+            at: restart.at.0,
+        })
+    }
+}

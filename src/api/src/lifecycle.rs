@@ -1,0 +1,108 @@
+//! The API's views of what a change does to dependents, and of what it has left to do.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::targets::TargetSet;
+use swell_model::lifecycle::Consequence;
+
+/// The most consequences that are listed.
+const LISTED_MAX: usize = 200;
+
+/// Effect of a change on the dependents of a resource.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ImpactView {
+    /// Whether the change was only tried.
+    pub dry_run: bool,
+    /// The first 200 consequences, destructive ones first.
+    pub consequences: Vec<ConsequenceView>,
+    /// Number of further consequences.
+    pub more: usize,
+}
+
+impl ImpactView {
+    /// Lists the first of `all`.
+    pub fn new(dry_run: bool, all: &[Consequence]) -> Self {
+        let consequences = all.iter().take(LISTED_MAX).map(ConsequenceView::from).collect();
+        Self { dry_run, consequences, more: all.len().saturating_sub(LISTED_MAX) }
+    }
+}
+
+/// Effect of a change on one dependent.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ConsequenceView {
+    /// Stable code, such as `stops`.
+    pub code: String,
+    /// Name of the pipeline that is affected.
+    pub pipeline: Option<String>,
+    /// Whether something stops or is lost.
+    pub destructive: bool,
+    /// The effect in a sentence.
+    pub detail: String,
+}
+
+impl From<&Consequence> for ConsequenceView {
+    fn from(consequence: &Consequence) -> Self {
+        let count = |number: u64, one: &str| format!("{number} {one}{}", if number == 1 { "" } else { "s" });
+        let (code, pipeline, detail) = match consequence {
+            Consequence::Stops { environment, pipeline, targets, serving_after } => {
+                let after = match serving_after {
+                    0 => "no other target serves it there".to_owned(),
+                    others => format!("it still serves on {others}"),
+                };
+                ("stops", Some(pipeline), format!("{pipeline} stops on {} of {environment}; {after}", count(*targets, "target")))
+            }
+            Consequence::Starts { environment, pipeline, targets } => {
+                ("starts", Some(pipeline), format!("{pipeline} starts on {} of {environment}", count(*targets, "new target")))
+            }
+            Consequence::Abandoned(pipeline) => {
+                let detail =
+                    format!("{pipeline} leaves the routes but keeps running there, unless `swell agent --drain` stops it");
+                ("abandoned", Some(pipeline), detail)
+            }
+            Consequence::HistoryDeleted(pipeline) => {
+                let detail = format!("the builds, rollouts, releases and artifacts of {pipeline} are deleted");
+                ("history_deleted", Some(pipeline), detail)
+            }
+            Consequence::RefsDeleted(refs) => {
+                ("refs_deleted", None, format!("{} and all commits are deleted", count((*refs).into(), "ref")))
+            }
+            Consequence::DeploysAgain { environment, pipeline } => {
+                let detail = format!("a push deploys {pipeline} again, unless it removes `auto` from [deploy.{environment}]");
+                ("deploys_again", Some(pipeline), detail)
+            }
+            Consequence::NamedInFile { environment, pipeline } => {
+                let detail = format!("the sections for {environment} in the pipeline file of {pipeline} no longer apply");
+                ("named_in_file", Some(pipeline), detail)
+            }
+            Consequence::DataStays(pipeline) => {
+                let detail = format!("data and grants on targets stay under the name {pipeline}, for any pipeline that takes it");
+                ("data_stays", Some(pipeline), detail)
+            }
+            Consequence::BranchesBuilt(pipeline) => {
+                let detail = format!("{pipeline} builds the branches of the new repository, and deploys those that `auto` names");
+                ("branches_built", Some(pipeline), detail)
+            }
+            Consequence::SourceFollows(pipeline) => {
+                ("source_follows", Some(pipeline), format!("pipeline {pipeline} follows the repository to its new name"))
+            }
+        };
+        Self {
+            code: code.to_owned(),
+            pipeline: pipeline.map(ToString::to_string),
+            destructive: consequence.is_destructive(),
+            detail,
+        }
+    }
+}
+
+/// Instances and records that should be gone and are not yet.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct LeftoversView {
+    /// Connected targets whose instances drain or stop.
+    pub stopping: TargetSet,
+    /// Targets that stop their instances when their agents return.
+    pub unreachable: TargetSet,
+    /// Whether records are still being deleted or moved. The name is not free meanwhile.
+    pub cleaning_up: bool,
+}

@@ -1,0 +1,34 @@
+//! The sentence that says what a rollout does next by itself. Reads only its plan and position.
+
+use super::traffic::percent;
+use swell_model::rollout::{Gate, Rollout, RolloutState};
+
+/// None after the rollout's end.
+pub fn next_step(rollout: &Rollout) -> Option<String> {
+    let release = &rollout.release;
+    match rollout.state {
+        state if state.is_end() => return None,
+        RolloutState::Blocked => return Some("It begins as soon as nothing blocks it.".to_owned()),
+        RolloutState::RollingBack => {
+            let goal = rollout.stable.as_ref().map_or("are stopped".to_owned(), |stable| format!("return to {stable}"));
+            return Some(format!("The changed targets {goal}."));
+        }
+        _ => {}
+    }
+    let waves = &rollout.plan.waves;
+    let condition = match rollout.gate {
+        Gate::Convergence => "Once its targets are healthy",
+        Gate::Bake => "If the bake passes",
+        _ => "If the checks pass",
+    };
+    let then = match waves.get(rollout.wave as usize)?.steps.get(rollout.step as usize + 1) {
+        Some(step) if step.gate == Gate::Bake && rollout.settings.unsplit.is_none() => {
+            format!("{release} bakes for {} with {}% of the traffic", rollout.settings.bake, percent(step.weight))
+        }
+        Some(step) if step.gate == Gate::Bake => format!("{release} bakes for {}", rollout.settings.bake),
+        Some(_) => "they are checked".to_owned(),
+        None if rollout.wave as usize + 1 < waves.len() => format!("wave {} of {} begins", rollout.wave + 2, waves.len()),
+        None => format!("{release} becomes the stable release"),
+    };
+    Some(format!("{condition}, {then}."))
+}

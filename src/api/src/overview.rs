@@ -1,0 +1,131 @@
+//! The API's view of everything at once: the things that need a person, the work in progress, and a page of pipelines.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{
+    build::BuildView,
+    fleet::{DeploymentView, EnvironmentView},
+    health::HealthView,
+    reason,
+    rollout::RolloutView,
+};
+use swell_model::{
+    attention::AttentionKind,
+    build::Build,
+    health::HealthState,
+    rollout::{Deployment, RolloutHead},
+};
+
+/// The present state of all pipelines that match a filter.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct OverviewView {
+    /// The first 50 things that a person should look at, the gravest first. In a large cluster they may be a few seconds old.
+    pub attention: Vec<AttentionView>,
+    /// Number of all of those.
+    pub attention_count: usize,
+    /// The newest 50 open rollouts, as in lists. The first five that bake have the figures of their traffic.
+    pub rollouts: Vec<RolloutView>,
+    /// Number of all open rollouts.
+    pub rollout_count: usize,
+    /// The newest 50 open builds, as in lists.
+    pub builds: Vec<BuildView>,
+    /// Number of all open builds.
+    pub build_count: usize,
+    /// The first 500 environments by name, whatever the filter.
+    pub environments: Vec<EnvironmentView>,
+    /// One page of pipelines, by name.
+    pub pipelines: Vec<OverviewPipelineView>,
+    /// The `cursor` of the next page of pipelines; null on the last page.
+    pub next: Option<String>,
+    /// Number of the pipelines on all pages.
+    pub pipeline_count: usize,
+    /// Number of targets in the fleet.
+    pub targets: u32,
+    /// Number of those whose agents are connected.
+    pub targets_connected: u64,
+    /// Log index of the state that was read.
+    pub as_of: u64,
+}
+
+/// A pipeline in every environment that runs it.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct OverviewPipelineView {
+    /// Name of the pipeline.
+    pub name: String,
+    /// Its newest build, as in lists.
+    pub last_build: Option<BuildView>,
+    /// Its deployments by environment, each with only the newest entry of its history.
+    pub deployments: Vec<DeploymentView>,
+}
+
+/// Something that a person should look at.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct AttentionView {
+    /// Kind of the reason.
+    pub kind: AttentionKind,
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Name of the environment, unless it is about a build.
+    pub environment: Option<String>,
+    /// Id of the rollout that it is about.
+    pub rollout: Option<String>,
+    /// Id of the build that it is about.
+    pub build: Option<String>,
+    /// The matter in a sentence.
+    pub summary: String,
+    /// Its cause or its figures.
+    pub detail: Option<String>,
+    /// Time at which it began, where that is recorded.
+    pub at: Option<u64>,
+}
+
+impl AttentionView {
+    /// For a deployment that is not healthy.
+    pub fn broken(Deployment { pipeline, environment, .. }: &Deployment, health: HealthView) -> Self {
+        let state = if health.state == HealthState::Unknown { "unreachable" } else { health.state.name() };
+        Self {
+            kind: AttentionKind::Broken,
+            pipeline: pipeline.to_string(),
+            environment: Some(environment.to_string()),
+            rollout: None,
+            build: None,
+            summary: format!("{pipeline} is {state} in {environment}"),
+            detail: Some(health.summary),
+            at: health.failure.map(|failure| failure.at),
+        }
+    }
+
+    /// For a rollout that needs a decision, or went back. `waits_for` is that of its view.
+    pub fn rollout(kind: AttentionKind, rollout: &RolloutHead, waits_for: Option<String>) -> Self {
+        let RolloutHead { release, environment, .. } = rollout;
+        Self {
+            kind,
+            pipeline: rollout.pipeline.to_string(),
+            environment: Some(environment.to_string()),
+            rollout: Some(rollout.id.to_string()),
+            build: None,
+            summary: match kind {
+                AttentionKind::RolledBack => format!("{release} was rolled back in {environment}"),
+                _ => format!("The rollout of {release} to {environment} needs a decision"),
+            },
+            detail: waits_for.map(|wait| format!("It waits for {wait}")).or_else(|| reason::why(rollout)),
+            at: rollout.ended_at.or(rollout.paused.as_ref().map(|pause| pause.at)).map(|at| at.0),
+        }
+    }
+
+    /// For a build that failed.
+    pub fn build(build: &Build) -> Self {
+        let BuildView { id, pipeline, failure, ended_at, .. } = BuildView::brief(build, None);
+        Self {
+            kind: AttentionKind::BuildFailed,
+            summary: format!("The last build of {pipeline} on {} failed", build.branch().unwrap_or(&build.git_ref)),
+            pipeline,
+            environment: None,
+            rollout: None,
+            build: Some(id),
+            detail: failure,
+            at: ended_at,
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The API's view of a deployment at a past time.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use swell_model::{
+    ids::{EnvironmentName, PipelineName},
+    rollout::placement::{Placement, PlacementPhase},
+};
+
+/// The release that a pipeline ran in an environment at some time.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PlacementView {
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Name of the environment.
+    pub environment: String,
+    /// The stable release at that time; null before the first deploy had ended.
+    pub release: Option<String>,
+    /// Id of the last rollout that had begun.
+    pub rollout: String,
+    /// Position of that rollout, if it was running.
+    pub changing: Option<ChangingView>,
+    /// All of this in a phrase, such as `wave 3 of 5, from shop@11 to shop@12`.
+    pub summary: String,
+}
+
+/// Position of a rollout at some time.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ChangingView {
+    /// Release that it deployed.
+    pub to: String,
+    /// Number of the last wave that had begun, from 1.
+    pub wave: u32,
+    /// Number of its waves.
+    pub wave_count: u32,
+}
+
+impl PlacementView {
+    /// Puts `placement` into words.
+    pub fn new(pipeline: &PipelineName, environment: &EnvironmentName, Placement { release, rollout, phase }: Placement) -> Self {
+        let release = release.map(|release| release.to_string());
+        let stable = release.as_deref().unwrap_or("nothing");
+        let (summary, changing) = match phase {
+            PlacementPhase::Settled => (stable.to_owned(), None),
+            PlacementPhase::Mixed => (format!("{stable}, except on the targets that {rollout} left behind when it failed"), None),
+            PlacementPhase::UndeployedLater => (format!("{stable}, unless it was undeployed by then"), None),
+            PlacementPhase::Changing { to, wave, wave_count } => {
+                let summary = format!("wave {wave} of {wave_count}, from {stable} to {to}");
+                (summary, Some(ChangingView { to: to.to_string(), wave, wave_count }))
+            }
+        };
+        let (pipeline, environment) = (pipeline.to_string(), environment.to_string());
+        Self { pipeline, environment, release, rollout: rollout.to_string(), changing, summary }
+    }
+}

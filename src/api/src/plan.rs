@@ -1,0 +1,173 @@
+//! The API's view of a plan: waves, settings, least duration, and what blocks it.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{judgment, plan_traffic, targets::TargetSet, traffic::StepView};
+use swell_model::{
+    pipeline_file::Strategy,
+    release::{Release, release_key},
+    rollout::{
+        Deployment, Purpose, deployment_key,
+        plan::{Timing, least_duration, least_rollback_duration, wave_deadline},
+        planning::PlannedRollout,
+    },
+    routing::traffic::RecentTotals,
+    tables::{ReadTables, TablesError},
+};
+
+/// Least duration of a rollout, without downloads and the start of services.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TimingView {
+    /// Least duration from the first change to the end.
+    pub min_duration_ms: u64,
+    /// Least duration of reverting all of it.
+    pub min_rollback_ms: u64,
+}
+
+/// Dry run of a rollout.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PlanView {
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Name of the environment.
+    pub environment: String,
+    /// Release to deploy.
+    pub release: String,
+    /// Commit that the release was built from.
+    pub commit: String,
+    /// First line of the message of that commit, if a hosted repository has it.
+    pub subject: Option<String>,
+    /// Ref that the commit was requested by.
+    pub git_ref: String,
+    /// Release that the environment runs now.
+    pub stable: Option<String>,
+    /// Whether it is a deploy or a rollback.
+    pub purpose: Purpose,
+    /// Digest of the plan, for `if_plan`.
+    pub digest: String,
+    /// What would block the start.
+    pub blocked: Option<String>,
+    /// Number of targets that would be changed.
+    pub total: u32,
+    /// Number of those that are connected now.
+    pub connected: u64,
+    /// Waves in order.
+    pub waves: Vec<PlannedWaveView>,
+    /// Gates that run during every bake, as text.
+    pub checks: Vec<String>,
+    /// Sentence that says which services run twice, where and for how long; null where traffic is not split.
+    pub capacity: Option<String>,
+    /// Sentence that says why traffic would not be judged; null if it would, and for a rollback.
+    pub not_judged: Option<String>,
+    /// Sentence that says what the first bake can find at the traffic of the last minute.
+    pub sensitivity: Option<String>,
+    /// Settings of the rollout.
+    pub settings: SettingsView,
+    /// Least durations of the rollout and of reverting it.
+    pub timing: TimingView,
+}
+
+/// Targets that would be changed together.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PlannedWaveView {
+    /// Number of the wave, from 1.
+    pub number: u32,
+    /// Region of the targets, if regions are changed one by one.
+    pub region: Option<String>,
+    /// Targets of the wave.
+    pub targets: TargetSet,
+    /// Steps in order.
+    pub steps: Vec<StepView>,
+    /// The same steps, as text.
+    pub gates: Vec<String>,
+}
+
+/// Settings of a rollout.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SettingsView {
+    /// Strategy that applies; a rollback is `rolling`, with one wave.
+    pub strategy: Strategy,
+    /// Whether an instance stops before its successor starts.
+    pub in_place: bool,
+    /// Whether a wave is changed in batches of `max_unavailable`.
+    pub batched: bool,
+    /// How long each bake lasts.
+    pub bake_ms: u64,
+    /// How long a batch may take to become healthy.
+    pub batch_deadline_ms: u64,
+    /// Number of targets that may be unavailable at once.
+    pub max_unavailable: u32,
+    /// Number of targets that may be unavailable at once during a rollback.
+    pub rollback_max_unavailable: u32,
+    /// Whether a failing gate pauses the rollout instead of rolling back.
+    pub irreversible: bool,
+}
+
+impl PlanView {
+    /// The plan of a rollout of `release` to `environment`.
+    pub fn new<T: ReadTables>(
+        tables: &T,
+        planned: &PlannedRollout,
+        environment: &swell_model::ids::EnvironmentName,
+        release: &Release,
+        purpose: Purpose,
+        recent: &RecentTotals,
+    ) -> Result<Self, TablesError> {
+        let (plan, settings) = (&planned.plan, &planned.settings);
+        let deploy = release.file.deploy_to(environment);
+        let timing = Timing::of(&release.file, &deploy).within(settings, planned.stable.as_ref());
+        let mut waves = Vec::new();
+        let mut connected = 0;
+        for (place, wave) in plan.waves.iter().enumerate() {
+            let deadline = wave_deadline(plan, place, &timing);
+            let gates = wave.steps.iter().map(|step| plan_traffic::step(step, wave, deadline, settings)).collect();
+            let steps = StepView::all(&wave.steps, settings);
+            connected += wave.targets.intersection_len(&planned.connected);
+            let targets = TargetSet::of(tables, &wave.targets, super::targets::NAMED_MAX)?;
+            waves.push(PlannedWaveView { number: place as u32 + 1, region: wave.region.clone(), targets, steps, gates });
+        }
+        let stable: Option<Release> = planned.stable.as_ref().map(|id| tables.get(&release_key(id))).transpose()?.flatten();
+        let deployment: Option<Deployment> = tables.get(&deployment_key(environment, &release.id.pipeline))?;
+        let traffic = deployment.map(|deployment| recent.of(&deployment).figures()).unwrap_or_default();
+        let unjudged = judgment::unjudged_because(settings);
+        Ok(Self {
+            checks: plan_traffic::checks(planned, &deploy, release, environment),
+            capacity: stable.and_then(|stable| plan_traffic::capacity(planned, &deploy, release, &stable)),
+            not_judged: unjudged.map(|why| format!("{} will not be judged by its traffic, because {why}", release.id)),
+            sensitivity: plan_traffic::sensitivity(planned, traffic),
+            pipeline: release.id.pipeline.to_string(),
+            environment: environment.to_string(),
+            release: release.id.to_string(),
+            commit: release.commit.to_string(),
+            subject: None,
+            git_ref: release.git_ref.clone(),
+            stable: planned.stable.as_ref().map(ToString::to_string),
+            purpose,
+            digest: planned.digest(&release.id).to_string(),
+            blocked: planned.blocked.as_ref().map(super::reason::block),
+            total: plan.total,
+            connected,
+            waves,
+            settings: SettingsView {
+                strategy: match (purpose, deploy.strategy) {
+                    // The environment's policy makes a canary of any strategy.
+                    _ if settings.canary => Strategy::Canary,
+                    (Purpose::Deploy, Strategy::BlueGreen) => Strategy::BlueGreen,
+                    _ => Strategy::Rolling,
+                },
+                in_place: settings.in_place,
+                batched: timing.batched,
+                bake_ms: settings.bake.0,
+                batch_deadline_ms: settings.batch_deadline.0,
+                max_unavailable: plan.max_unavailable,
+                rollback_max_unavailable: settings.rollback_max_unavailable,
+                irreversible: settings.irreversible,
+            },
+            timing: TimingView {
+                min_duration_ms: least_duration(plan, &timing).0,
+                min_rollback_ms: least_rollback_duration(plan, &timing).0,
+            },
+        })
+    }
+}

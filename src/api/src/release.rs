@@ -1,0 +1,148 @@
+//! The API's views of artifacts and releases.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use swell_model::{
+    image::StoredImage,
+    pipeline_file::PipelineFile,
+    release::{Artifact, Release},
+};
+
+/// Output of a build.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ArtifactView {
+    /// SHA-256 of the compressed archive.
+    pub digest: String,
+    /// Size of the compressed archive.
+    pub size_bytes: u64,
+    /// Size of the unpacked files.
+    pub unpacked_bytes: u64,
+    /// Digest of the manifest.
+    pub manifest: String,
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Commit that it was built from.
+    pub commit: String,
+    /// Time at which it was first stored.
+    pub created_at: u64,
+    /// Time at which its content was deleted.
+    pub deleted_at: Option<u64>,
+}
+
+impl From<Artifact> for ArtifactView {
+    fn from(artifact: Artifact) -> Self {
+        Self {
+            digest: artifact.digest.to_string(),
+            size_bytes: artifact.size.0,
+            unpacked_bytes: artifact.unpacked_size.0,
+            manifest: artifact.manifest.to_string(),
+            pipeline: artifact.pipeline.to_string(),
+            commit: artifact.commit.to_string(),
+            created_at: artifact.created_at.0,
+            deleted_at: artifact.deleted_at.map(|at| at.0),
+        }
+    }
+}
+
+/// Version of a pipeline that can be deployed.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ReleaseView {
+    /// Id, such as `shop@12`.
+    pub id: String,
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Number within the pipeline.
+    pub number: u64,
+    /// Digest of the artifact.
+    pub artifact: String,
+    /// Id of the build that made it.
+    pub build: String,
+    /// Commit that it was built from.
+    pub commit: String,
+    /// Ref that the commit was requested by.
+    pub git_ref: String,
+    /// Principal that requested the build.
+    pub by: String,
+    /// Time of its creation.
+    pub created_at: u64,
+    /// Pipeline file, in the form of `swell.toml`; omitted in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub file: Option<PipelineFile>,
+}
+
+impl ReleaseView {
+    /// The release without its pipeline file.
+    pub fn brief(release: &Release) -> Self {
+        Self {
+            id: release.id.to_string(),
+            pipeline: release.id.pipeline.to_string(),
+            number: release.id.number,
+            artifact: release.artifact.to_string(),
+            build: release.build.to_string(),
+            commit: release.commit.to_string(),
+            git_ref: release.git_ref.clone(),
+            by: release.by.to_string(),
+            created_at: release.created_at.0,
+            file: None,
+        }
+    }
+
+    /// The release with its pipeline file.
+    pub fn full(release: Release) -> Self {
+        Self { file: Some(release.file.clone()), ..Self::brief(&release) }
+    }
+}
+
+/// An OCI image in which builds can run.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ImageView {
+    /// Digest of its configuration: the image id.
+    pub digest: String,
+    /// Names that stand for it now.
+    pub names: Vec<String>,
+    /// Kind of CPU, such as `amd64`.
+    pub architecture: String,
+    /// Number of its layers.
+    pub layers: usize,
+    /// Size of its layers as they are stored. Images may share some.
+    pub size_bytes: u64,
+    /// Time of its last import.
+    pub imported_at: u64,
+}
+
+impl From<StoredImage> for ImageView {
+    fn from(StoredImage { image, names, imported_at }: StoredImage) -> Self {
+        Self {
+            digest: image.digest.to_string(),
+            names: names.iter().map(ToString::to_string).collect(),
+            architecture: image.architecture,
+            layers: image.layers.len(),
+            size_bytes: image.layers.iter().map(|layer| layer.size).sum(),
+            imported_at: imported_at.0,
+        }
+    }
+}
+
+/// Commit as its author describes it. Nothing of it is verified.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct CommitView {
+    /// Full id of the commit.
+    pub id: String,
+    /// Name of its author.
+    pub author: String,
+    /// First line of its message, cut at 200 columns.
+    pub subject: String,
+    /// Time at which it was authored.
+    pub at: u64,
+}
+
+/// Commits of a pipeline's repository.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct CommitsView {
+    /// The commits, newest first where they lie between two releases.
+    pub commits: Vec<CommitView>,
+    /// Whether older commits were left out.
+    pub more: bool,
+}

@@ -1,0 +1,446 @@
+//! The API's view of a rollout: waves with the states of their targets, gate, reason for waiting, verdicts and failures.
+
+use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{
+    build::millis,
+    facts::Facts,
+    failure::FailedTargetView,
+    health::HealthView,
+    judgment::{self, Compared},
+    next_step::next_step,
+    plan::TimingView,
+    reason,
+    targets::{TargetSet, name_of},
+    traffic::{ArmView, GateKind, RolloutTrafficView, SplitView, StepView, TrafficEvidenceView},
+    wait::RolloutWait,
+};
+use swell_model::{
+    fleet::observation::{Observation, Progress, observation_key},
+    release::{Release, release_key},
+    rollout::{
+        Deployment, Evidence, FailedTarget, Gate, Purpose, Rollout, RolloutCounts, RolloutHead, RolloutState, SplitPhase,
+        TrafficEvidence, Verdict, VerdictRecord, WaveStatus, deployment_key,
+        plan::{Timing, least_duration, least_rollback_duration},
+    },
+    tables::{ReadTables, TablesError},
+};
+
+/// How many targets of a wave are listed by name.
+const WAVE_NAMED_MAX: usize = 20;
+
+/// So many of the slowest targets are listed, of so many that are looked at.
+const SLOWEST_MAX: usize = 10;
+const CHANGING_READ_MAX: usize = 200;
+
+/// Deploy of a release to an environment, or return to an earlier one.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RolloutView {
+    /// Id, such as `r7`.
+    pub id: String,
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Name of the environment.
+    pub environment: String,
+    /// Release to deploy.
+    pub release: String,
+    /// Stable release of the environment at the start, which a failure returns to.
+    pub stable: Option<String>,
+    /// Whether it is a deploy or a rollback.
+    pub purpose: Purpose,
+    /// Present state.
+    pub state: RolloutState,
+    /// Whether the state is final.
+    pub ended: bool,
+    /// What it waits for; a clause that says what blocks it while it is `blocked`. Null after any end but `failed`.
+    pub waits_for: Option<String>,
+    /// Stable code of the reason why it waits, such as `convergence`, `paused` or `frozen`.
+    pub wait_code: Option<String>,
+    /// Whether it waits for a person to resume, promote or abort it. Always true once it has `failed`, also after a repair.
+    pub needs_person: bool,
+    /// Sentence that says what happens next by itself; null if nothing does.
+    pub next_step: Option<String>,
+    /// The pause, if it is paused.
+    pub paused: Option<PauseView>,
+    /// Number of targets.
+    pub total: u32,
+    /// Targets by state.
+    pub counts: Counts,
+    /// Present health of the environment, while the release that it deployed is the stable one; null in lists.
+    pub health: Option<HealthView>,
+    /// A sentence for each revoked version of a secret that the current one replaces; empty in lists.
+    pub replaced_secrets: Vec<String>,
+    /// Whether the release is quarantined in the environment now; null in lists.
+    pub quarantined: Option<bool>,
+    /// Number of the current wave, from 1.
+    pub wave: u32,
+    /// Number of its waves; 0 before it has begun.
+    pub wave_count: u32,
+    /// Number of the current step of that wave, from 1.
+    pub step: u32,
+    /// Gate that leads the current step; null after the last.
+    pub gate: Option<GateView>,
+    /// Gates of the current step that have not passed yet.
+    pub checks: Vec<GateKind>,
+    /// Sentence that says what was not judged, and why; null if nothing was left out.
+    pub not_judged: Option<String>,
+    /// Split of the traffic; null unless the deployment's present split is that of this rollout.
+    pub traffic: Option<RolloutTrafficView>,
+    /// Whether it is a rollback whose release has all traffic already, however far its targets are.
+    pub traffic_returned: bool,
+    /// Waves in order; empty in lists.
+    pub waves: Vec<WaveView>,
+    /// Verdicts of the gates so far.
+    pub verdicts: Vec<VerdictView>,
+    /// First failures of targets; empty in lists.
+    pub failures: Vec<FailedTargetView>,
+    /// Up to ten targets that are being changed and are not healthy yet, the longest silent first; empty in lists.
+    pub slowest: Vec<SlowTargetView>,
+    /// Number of targets that may be unavailable at once.
+    pub max_unavailable: u32,
+    /// Number of targets changed so far that may fail before the current wave fails.
+    pub max_failures: u64,
+    /// Least durations; null in lists.
+    pub timing: Option<TimingView>,
+    /// Whether a failing gate pauses the rollout instead of rolling back.
+    pub irreversible: bool,
+    /// Id of the rollback that replaced it.
+    pub preempted_by: Option<String>,
+    /// Reason of the request, or of the rollback.
+    pub why: Option<String>,
+    /// Principal that requested it.
+    pub by: String,
+    /// Time of the request.
+    pub created_at: u64,
+    /// Time of the first change.
+    pub started_at: Option<u64>,
+    /// Time of its end.
+    pub ended_at: Option<u64>,
+    /// Revision, also sent as `ETag`.
+    pub revision: u64,
+}
+
+/// Target that is being changed and is not healthy yet.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SlowTargetView {
+    /// Name of the target.
+    pub target: String,
+    /// Its progress toward the release; null until it has reported on that release.
+    pub progress: Option<Progress>,
+    /// Time of that report.
+    pub since: Option<u64>,
+}
+
+/// Pause of a rollout.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PauseView {
+    /// Reason of the pause, if one was given.
+    pub why: Option<String>,
+    /// Principal that paused it.
+    pub by: String,
+    /// Time of the pause.
+    pub at: u64,
+}
+
+/// Targets by state. A target counts in one of `waiting`, `changing`, `healthy`, `failed`, `reverting`, `restored`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Counts {
+    /// Not changed yet.
+    pub waiting: u64,
+    /// Being changed, not healthy yet.
+    pub changing: u64,
+    /// Healthy on the release.
+    pub healthy: u64,
+    /// Failed to run the release, or no longer healthy.
+    pub failed: u64,
+    /// Being reverted to the stable release.
+    pub reverting: u64,
+    /// Back on the stable release.
+    pub restored: u64,
+    /// Left out because they were lost, cordoned or without free ports; also counted above.
+    pub left_out: u64,
+}
+
+impl Counts {
+    /// Those of all targets, which the head has.
+    fn of_all(rollout: &Rollout) -> Self {
+        let RolloutCounts { changed, reverted, restored, left_out, .. } = rollout.counts;
+        let counts = &rollout.counts;
+        let forward = changed.saturating_sub(counts.changed_reverted);
+        let healthy = counts.healthy.saturating_sub(counts.healthy_reverted);
+        let failed = counts.failed.saturating_sub(counts.failed_reverted);
+        Self {
+            waiting: u64::from(rollout.plan.total).saturating_sub(forward + reverted),
+            changing: forward.saturating_sub(failed + healthy),
+            healthy,
+            failed,
+            reverting: reverted.saturating_sub(restored),
+            restored,
+            left_out,
+        }
+    }
+
+    fn of(rollout: &Rollout, within: &RoaringBitmap) -> Self {
+        let sets = &rollout.sets;
+        let changed = &sets.changed & within;
+        let reverted = &sets.reverted & within;
+        let forward = &changed - &reverted;
+        let failed = &forward & &sets.failed;
+        let healthy = &(&forward & &sets.healthy) - &failed;
+        let restored = &reverted & &sets.restored;
+        Self {
+            waiting: within.len() - forward.len() - reverted.len(),
+            changing: forward.len() - failed.len() - healthy.len(),
+            healthy: healthy.len(),
+            failed: failed.len(),
+            reverting: reverted.len() - restored.len(),
+            restored: restored.len(),
+            left_out: (&(&sets.left_out - &sets.changed) & within).len(),
+        }
+    }
+}
+
+/// Condition for the next wave.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct GateView {
+    /// Kind of the gate.
+    pub gate: GateKind,
+    /// Time at this gate as last recorded: whenever it has grown by 5 s and by a tenth, while a bake or deadline runs.
+    pub elapsed_ms: u64,
+    /// Bake time, or time allowed to become healthy; 0 for a check.
+    pub limit_ms: u64,
+}
+
+/// Targets that are changed together.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct WaveView {
+    /// Number of the wave, from 1.
+    pub number: u32,
+    /// Region of the targets, if regions are changed one by one.
+    pub region: Option<String>,
+    /// Progress of the wave.
+    pub state: WaveStatus,
+    /// Targets of the wave.
+    pub targets: TargetSet,
+    /// Targets by state.
+    pub counts: Counts,
+    /// Targets that failed.
+    pub failed: TargetSet,
+    /// Steps in order.
+    pub steps: Vec<StepView>,
+}
+
+/// Verdict of a gate.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct VerdictView {
+    /// Number of the wave, from 1.
+    pub wave: u32,
+    /// Number of the step of that wave, from 1.
+    pub step: u32,
+    /// Kind of the gate.
+    pub gate: GateKind,
+    /// The verdict.
+    pub verdict: Verdict,
+    /// Evidence for the verdict, as text.
+    pub evidence: String,
+    /// The numbers and names behind `evidence`.
+    pub facts: Facts,
+    /// Figures of both releases, if the evidence is users' requests.
+    pub traffic: Option<TrafficEvidenceView>,
+    /// Principal that recorded it.
+    pub by: String,
+    /// Time of the verdict.
+    pub at: u64,
+}
+
+impl RolloutView {
+    /// The rollout with its waves, failures and timing.
+    pub fn full<T: ReadTables>(tables: &T, rollout: &Rollout, wait: Option<RolloutWait>) -> Result<Self, TablesError> {
+        let mut view = Self::brief(rollout, wait);
+        view.health = HealthView::after(tables, rollout)?;
+        view.replaced_secrets = super::secret::replaced_secrets(tables, rollout)?;
+        let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+        view.add_split(rollout, deployment.as_ref());
+        view.quarantined = Some(deployment.is_some_and(|deployment| deployment.is_quarantined(&rollout.release)));
+        for number in 0..rollout.plan.waves.len() as u32 {
+            view.waves.push(wave(tables, rollout, number)?);
+        }
+        for kept in &rollout.failures {
+            view.failures.push(failed_target(tables, kept)?);
+        }
+        view.slowest = slowest(tables, rollout)?;
+        let release: Option<Release> = tables.get(&release_key(&rollout.release))?;
+        view.timing = release.map(|release| {
+            let timing = Timing::of(&release.file, &release.file.deploy_to(&rollout.environment));
+            let timing = timing.within(&rollout.settings, rollout.stable.as_ref());
+            TimingView {
+                min_duration_ms: least_duration(&rollout.plan, &timing).0,
+                min_rollback_ms: least_rollback_duration(&rollout.plan, &timing).0,
+            }
+        });
+        Ok(view)
+    }
+
+    /// Adds where the traffic of `deployment` goes, as far as that is the doing of `rollout`.
+    pub fn add_split(&mut self, rollout: &RolloutHead, deployment: Option<&Deployment>) {
+        let Some(split) = deployment.and_then(|deployment| deployment.split.as_ref()) else { return };
+        self.traffic =
+            (split.rollout == rollout.id).then(|| RolloutTrafficView { split: SplitView::of(split), new: None, old: None });
+        self.traffic_returned = rollout.purpose == Purpose::Rollback
+            && rollout.id > split.rollout
+            && (&split.phase, &split.old) == (&SplitPhase::Withdrawn, &rollout.release);
+    }
+
+    /// Adds what gateways have measured in the present bake.
+    pub fn add_figures(&mut self, rollout: &RolloutHead, measured: Option<&TrafficEvidence>) {
+        if let Some((traffic, measured)) = self.traffic.as_mut().zip(measured) {
+            (traffic.new, traffic.old) = Some(ArmView::both(&measured.assessment, &Compared::of(rollout))).unzip();
+        }
+    }
+
+    /// The rollout without waves, failures and timing. Looks at none of its targets: see [`Rollout::without_targets`].
+    pub fn brief(rollout: &Rollout, wait: Option<RolloutWait>) -> Self {
+        let wait = Wait::of(rollout, wait);
+        let needs_person = wait.as_ref().is_some_and(|wait| wait.needs_person);
+        let at_gate = rollout.state.is_forward();
+        let limit = if rollout.gate == Gate::Convergence { rollout.settings.batch_deadline } else { rollout.step_duration() };
+        let compared = &Compared::of(rollout);
+        Self {
+            id: rollout.id.to_string(),
+            pipeline: rollout.pipeline.to_string(),
+            environment: rollout.environment.to_string(),
+            release: rollout.release.to_string(),
+            stable: rollout.stable.as_ref().map(ToString::to_string),
+            purpose: rollout.purpose,
+            state: rollout.state,
+            ended: rollout.state.is_end(),
+            wait_code: wait.as_ref().map(|wait| wait.code.to_owned()),
+            needs_person,
+            next_step: next_step(rollout).filter(|_| !needs_person),
+            waits_for: wait.map(|wait| wait.text),
+            paused: rollout.paused.as_ref().map(|pause| PauseView {
+                why: reason::pause(&pause.reason, compared),
+                by: pause.by.to_string(),
+                at: pause.at.0,
+            }),
+            total: rollout.plan.total,
+            counts: Counts::of_all(rollout),
+            health: None,
+            replaced_secrets: Vec::new(),
+            quarantined: None,
+            wave: rollout.wave + 1,
+            wave_count: rollout.plan.waves.len() as u32,
+            step: rollout.step + 1,
+            checks: rollout.pending.iter().filter(|_| at_gate).copied().map(Into::into).collect(),
+            not_judged: judgment::not_judged(rollout),
+            traffic: None,
+            traffic_returned: false,
+            gate: at_gate.then(|| GateView { gate: rollout.gate.into(), elapsed_ms: rollout.elapsed.0, limit_ms: limit.0 }),
+            waves: Vec::new(),
+            verdicts: rollout.verdicts.iter().map(|kept| verdict(kept, compared)).collect(),
+            failures: Vec::new(),
+            slowest: Vec::new(),
+            max_unavailable: rollout.plan.max_unavailable,
+            max_failures: rollout.max_failures(),
+            timing: None,
+            irreversible: rollout.settings.irreversible,
+            preempted_by: rollout.preempted_by.map(|id| id.to_string()),
+            why: reason::why(rollout),
+            by: rollout.by.to_string(),
+            created_at: rollout.created_at.0,
+            started_at: millis(rollout.started_at),
+            ended_at: millis(rollout.ended_at),
+            revision: rollout.revision,
+        }
+    }
+}
+
+/// A wait as it is shown.
+struct Wait {
+    /// Phrase that completes "waits for", or a clause that says what blocks the rollout.
+    text: String,
+    /// Stable code, for programs.
+    code: &'static str,
+    /// Whether only a person can end the wait.
+    needs_person: bool,
+}
+
+impl Wait {
+    /// What a rollout waits for that has not ended, or why a person must look after one that failed.
+    fn of(rollout: &Rollout, wait: Option<RolloutWait>) -> Option<Self> {
+        if rollout.state == RolloutState::Failed {
+            return Some(Self { text: reason::failed(rollout), code: "failed", needs_person: true });
+        }
+        Some(match wait? {
+            RolloutWait::Reason(wait) => {
+                Self { text: reason::wait(&wait, &Compared::of(rollout)), code: wait.code(), needs_person: wait.needs_person() }
+            }
+            RolloutWait::ActorFailing(failure) => {
+                Self { text: reason::actor_failure(&failure), code: "actor-failing", needs_person: false }
+            }
+        })
+    }
+}
+
+fn wave<T: ReadTables>(tables: &T, rollout: &Rollout, number: u32) -> Result<WaveView, TablesError> {
+    let planned = &rollout.plan.waves[number as usize];
+    let counts = Counts::of(rollout, &planned.targets);
+    let failed = &planned.targets & &rollout.sets.failed;
+    Ok(WaveView {
+        number: number + 1,
+        region: planned.region.clone(),
+        state: rollout.wave_status(number),
+        targets: TargetSet::of(tables, &planned.targets, WAVE_NAMED_MAX)?,
+        counts,
+        failed: TargetSet::of(tables, &failed, WAVE_NAMED_MAX)?,
+        steps: StepView::all(&planned.steps, &rollout.settings),
+    })
+}
+
+fn slowest<T: ReadTables>(tables: &T, rollout: &Rollout) -> Result<Vec<SlowTargetView>, TablesError> {
+    if !rollout.state.is_forward() {
+        return Ok(Vec::new());
+    }
+    let sets = &rollout.sets;
+    let mut changing = Vec::new();
+    for target in (&sets.changed - &sets.healthy - &sets.failed).iter().take(CHANGING_READ_MAX) {
+        let last: Option<Observation> = tables.get(&observation_key(&rollout.pipeline, target))?;
+        let last = last.filter(|last| last.report.release.as_ref() == Some(&rollout.release));
+        changing.push((target, last.map(|last| (last.at.0, last.report.progress)).unzip()));
+    }
+    changing.sort_by_key(|(_, (since, _))| *since);
+    let view = |(target, (since, progress))| Ok(SlowTargetView { target: name_of(tables, target)?, progress, since });
+    changing.into_iter().take(SLOWEST_MAX).map(view).collect()
+}
+
+fn verdict(kept: &VerdictRecord, compared: &Compared) -> VerdictView {
+    VerdictView {
+        wave: kept.wave + 1,
+        step: kept.step + 1,
+        gate: kept.gate.into(),
+        verdict: kept.verdict,
+        evidence: reason::evidence(&kept.evidence, compared),
+        facts: Facts::of(&kept.evidence),
+        traffic: match &kept.evidence {
+            Evidence::Traffic(traffic) => Some(TrafficEvidenceView::of(traffic, compared)),
+            _ => None,
+        },
+        by: kept.by.to_string(),
+        at: kept.at.0,
+    }
+}
+
+fn failed_target<T: ReadTables>(tables: &T, kept: &FailedTarget) -> Result<FailedTargetView, TablesError> {
+    Ok(FailedTargetView {
+        target: name_of(tables, kept.target)?,
+        reverting: kept.reverting,
+        at: kept.at.0,
+        failure: kept.failure.clone().into(),
+    })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

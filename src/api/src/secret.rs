@@ -1,0 +1,154 @@
+//! The API's views of secrets, which have no values.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use swell_model::{
+    event::{DataKey, Event, EventKind},
+    ids::PipelineName,
+    rollout::RolloutHead,
+    secret::{
+        Entry, Scope, Secret, Version,
+        access::{Replacement, Usage, replacements},
+    },
+    tables::{ReadTables, TablesError},
+};
+
+/// Allowed uses of a value.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SecretScope {
+    /// Pipelines that may use it.
+    #[schema(value_type = Vec<String>)]
+    pub pipelines: Vec<PipelineName>,
+    /// Branches that builds and services must be from; a final `*` matches any rest. Default: any.
+    pub branches: Vec<String>,
+    /// Allows phases of builds to name it.
+    pub builds: bool,
+    /// Allows services to name it.
+    pub services: bool,
+    /// Allows checking the deliveries of webhooks with it.
+    pub webhooks: bool,
+    /// Hosts at which it may be used to log in, each with its port if the address has one.
+    pub hosts: Vec<String>,
+}
+
+impl From<SecretScope> for Scope {
+    fn from(SecretScope { pipelines, branches, builds, services, webhooks, hosts }: SecretScope) -> Self {
+        let (branches, hosts) = (BTreeSet::from_iter(branches), BTreeSet::from_iter(hosts));
+        Self { pipelines: BTreeSet::from_iter(pipelines), branches, builds, services, webhooks, hosts }
+    }
+}
+
+impl From<Scope> for SecretScope {
+    fn from(Scope { pipelines, branches, builds, services, webhooks, hosts }: Scope) -> Self {
+        let (branches, hosts) = (Vec::from_iter(branches), Vec::from_iter(hosts));
+        Self { pipelines: Vec::from_iter(pipelines), branches, builds, services, webhooks, hosts }
+    }
+}
+
+/// Named secret, without its values.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SecretView {
+    /// Name by which pipelines refer to it.
+    pub name: String,
+    /// The general value, and those that environments have in its place.
+    pub entries: Vec<SecretEntryView>,
+    /// Releases that run with it; null in lists.
+    pub usages: Option<Vec<SecretUsageView>>,
+}
+
+/// Versions of a secret for one environment, or for all.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SecretEntryView {
+    /// Environment whose services get it; null for the general value.
+    pub environment: Option<String>,
+    pub scope: SecretScope,
+    /// Newest first; in lists only the current one.
+    pub versions: Vec<SecretVersionView>,
+}
+
+/// Value that never changes.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SecretVersionView {
+    /// Number within the secret.
+    pub number: u32,
+    /// Place in Vault that has the value; null if the cluster has it.
+    pub vault: Option<String>,
+    /// Principal that set it.
+    pub by: String,
+    /// Time of its creation.
+    pub created_at: u64,
+    /// Time at which it was revoked.
+    pub revoked_at: Option<u64>,
+}
+
+/// Release that runs with a secret.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SecretUsageView {
+    /// Name of the pipeline.
+    pub pipeline: String,
+    /// Environment that runs it.
+    pub environment: String,
+    /// Id of the release.
+    pub release: String,
+    /// Version that it pins there.
+    pub version: u32,
+    /// Whether a reconfiguration, also one that changes no setting, would bring a newer version.
+    pub outdated: bool,
+}
+
+impl SecretView {
+    /// The view for a list without `usages`, else the whole.
+    pub fn new(secret: Secret, usages: Option<Vec<Usage>>) -> Self {
+        let versions_max = if usages.is_some() { usize::MAX } else { 1 };
+        let version = |version: Version| SecretVersionView {
+            number: version.number,
+            vault: version.vault.map(|reference| reference.to_string()),
+            by: version.by.to_string(),
+            created_at: version.created_at.0,
+            revoked_at: version.revoked_at.map(|at| at.0),
+        };
+        let entry = |entry: Entry| SecretEntryView {
+            environment: entry.environment.map(|name| name.to_string()),
+            scope: entry.scope.into(),
+            versions: entry.versions.into_iter().take(versions_max).map(version).collect(),
+        };
+        let usage = |usage: Usage| SecretUsageView {
+            pipeline: usage.release.pipeline.to_string(),
+            environment: usage.environment.to_string(),
+            release: usage.release.to_string(),
+            version: usage.version,
+            outdated: usage.is_outdated,
+        };
+        let usages = usages.map(|usages| usages.into_iter().map(usage).collect());
+        Self { name: secret.name.to_string(), entries: secret.entries.into_iter().map(entry).collect(), usages }
+    }
+}
+
+/// Sentences on the revoked versions of the release to which `rollout` leads.
+pub fn replaced_secrets<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Vec<String>, TablesError> {
+    let release = rollout.stable.as_ref().filter(|_| rollout.rollback_reason.is_some()).unwrap_or(&rollout.release);
+    let sentence = |Replacement { name, revoked, current }| {
+        format!("version {revoked} of secret `{name}` is revoked: new instances of {release} get version {current}")
+    };
+    Ok(replacements(tables, release, &rollout.environment)?.into_iter().map(sentence).collect())
+}
+
+/// The sentence of an event about a version.
+pub fn secret_sentence(event: &Event) -> Option<String> {
+    let data = |key| event.data.get(&key).map_or("", String::as_str);
+    let (version, release) = (data(DataKey::Version), data(DataKey::Release));
+    let sentence = match event.kind {
+        EventKind::SecretVersionAdded | EventKind::SecretVersionRevoked => format!("version {version}"),
+        EventKind::SecretRead => format!("version {version} for {}", data(DataKey::Purpose)),
+        EventKind::SecretGranted => format!("version {version} for {release} in {}", data(DataKey::Environment)),
+        EventKind::RolloutSecretReplaced => {
+            format!("the version of secret `{}` that {release} pins is revoked", data(DataKey::Secret))
+        }
+        _ => return None,
+    };
+    Some(sentence + &event.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default())
+}

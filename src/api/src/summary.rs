@@ -1,0 +1,65 @@
+//! An event in one sentence, for a list of changes. The reason is not part of it: see [`crate::reason::event_why`].
+
+use swell_model::event::{DataKey, Event, EventKind, Subject};
+
+/// The sentence for `event`, such as `shop@12 was deployed to production`.
+pub fn summary(event: &Event) -> String {
+    let data = |key| event.data.get(&key).map_or("", String::as_str);
+    let (pipeline, environment, release) = (data(DataKey::Pipeline), data(DataKey::Environment), data(DataKey::Release));
+    let subject = event.subject.to_string();
+    let (noun, name) = subject.split_once('/').unwrap_or((&subject, ""));
+    let rollout = |verb: &str| format!("The rollout of {release} to {environment} {verb}");
+    let build = |verb: &str| format!("Build {name} of {pipeline} {verb}");
+    let branch = data(DataKey::Ref).trim_start_matches("refs/heads/");
+    match event.kind {
+        EventKind::RepositoryRefMoved if event.to.is_none() => format!("{branch} was deleted from {name}"),
+        EventKind::RepositoryRefMoved => format!("{branch} of {name} got a push"),
+        EventKind::BuildQueued => build("was queued"),
+        EventKind::BuildFailed => build("failed"),
+        EventKind::BuildTimedOut => build("ran out of time"),
+        EventKind::BuildExhausted => build("lost all of its attempts"),
+        EventKind::BuildCancelRequested => build("is being canceled"),
+        EventKind::BuildCanceled => build("was canceled"),
+        EventKind::ReleaseCreated => format!("Release {name} is ready"),
+        EventKind::ReleaseDeploySkipped => format!("{name} was not deployed by itself"),
+        EventKind::RolloutCreated if data(DataKey::Purpose) == "rollback" => {
+            format!("A rollback of {environment} to {release} was requested")
+        }
+        EventKind::RolloutCreated => rollout("was requested"),
+        EventKind::RolloutPaused => rollout("was paused"),
+        EventKind::RolloutResumed => rollout("was resumed"),
+        EventKind::RolloutAbortRequested => rollout("was aborted"),
+        EventKind::RolloutRollbackStarted => rollout("began to go back"),
+        EventKind::RolloutCanceled => rollout("was canceled"),
+        EventKind::RolloutPreempted => rollout("gave way to a rollback"),
+        EventKind::RolloutFailed => rollout("failed"),
+        EventKind::RolloutDeployed => format!("{release} was deployed to {environment}"),
+        EventKind::RolloutRolledBack => format!("{release} was rolled back in {environment}"),
+        EventKind::EnvironmentPipelineUndeployed => format!("{pipeline} was undeployed from {name}"),
+        EventKind::EnvironmentReleaseQuarantined => format!("{release} was quarantined in {name}"),
+        EventKind::EnvironmentQuarantineCleared => format!("{release} may be deployed to {name} again"),
+        EventKind::EnvironmentRestartRequested => format!("A restart of {pipeline} in {name} was requested"),
+        EventKind::EnvironmentRestartEnded => format!("The restart of {pipeline} in {name} ended"),
+        EventKind::EnvironmentRequestsFailing => format!("{pipeline} began to fail its users in {name}"),
+        EventKind::EnvironmentRequestsRecovered => format!("{pipeline} recovered in {name}"),
+        EventKind::InstanceFailed => format!("{pipeline} failed on {name}"),
+        EventKind::InstanceRestarted => format!("{pipeline} was started again on {name}"),
+        EventKind::InstanceRecovered => format!("{pipeline} recovered on {name}"),
+        EventKind::TokenCreated => format!("A token was created for {}", data(DataKey::Holder)),
+        EventKind::TokenRevoked => format!("A token of {} was revoked", data(DataKey::Holder)),
+        EventKind::TokenLinkUsed => format!("{} signed in with a link", data(DataKey::Holder)),
+        // The names of the other kinds are a noun and a verb in the past.
+        kind => {
+            let (about, verb) = kind.as_str().split_once('.').unwrap_or_default();
+            let words = match &event.subject {
+                Subject::Cluster | Subject::Archive | Subject::Scheduler => format!("{about} {}", verb.replace('-', " ")),
+                _ if verb.contains('-') || about != noun => format!("{noun} {name}: {}", verb.replace('-', " ")),
+                _ if matches!(verb, "joined" | "started" | "succeeded" | "progressed" | "expanded") => {
+                    format!("{noun} {name} {verb}")
+                }
+                _ => format!("{noun} {name} was {verb}"),
+            };
+            words[..1].to_uppercase() + &words[1..]
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! The API's views of traffic: its split between two releases, and what gateways measured. Never shows the secret of a split.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::judgment::{Compared, millis};
+use swell_analysis::{Assessment, Figures, Finding, Symptom, Weight};
+use swell_model::{
+    rollout::{Deployment, Gate, Settings, Split, SplitPhase, TrafficEvidence, plan::Step},
+    routing::traffic::RecentTotals,
+};
+
+/// A share of the traffic, in percent.
+pub(crate) fn percent(weight: Weight) -> f64 {
+    f64::from(weight.min(Weight::ALL).0) / 10_000.0
+}
+
+/// Stage of a split.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum SplitState {
+    /// The rollout runs.
+    Trial,
+    /// The new release has all traffic, and the old one is kept warm.
+    Complete,
+    /// The old release has all traffic again.
+    Withdrawn,
+}
+
+/// Division of a deployment's traffic between two releases.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SplitView {
+    /// Id of the rollout that made the split.
+    pub rollout: String,
+    /// Release that this rollout deploys.
+    pub new_release: String,
+    /// Release that was stable when this rollout began.
+    pub old_release: String,
+    /// The new release's share of the traffic, in percent.
+    pub share: f64,
+    /// Stage of the split.
+    pub phase: SplitState,
+    /// The new release's share in each region, in percent. Empty unless regions are changed one by one.
+    pub regions: BTreeMap<String, f64>,
+    /// Time at which the old release is stopped; null unless it is kept warm.
+    pub warm_until: Option<u64>,
+}
+
+impl SplitView {
+    /// The split without its secret.
+    pub fn of(split: &Split) -> Self {
+        let regions = split.trial().into_iter().flat_map(|trial| &trial.regions);
+        let phase = match split.phase {
+            SplitPhase::Trial(_) => SplitState::Trial,
+            SplitPhase::Complete { .. } => SplitState::Complete,
+            SplitPhase::Withdrawn => SplitState::Withdrawn,
+        };
+        Self {
+            rollout: split.rollout.to_string(),
+            new_release: split.new.to_string(),
+            old_release: split.old.to_string(),
+            share: percent(split.weight()),
+            phase,
+            regions: regions.map(|(region, shares)| (region.clone(), percent(shares.weight))).collect(),
+            warm_until: split.warm_until().map(|until| until.0),
+        }
+    }
+}
+
+/// Traffic of a rollout. Its figures change without a new revision of the rollout.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RolloutTrafficView {
+    /// The shares of the two releases.
+    #[serde(flatten)]
+    pub split: SplitView,
+    /// Requests of the new release in the present bake; null between bakes and in lists.
+    pub new: Option<ArmView>,
+    /// Requests of the old release that they are compared with: at a share of 100, those of its last minutes before the switch.
+    pub old: Option<ArmView>,
+}
+
+/// Requests that one release got.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ArmView {
+    /// Id of the release.
+    pub release: String,
+    /// Number of requests.
+    pub requests: u64,
+    /// Number of those that got a status from 500 to 599, or no answer.
+    pub errors: u64,
+    /// Median latency; null if no request was answered.
+    pub p50_ms: Option<f64>,
+    /// Latency that 99% of the requests did not exceed.
+    pub p99_ms: Option<f64>,
+}
+
+impl ArmView {
+    /// The new release and the old one.
+    pub fn both(assessment: &Assessment, compared: &Compared) -> (Self, Self) {
+        let of = |release: &String, Figures { requests, errors, p50_us, p99_us }| Self {
+            release: release.clone(),
+            requests,
+            errors,
+            p50_ms: p50_us.map(millis),
+            p99_ms: p99_us.map(millis),
+        };
+        (of(&compared.new, assessment.new), of(&compared.old, assessment.old))
+    }
+}
+
+/// Opinion of the judge. `suspect-` means that the difference is not proven; `leaning`, that more time may decide.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum FindingView {
+    MoreErrors,
+    Slower,
+    SuspectMoreErrors,
+    SuspectSlower,
+    Leaning,
+    TooFewRequests,
+    Fine,
+}
+
+impl From<Finding> for FindingView {
+    fn from(finding: Finding) -> Self {
+        match finding {
+            Finding::Worse(Symptom::Errors) => Self::MoreErrors,
+            Finding::Worse(Symptom::Latency) => Self::Slower,
+            Finding::Suspect(Symptom::Errors) => Self::SuspectMoreErrors,
+            Finding::Suspect(Symptom::Latency) => Self::SuspectSlower,
+            Finding::Leaning => Self::Leaning,
+            Finding::TooFewRequests => Self::TooFewRequests,
+            Finding::Fine => Self::Fine,
+        }
+    }
+}
+
+/// The judge's finding in users' requests.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TrafficEvidenceView {
+    /// Name of the service.
+    pub service: String,
+    /// Region whose gateways measured it, if regions are changed one by one.
+    pub region: Option<String>,
+    /// The new release's share of the traffic there, in percent.
+    pub share: f64,
+    /// Finding of the judge.
+    pub finding: FindingView,
+    /// Requests of the new release.
+    pub new: ArmView,
+    /// Requests of the old release: at a share of 100, those of its last minutes before the switch.
+    pub old: ArmView,
+}
+
+impl TrafficEvidenceView {
+    /// The evidence about the releases `compared`.
+    pub fn of(evidence: &TrafficEvidence, compared: &Compared) -> Self {
+        let (new, old) = ArmView::both(&evidence.assessment, compared);
+        Self {
+            service: evidence.service.to_string(),
+            region: evidence.region.clone(),
+            share: percent(evidence.weight),
+            finding: evidence.assessment.finding.into(),
+            new,
+            old,
+        }
+    }
+}
+
+/// Requests of a deployment in the last minute, at all gateways.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RecentTrafficView {
+    /// Number of requests.
+    pub requests: u64,
+    /// Number of those that got a status from 500 to 599, or no answer.
+    pub errors: u64,
+    /// Latency that 99% of the requests did not exceed; null if none was answered.
+    pub p99_ms: Option<f64>,
+}
+
+impl RecentTrafficView {
+    /// None if `deployment` had no request.
+    pub fn of(deployment: &Deployment, recent: &RecentTotals) -> Option<Self> {
+        let Figures { requests, errors, p99_us, .. } = recent.of(deployment).figures();
+        (requests > 0).then(|| Self { requests, errors, p99_ms: p99_us.map(millis) })
+    }
+}
+
+/// Kind of a gate. `convergence`, `check` and `bake` each lead a step; the others run side by side during one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum GateKind {
+    Convergence,
+    Check,
+    Bake,
+    Analysis,
+    Http,
+    Prometheus,
+}
+
+impl From<Gate> for GateKind {
+    fn from(gate: Gate) -> Self {
+        match gate {
+            Gate::Convergence => Self::Convergence,
+            Gate::Check => Self::Check,
+            Gate::Bake => Self::Bake,
+            Gate::Analysis => Self::Analysis,
+            Gate::Http(_) => Self::Http,
+            Gate::Prometheus(_) => Self::Prometheus,
+        }
+    }
+}
+
+/// Step of a wave.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct StepView {
+    /// Gate that leads the step.
+    pub gate: GateKind,
+    /// Gates that run side by side during the step.
+    pub checks: Vec<GateKind>,
+    /// The new release's share of the region's traffic, in percent; null where traffic is not split.
+    pub share: Option<f64>,
+}
+
+impl StepView {
+    /// The steps of a wave of a rollout with these settings.
+    pub fn all(steps: &[Step], settings: &Settings) -> Vec<Self> {
+        let of = |step: &Step| Self {
+            gate: step.gate.into(),
+            checks: step.checks.iter().copied().map(Into::into).collect(),
+            share: settings.unsplit.is_none().then(|| percent(step.weight)),
+        };
+        steps.iter().map(of).collect()
+    }
+}
+
+/// Request header that reaches the new release of a rollout, whatever its share of the traffic.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct PreviewView {
+    /// Name of the header.
+    pub header: String,
+    /// Value of the header, valid until the rollout ends or turns back.
+    pub token: String,
+}

@@ -1,0 +1,115 @@
+//! `/v1/pipelines/{name}/commits`: authors and subjects, read from git when somebody asks.
+
+use std::time::Duration;
+
+use axum::{Json, extract::State};
+use hyper::StatusCode;
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+use utoipa::IntoParams;
+
+use super::releases;
+use crate::{
+    app::{App, existing},
+    input::{At, Params},
+    problem::Problem,
+};
+use swell_api::release::{CommitView, CommitsView};
+use swell_model::{
+    event::Subject,
+    ids::{PipelineName, ReleaseId},
+    pipeline::{Pipeline, Source},
+    repository::CommitId,
+    tables::key,
+};
+use swell_repositories::{CommitFiles, CommitSummary, ResolveError};
+
+/// The most commits that are asked for by id, and that are listed between two releases.
+const IDS_MAX: usize = 50;
+const BETWEEN_MAX: usize = 100;
+
+/// Time for reading commits, which may include a fetch.
+const READ_WITHIN: Duration = Duration::from_secs(10);
+
+/// Requests that run git at the same time. The others wait in turn.
+static READING: Semaphore = Semaphore::const_new(8);
+
+/// Commits to describe: either `ids`, or `from` and `to`.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct CommitQuery {
+    /// Up to 50 full ids, separated by commas. Commits that cannot be read are left out.
+    ids: Option<String>,
+    /// Release whose commits are left out.
+    #[param(value_type = Option<String>)]
+    from: Option<ReleaseId>,
+    /// Release whose other commits are listed, at most 100.
+    #[param(value_type = Option<String>)]
+    to: Option<ReleaseId>,
+}
+
+/// Describes commits of a pipeline's repository: some by id, or those that one release has and another lacks.
+#[utoipa::path(
+    get, path = "/v1/pipelines/{name}/commits", operation_id = "listCommits", tag = "pipelines",
+    params(("name" = String, Path), CommitQuery), responses((status = OK, body = CommitsView)),
+)]
+pub async fn list(
+    State(app): State<App>,
+    At(name): At<PipelineName>,
+    Params(query): Params<CommitQuery>,
+) -> Result<Json<CommitsView>, Problem> {
+    let pipeline: Pipeline = app.read_here(|view| existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone())))?;
+    let mut commits = match query {
+        CommitQuery { ids: Some(ids), from: None, to: None } => {
+            let ids: Vec<CommitId> = ids.split(',').map(str::parse).collect::<Result<_, _>>().unwrap_or_default();
+            if !(1..=IDS_MAX).contains(&ids.len()) {
+                let hint = format!("write 1 to {IDS_MAX} full ids of commits, separated by commas");
+                return Err(Problem::unprocessable("`ids` is not a list of commits", hint));
+            }
+            described(&app, &pipeline, &ids, READ_WITHIN).await
+        }
+        CommitQuery { ids: None, from: Some(from), to: Some(to) } if from.pipeline == name && to.pipeline == name => {
+            let ends = [releases::live_or_archived(&app, from).await?.commit, releases::live_or_archived(&app, to).await?.commit];
+            let between = async |files: CommitFiles| files.between(&ends[0], &ends[1], BETWEEN_MAX + 1).await.ok();
+            read(&app, &pipeline, &ends, READ_WITHIN, between).await.ok_or_else(|| {
+                let detail = format!("the commits of these releases cannot be read from the repository of {name}");
+                let hint = "retry if the repository is being fetched; an imported artifact may name a commit that it lacks";
+                Problem::new(StatusCode::CONFLICT, "no_commits", detail, hint)
+            })?
+        }
+        _ => {
+            return Err(Problem::unprocessable(
+                "the query names no commits",
+                format!("give `ids`, or two releases of {name} as `from` and `to`"),
+            ));
+        }
+    };
+    let more = commits.len() > BETWEEN_MAX;
+    commits.truncate(BETWEEN_MAX);
+    let view = |CommitSummary { id, at, author, subject }| CommitView { id: id.to_string(), author, subject, at: at.0 };
+    Ok(Json(CommitsView { commits: commits.into_iter().map(view).collect(), more }))
+}
+
+/// Those of `ids` that can be read in time.
+pub async fn described(app: &App, pipeline: &Pipeline, ids: &[CommitId], within: Duration) -> Vec<CommitSummary> {
+    read(app, pipeline, ids, within, async |files: CommitFiles| files.describe(ids).await.ok()).await.unwrap_or_default()
+}
+
+async fn read<F: Future<Output = Option<Vec<CommitSummary>>>>(
+    app: &App,
+    pipeline: &Pipeline,
+    wanted: &[CommitId],
+    within: Duration,
+    read: impl FnOnce(CommitFiles) -> F,
+) -> Option<Vec<CommitSummary>> {
+    let reading = async {
+        let _turn = READING.acquire().await.ok()?;
+        let files = match &pipeline.source {
+            Source::Hosted(repository) => app.git.as_ref()?.commit_files(repository).await.map_err(ResolveError::from),
+            Source::Remote(url) => app.commits.mirrored(pipeline, url, wanted).await,
+        };
+        read(files.inspect_err(|error| tracing::debug!(pipeline = %pipeline.name, %error, "failed to read commits")).ok()?).await
+    };
+    tokio::time::timeout(within, reading).await.ok()?
+}

@@ -1,0 +1,56 @@
+//! `/v1/fleet/layout` and `/v1/fleet/map`: the place and the state of every target, for drawing them all.
+
+use std::{collections::HashSet, sync::Arc};
+
+use axum::{Json, extract::State};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use crate::{
+    app::{App, existing},
+    input::Params,
+    problem::Problem,
+};
+use swell_api::map::{FleetLayoutView, FleetMapView};
+use swell_model::{event::Subject, ids::PipelineName, pipeline::Pipeline, tables::key};
+
+/// Shows the zone of every target. Ask again when `layout` of the map differs from its `tag`.
+#[utoipa::path(
+    get, path = "/v1/fleet/layout", operation_id = "getFleetLayout", tag = "fleet",
+    responses((status = OK, body = FleetLayoutView)),
+)]
+pub async fn layout(State(app): State<App>) -> Result<Json<FleetLayoutView>, Problem> {
+    let summaries = Arc::clone(&app.summaries);
+    app.read(move |view| Ok(Json(summaries.map(view, None)?.0.clone()))).await
+}
+
+/// Selection of a map.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct MapQuery {
+    /// Shows the health and the release of this pipeline. Default: the worst health of all pipelines.
+    #[param(value_type = Option<String>)]
+    pipeline: Option<PipelineName>,
+    /// Tags of the chunks that the client has, separated by dots. These chunks are left out.
+    known: Option<String>,
+}
+
+/// Shows the state of every target in one byte. Meant to be asked once a second.
+#[utoipa::path(
+    get, path = "/v1/fleet/map", operation_id = "getFleetMap", tag = "fleet",
+    params(MapQuery), responses((status = OK, body = FleetMapView)),
+)]
+pub async fn map(State(app): State<App>, Params(query): Params<MapQuery>) -> Result<Json<FleetMapView>, Problem> {
+    let summaries = Arc::clone(&app.summaries);
+    app.read(move |view| {
+        if let Some(name) = &query.pipeline {
+            existing::<Pipeline>(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
+        }
+        let known: HashSet<&str> = query.known.iter().flat_map(|tags| tags.split('.')).collect();
+        let mut map = summaries.map(view, query.pipeline)?.1.clone();
+        map.chunks.retain(|chunk| !known.contains(chunk.tag.as_str()));
+        Ok(Json(map))
+    })
+    .await
+}

@@ -1,0 +1,162 @@
+//! `/v1/overview`: the first page of the dashboard and `swell status`, in one answer of bounded size.
+
+use axum::{Json, extract::State};
+use futures::future::try_join_all;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::rollouts;
+use crate::{app::App, input::Params, page, problem::Problem};
+use swell_api::{
+    build::BuildView,
+    fleet::{DeploymentView, EnvironmentView},
+    overview::{AttentionView, OverviewPipelineView, OverviewView},
+    rollout::RolloutView,
+};
+use swell_model::{
+    build::{Build, BuildByPipeline, OpenBuild},
+    cluster::Cluster,
+    fleet::{Environment, connected},
+    ids::PipelineName,
+    pipeline::Pipeline,
+    rollout::{Gate, OpenRollout, Rollout, RolloutHead, deployments_of},
+    routing::traffic::RecentTotals,
+    tables::{Key, ReadTables, Scan, key},
+    units::Timestamp,
+};
+use swell_raft::View;
+
+/// The most items in each list of work in progress, and of things to look at.
+const LISTED_MAX: usize = 50;
+
+/// The most rollouts whose bakes are shown with figures. Each takes a question to every server.
+const MEASURED_MAX: usize = 5;
+
+/// Filters of the overview.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct OverviewQuery {
+    /// Returns only what concerns this pipeline.
+    #[param(value_type = Option<String>)]
+    pipeline: Option<PipelineName>,
+    /// Returns only what concerns pipelines whose names contain this text.
+    search: Option<String>,
+    /// `next` of the previous page.
+    cursor: Option<String>,
+    /// Number of pipelines, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+}
+
+impl OverviewQuery {
+    fn matches(&self, name: &str) -> bool {
+        self.pipeline.as_ref().is_none_or(|wanted| wanted.as_str() == name)
+            && self.search.as_ref().is_none_or(|text| name.contains(text.as_str()))
+    }
+}
+
+/// Shows what needs a person, what is in progress, and a page of pipelines with their deployments.
+#[utoipa::path(
+    get, path = "/v1/overview", operation_id = "getOverview", tag = "pipelines",
+    params(OverviewQuery), responses((status = OK, body = OverviewView)),
+)]
+pub async fn get(State(app): State<App>, Params(mut query): Params<OverviewQuery>) -> Result<Json<OverviewView>, Problem> {
+    query.search = query.search.map(|text| text.trim().to_lowercase()).filter(|text| !text.is_empty());
+    let recent = app.sessions.recent_traffic(query.pipeline.clone()).await;
+    let reader = app.clone();
+    let (mut overview, heads) = app.read(move |view| read(&reader, view, &query, &recent)).await?;
+    let baking =
+        heads.iter().zip(&mut overview.rollouts).filter(|(head, shown)| head.gate == Gate::Bake && shown.traffic.is_some());
+    let add_figures = async |(head, shown): (&RolloutHead, &mut RolloutView)| {
+        shown.add_figures(head, rollouts::measured(&app, head).await?.as_ref());
+        Ok::<_, Problem>(())
+    };
+    let measuring: Vec<_> = baking.take(MEASURED_MAX).map(add_figures).collect();
+    try_join_all(measuring).await?;
+    Ok(Json(overview))
+}
+
+/// The overview without the figures of bakes, and the heads of its rollouts.
+fn read(
+    app: &App,
+    view: &View,
+    query: &OverviewQuery,
+    recent: &RecentTotals,
+) -> Result<(OverviewView, Vec<RolloutHead>), Problem> {
+    let all = app.summaries.pipelines(view, &app.waits)?;
+    let (names, next) = page_of_names(view, query, &all.names)?;
+    let is_listed =
+        |item: &&AttentionView| query.matches(&item.pipeline) && item.kind.is_current(item.at.map(Timestamp), app.node.now());
+    let attention: Vec<_> = all.attention.iter().filter(is_listed).collect();
+
+    let (mut open_rollouts, mut open_builds) = (Vec::new(), Vec::new());
+    view.for_each(Scan::all(), |open: OpenRollout| {
+        open_rollouts.extend(query.matches(open.pipeline.as_str()).then_some(open.rollout))
+    })?;
+    view.for_each(Scan::all(), |open: OpenBuild| {
+        open_builds.extend(query.matches(open.pipeline.as_str()).then_some(open.build.0))
+    })?;
+    open_rollouts.sort();
+    let heads = open_rollouts.iter().rev().take(LISTED_MAX).filter_map(|id| view.get(&key(id.0)).transpose());
+    let heads: Vec<RolloutHead> = heads.collect::<Result<_, _>>()?;
+    let rollouts = heads.iter().map(|head| rollouts::listed(view, &app.waits, &Rollout::without_targets(view, head.clone())?));
+
+    let connected = connected(view)?;
+    let mut pipelines = Vec::new();
+    for name in names {
+        let newest: Vec<BuildByPipeline> = view.scan(&Scan::prefix(key(name.as_str())).backwards(), 1)?;
+        let mut deployments = Vec::new();
+        for deployment in deployments_of(view, &name)? {
+            let mut shown = DeploymentView::new(view, deployment, &connected, recent)?;
+            shown.history.truncate(1);
+            deployments.push(shown);
+        }
+        let last_build = builds(app, view, newest.iter().map(|listed| listed.build.0))?.pop();
+        pipelines.push(OverviewPipelineView { name: name.to_string(), last_build, deployments });
+    }
+    let environments = view.scan::<Environment>(&Scan::all(), page::LIMIT_MAX)?.into_iter();
+    let overview = OverviewView {
+        attention_count: attention.len(),
+        attention: attention.into_iter().take(LISTED_MAX).cloned().collect(),
+        rollout_count: open_rollouts.len(),
+        rollouts: rollouts.collect::<Result<_, _>>()?,
+        build_count: open_builds.len(),
+        builds: builds(app, view, open_builds.into_iter().rev().take(LISTED_MAX))?,
+        environments: environments.map(|environment| EnvironmentView::new(view, environment, 0)).collect::<Result<_, _>>()?,
+        pipeline_count: all.names.iter().filter(|name| query.matches(name.as_str())).count().max(pipelines.len()),
+        pipelines,
+        next: next.map(|name| name.to_string()),
+        targets: Cluster::load(view)?.target_count,
+        targets_connected: connected.len(),
+        as_of: view.applied(),
+    };
+    Ok((overview, heads))
+}
+
+/// The names on the page, and the last one if more follow. Only a search relies on `known`, which may lack the newest pipelines.
+fn page_of_names(
+    view: &View,
+    query: &OverviewQuery,
+    known: &[PipelineName],
+) -> Result<(Vec<PipelineName>, Option<PipelineName>), Problem> {
+    let (limit, after) = (page::limit(query.limit)?, page::cursor::<PipelineName>(&query.cursor)?);
+    let mut names: Vec<PipelineName> = match (&query.pipeline, &query.search) {
+        (None, Some(_)) => known.to_vec(),
+        (Some(name), _) => view.get::<Pipeline>(&key(name.as_str()))?.map(|pipeline| pipeline.name).into_iter().collect(),
+        (None, None) => {
+            let scan = page::scan(Key::all(), after.as_ref().map(|name| key(name.as_str())));
+            view.scan::<Pipeline>(&scan, limit + 1)?.into_iter().map(|pipeline| pipeline.name).collect()
+        }
+    };
+    names.retain(|name| query.matches(name.as_str()) && Some(name) > after.as_ref());
+    let next = (names.len() > limit).then(|| names[limit - 1].clone());
+    names.truncate(limit);
+    Ok((names, next))
+}
+
+fn builds(app: &App, view: &View, numbers: impl Iterator<Item = u64>) -> Result<Vec<BuildView>, Problem> {
+    let builds: Vec<Build> = numbers.filter_map(|number| view.get(&key(number)).transpose()).collect::<Result<_, _>>()?;
+    let mut waits = app.waits.of_builds(view, &builds)?;
+    Ok(builds.iter().map(|build| BuildView::brief(build, waits.remove(&build.id))).collect())
+}

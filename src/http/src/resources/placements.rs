@@ -1,0 +1,88 @@
+//! `/v1/placements`: the releases that ran at a past time.
+
+use std::collections::BTreeMap;
+
+use axum::{Json, extract::State};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::rollouts;
+use crate::{
+    app::{App, existing},
+    input::Params,
+    page::{self, Page},
+    problem::Problem,
+};
+use swell_api::placement::PlacementView;
+use swell_model::{
+    event::Subject,
+    ids::{EnvironmentName, PipelineName, RolloutId},
+    pipeline::Pipeline,
+    rollout::{Rollout, deployments_of, placement::placement_at},
+    tables::{Key, key},
+    units::Timestamp,
+};
+
+/// Sizes of the reads of one pipeline's rollouts. Most questions are about the last days, and the first read answers them.
+const READS: [usize; 11] = [20, 500, 500, 500, 500, 500, 500, 500, 500, 500, 500];
+
+/// The time and the pipelines that are asked about.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct PlacementQuery {
+    /// The time, in milliseconds since 1970.
+    at: u64,
+    /// Returns only the placements of this pipeline.
+    #[param(value_type = Option<String>)]
+    pipeline: Option<PipelineName>,
+    /// `next` of the previous page.
+    cursor: Option<String>,
+    /// Number of pipelines, 1 to 500. Default: 50.
+    #[param(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+}
+
+/// Lists what ran where at a time, by pipeline and environment. Reads up to 5,000 rollouts of each pipeline, also from the archive.
+/// Pipelines that were removed since are missing, and an environment is missing if no rollout had begun there.
+#[utoipa::path(
+    get, path = "/v1/placements", operation_id = "listPlacements", tag = "rollouts",
+    params(PlacementQuery), responses((status = OK, body = Page<PlacementView>)),
+)]
+pub async fn list(State(app): State<App>, Params(query): Params<PlacementQuery>) -> Result<Json<Page<PlacementView>>, Problem> {
+    let (limit, after) = (page::limit(query.limit)?, page::cursor::<PipelineName>(&query.cursor)?);
+    let read = app.read(move |view| match query.pipeline {
+        Some(name) => Ok((vec![existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?], None)),
+        None => page::collect::<_, Pipeline>(view, page::scan(Key::all(), after.map(|name| key(name.as_str()))), limit, |_| true),
+    });
+    let (pipelines, last) = read.await?;
+    let mut items = Vec::new();
+    for pipeline in pipelines.into_iter().filter(|pipeline| pipeline.created_at.0 <= query.at) {
+        items.extend(of_pipeline(&app, pipeline.name, Timestamp(query.at)).await?);
+    }
+    Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: app.node.view().applied() }))
+}
+
+async fn of_pipeline(app: &App, pipeline: PipelineName, at: Timestamp) -> Result<Vec<PlacementView>, Problem> {
+    let deployments = app.read_here(|view| Ok(deployments_of(view, &pipeline)?))?;
+    let mut by_environment: BTreeMap<EnvironmentName, Vec<Rollout>> =
+        deployments.iter().map(|deployment| (deployment.environment.clone(), Vec::new())).collect();
+    let had_begun = |rollout: &Rollout| rollout.started_at.is_some_and(|started| started <= at);
+    let mut before = None;
+    for count in READS {
+        let part = rollouts::newest(app, Some(pipeline.clone()), None, None, before, count).await?;
+        for rollout in part.items {
+            by_environment.entry(rollout.environment.clone()).or_default().push(rollout);
+        }
+        before = part.more_below.map(RolloutId);
+        if before.is_none() || by_environment.values().all(|rollouts| rollouts.iter().any(had_begun)) {
+            break;
+        }
+    }
+    let placement = |(environment, rollouts): (&EnvironmentName, &Vec<Rollout>)| {
+        let present = deployments.iter().find(|deployment| deployment.environment == *environment);
+        let placement = placement_at(rollouts, present.and_then(|deployment| deployment.stable.as_ref()), at)?;
+        Some(PlacementView::new(&pipeline, environment, placement))
+    };
+    Ok(by_environment.iter().filter_map(placement).collect())
+}

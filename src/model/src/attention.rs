@@ -1,0 +1,65 @@
+//! Decides which deployments and builds a person should look at now. Knows nothing of how they are shown.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{
+    build::{Build, BuildByPipeline},
+    ids::PipelineName,
+    rollout::{Deployment, PastRollout, RolloutState},
+    tables::{ReadTables, Scan, TablesError, key},
+    units::{Millis, Timestamp},
+};
+
+/// A rollback or a failed build is listed for a day, unless a later one takes its place.
+const LISTED_FOR: Millis = Millis::from_secs(86_400);
+
+/// The newest builds of a pipeline, among which that of the default branch is looked for.
+const BUILDS_READ_MAX: usize = 20;
+
+/// Reason why a person should look at something. The gravest sorts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum AttentionKind {
+    /// A deployment is not healthy now.
+    Broken,
+    /// A rollout is paused or has failed, and does not go on by itself.
+    NeedsDecision,
+    /// The last rollout of a deployment went back.
+    RolledBack,
+    /// The last build of a default branch failed.
+    BuildFailed,
+}
+
+impl AttentionKind {
+    /// Whether a reason that arose at `at` still counts at `now`.
+    pub fn is_current(self, at: Option<Timestamp>, now: Timestamp) -> bool {
+        matches!(self, Self::Broken | Self::NeedsDecision) || at.is_some_and(|at| now.since(at) < LISTED_FOR)
+    }
+}
+
+/// The last rollout of `deployment`, if it ended badly and no other has begun since.
+pub fn bad_end(deployment: &Deployment) -> Option<(AttentionKind, &PastRollout)> {
+    let last =
+        deployment.history.iter().find(|past| past.end != RolloutState::Canceled).filter(|_| deployment.rollout.is_none())?;
+    match last.end {
+        RolloutState::Failed => Some((AttentionKind::NeedsDecision, last)),
+        RolloutState::RolledBack => Some((AttentionKind::RolledBack, last)),
+        _ => None,
+    }
+}
+
+/// The newest build of the default branch of `pipeline`, if it has failed.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn failed_build<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Option<Build>, TablesError> {
+    let newest: Vec<BuildByPipeline> = tables.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), BUILDS_READ_MAX)?;
+    let Some(oldest_failure) = newest.iter().rposition(|listed| listed.state.is_failure()) else { return Ok(None) };
+    for listed in &newest[..=oldest_failure] {
+        if let Some(build) = tables.get::<Build>(&key(listed.build.0))?.filter(|build| build.is_of_default_branch) {
+            return Ok(build.state.is_failure().then_some(build));
+        }
+    }
+    Ok(None)
+}

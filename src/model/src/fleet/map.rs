@@ -1,0 +1,109 @@
+//! The whole fleet as one byte for each target. Reads a few records for each 1,024 targets. Knows nothing of how the map is drawn.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use roaring::RoaringBitmap;
+
+use super::{
+    ObservedTargets, TargetAttributes, Zone,
+    chunk::{CHUNK_TARGETS, TargetChunk},
+    connected,
+};
+use crate::{
+    health::TargetHealth,
+    ids::{PipelineName, ReleaseId},
+    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+};
+
+/// The most releases that a map tells apart. The number after theirs marks every other release.
+const RELEASES_MAX: usize = 30;
+
+/// The state is in so many low bits of a cell, and the release is above them.
+const STATE_BITS: u8 = 3;
+
+/// The state of a target on the map. Of several that apply, the last one is shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CellState {
+    /// It runs nothing, or not the pipeline of the map. 0 means that no target has the index.
+    Idle = 1,
+    Healthy,
+    Starting,
+    Unhealthy,
+    Unreachable,
+    Cordoned,
+}
+
+impl From<TargetHealth> for CellState {
+    fn from(health: TargetHealth) -> Self {
+        match health {
+            TargetHealth::Healthy => Self::Healthy,
+            TargetHealth::Starting => Self::Starting,
+            TargetHealth::Unhealthy => Self::Unhealthy,
+            TargetHealth::Unreachable => Self::Unreachable,
+        }
+    }
+}
+
+/// The place and state of every target.
+#[derive(Debug, Default, PartialEq)]
+pub struct FleetMap {
+    pub zones: BTreeMap<Zone, RoaringBitmap>,
+    /// The newest releases that targets report, newest first. Empty on a map of all pipelines.
+    pub releases: Vec<ReleaseId>,
+    /// By the number of the chunk, a byte for each of its targets: the state, and above it 1 plus the place in `releases`.
+    pub chunks: BTreeMap<u32, Vec<u8>>,
+}
+
+impl FleetMap {
+    /// Reads the map of one pipeline, or of all.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn of<T: ReadTables>(tables: &T, pipeline: Option<&PipelineName>) -> Result<Self, TablesError> {
+        let (mut map, connected) = (Self::default(), connected(tables)?);
+        let mut reached: Vec<(ReleaseId, u32, TargetChunk)> = Vec::new();
+        for attributes in tables.scan::<TargetAttributes>(&Scan::all(), SCAN_RECORDS_MAX)? {
+            let (chunk, all) = (attributes.chunk, attributes.zones.targets());
+            for (zone, targets) in attributes.zones.iter() {
+                *map.zones.entry(zone.clone()).or_default() |= targets.bitmap(chunk);
+            }
+            let connected = TargetChunk::of(&connected, chunk);
+            let mut by_health: BTreeMap<TargetHealth, TargetChunk> = BTreeMap::new();
+            let mut add = |observed: ObservedTargets| {
+                let running = (observed.releases.targets() - observed.releases.with(&None)) & all;
+                for (health, targets) in TargetHealth::split(&observed, running, connected) {
+                    let known = by_health.entry(health).or_default();
+                    *known = *known | targets;
+                }
+                let releases = observed.releases.iter().filter(|_| pipeline.is_some());
+                reached.extend(releases.filter_map(|(release, targets)| Some((release.clone()?, chunk, *targets & all))));
+            };
+            match pipeline {
+                Some(pipeline) => add(ObservedTargets::load(tables, chunk, pipeline)?),
+                None => {
+                    tables.for_each(Scan::prefix(key(chunk)), add)?;
+                    by_health.insert(TargetHealth::Unreachable, all - connected);
+                }
+            }
+            let healths = by_health.into_iter().map(|(health, targets)| (health.into(), targets));
+            let layers = [(CellState::Idle, all)].into_iter().chain(healths).chain([(CellState::Cordoned, attributes.cordoned)]);
+            let mut cells = vec![0; CHUNK_TARGETS as usize];
+            for (state, targets) in layers {
+                targets.bitmap(0).iter().for_each(|place| cells[place as usize] = state as u8);
+            }
+            map.chunks.insert(chunk, cells);
+        }
+        map.add_releases(&reached);
+        Ok(map)
+    }
+
+    fn add_releases(&mut self, reached: &[(ReleaseId, u32, TargetChunk)]) {
+        let all: BTreeSet<&ReleaseId> = reached.iter().map(|(release, ..)| release).collect();
+        self.releases = all.into_iter().rev().take(RELEASES_MAX).cloned().collect();
+        for (release, chunk, targets) in reached {
+            let number = self.releases.iter().position(|known| known == release).unwrap_or(RELEASES_MAX) as u8 + 1;
+            let Some(cells) = self.chunks.get_mut(chunk) else { continue };
+            targets.bitmap(0).iter().for_each(|place| cells[place as usize] |= number << STATE_BITS);
+        }
+    }
+}
