@@ -27,7 +27,7 @@ export function options({ development }) {
     loader: { ".svg": "copy", ".woff2": "file" },
     bundle: true,
     format: "esm",
-    target: ["chrome111", "firefox121", "safari16.4"],
+    target: ["chrome123", "firefox124", "safari17.5"],
     conditions: ["svelte", "browser", "production"],
     define: { OPERATION_ROLES: JSON.stringify(roles()) },
     minify: !development,

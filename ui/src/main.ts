@@ -1,4 +1,7 @@
 // Starts the dashboard.
+import "./styles/tokens.css";
+import "./styles/base.css";
+import "./styles/controls.css";
 import { mount } from "svelte";
 import App from "./App.svelte";
 

@@ -1,0 +1,59 @@
+<!-- Opens the dialog of an action, or says who may if this person may not. -->
+<script lang="ts">
+  import { session } from "../api/session.svelte";
+  import Icon from "../components/Icon.svelte";
+  import { type Action, actions } from "./action.svelte";
+
+  interface Props {
+    action: Action;
+    label?: string;
+    primary?: boolean;
+    small?: boolean;
+  }
+  let { action, label = action.label, primary = false, small = false }: Props = $props();
+
+  const id = $props.id();
+  const whoMay = $derived(session.whoMay(action.operation));
+  const refusal = $derived(`Only ${whoMay} may do this.`);
+  let anchor = $state<DOMRect>();
+
+  const explain = (event: Event) => (anchor = (event.currentTarget as Element).getBoundingClientRect());
+  const hide = () => (anchor = undefined);
+</script>
+
+{#if whoMay}
+  <button
+    class={["button", { small }]}
+    aria-disabled="true"
+    aria-describedby={id}
+    onpointerenter={explain}
+    onfocus={explain}
+    onclick={explain}
+    onpointerleave={hide}
+    onblur={hide}
+    onkeydown={({ key }) => key === "Escape" && hide()}
+  >
+    <Icon icon={action.icon} size={14} />{label}
+  </button>
+  <span {id} role="tooltip" hidden={!anchor} style:--top="{anchor?.bottom}px" style:--right="{anchor?.right}px">{refusal}</span>
+{:else}
+  <button class={["button", { primary, small }]} aria-haspopup="dialog" onclick={() => (actions.open = action)}>
+    <Icon icon={action.icon} size={14} />{label}
+  </button>
+{/if}
+
+<style>
+  span {
+    position: fixed;
+    z-index: 7;
+    top: calc(var(--top) + 6px);
+    left: max(var(--right), 290px);
+    translate: -100%;
+    padding: 4px 9px;
+    border-radius: var(--radius-small);
+    background: var(--text);
+    color: var(--page);
+    font-size: 12.5px;
+    white-space: nowrap;
+  }
+</style>

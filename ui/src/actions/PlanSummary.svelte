@@ -1,0 +1,102 @@
+<!-- Shows a plan: the change of release, its waves, the commits that come or go, and all warnings. -->
+<script lang="ts">
+  import { ArrowRight } from "lucide";
+  import { api } from "../api/client";
+  import { query } from "../api/query.svelte";
+  import type { Plan } from "../api/types";
+  import CommitsBetween from "../components/CommitsBetween.svelte";
+  import Few from "../components/Few.svelte";
+  import Icon from "../components/Icon.svelte";
+  import Notice from "../components/Notice.svelte";
+  import Sentence from "../components/Sentence.svelte";
+  import { duration, numberOf, percent, plural } from "../text/format";
+
+  let { plan }: { plan: Plan } = $props();
+
+  const { pipeline, environment, release, stable } = $derived(plan);
+  const backward = $derived(stable != null && numberOf(release) < numberOf(stable));
+  const earlier = query(() =>
+    backward || plan.purpose === "rollback"
+      ? api.GET("/v1/rollouts", { params: { query: { pipeline, environment, limit: 100 } } })
+      : undefined,
+  );
+  const irreversible = $derived(
+    earlier.data?.items.find((past) => past.irreversible && past.started_at && numberOf(past.release) > numberOf(release)),
+  );
+  const remarks = $derived([plan.not_judged, plan.sensitivity, plan.capacity].filter((remark) => remark != null));
+</script>
+
+{#if plan.blocked}<Notice text="This cannot start now." hint={plan.blocked} />{/if}
+{#if irreversible}
+  <Notice
+    text="{irreversible.release} is marked irreversible."
+    hint="{release} may not work with the data that {irreversible.release} has written. Going back does not undo migrations."
+  />
+{:else if plan.settings.irreversible && plan.purpose === "deploy"}
+  <Notice text="{release} is marked irreversible." hint="If a gate fails, the rollout pauses instead of rolling back." />
+{/if}
+
+<section class="surface" aria-label="Plan">
+  <h3 class="row wrap">
+    {#if stable}<span class="muted">{stable}</span><Icon icon={ArrowRight} size={14} /><span class="unseen">to</span>{/if}
+    <span class="grow">{release}</span>
+    <span class="scope muted small">{plural(plan.total, "target")} · at least {duration(plan.timing.min_duration_ms)}</span>
+  </h3>
+  <Few items={plan.waves} most={4} noun="wave">
+    {#snippet children(waves)}
+      <ol class="rows small">
+        {#each waves as wave (wave.number)}
+          {const shares = $derived(
+            wave.steps.flatMap(({ gate, share }) => (gate === "bake" && share != null ? percent(share) : [])),
+          )}
+          <li class="row wrap" title={wave.gates.join("\n")}>
+            <strong>Wave {wave.number}</strong>
+            <span class="grow">{plural(wave.targets.count, "target")}{wave.region ? ` in ${wave.region}` : ""}</span>
+            <span class="muted">
+              {#if wave.steps.some(({ gate }) => gate === "bake")}
+                Bakes {duration(plan.settings.bake_ms)}{shares.length > 0
+                  ? ` at ${shares.join(", then at ")} of the traffic`
+                  : ""}
+              {:else}
+                Must become healthy
+              {/if}
+            </span>
+          </li>
+        {/each}
+      </ol>
+    {/snippet}
+  </Few>
+</section>
+{#if stable && stable !== release}
+  <section class="surface" aria-label="Commits">
+    <h3>{backward ? "Commits that this takes back" : "Commits that this adds"}</h3>
+    <CommitsBetween from={backward ? release : stable} to={backward ? stable : release} />
+  </section>
+{/if}
+{#if remarks.length > 0}
+  <ul class="muted small">
+    {#each remarks as text (text)}<li><Sentence {text} begins /></li>{/each}
+  </ul>
+{/if}
+
+<style>
+  section {
+    overflow: hidden;
+    border-radius: 8px;
+  }
+  h3 {
+    padding: 8px 16px;
+    border-bottom: 1px solid var(--line);
+    background: var(--page);
+  }
+  .scope {
+    font-weight: 400;
+  }
+  ol li {
+    padding-block: 7px;
+  }
+  ul {
+    padding-left: 18px;
+    list-style: disc;
+  }
+</style>

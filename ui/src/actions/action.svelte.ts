@@ -1,0 +1,69 @@
+// Describes what an action is, and holds the one whose dialog is open.
+import type { IconNode } from "lucide";
+import type { Operation } from "../api/session.svelte";
+import type { Plan } from "../api/types";
+
+/** What the person has entered in the dialog. */
+export interface Input {
+  why?: string;
+  /** The text of the action's `field`. */
+  text?: string;
+  /** Whether the action's `option` is checked. */
+  checked: boolean;
+  plan?: Plan;
+}
+
+/** Which plan the dialog shows. The person chooses the environment and the release of a deploy if they are left out. */
+export interface PlanRequest {
+  pipeline: string;
+  environment?: string;
+  release?: string;
+  rollback?: boolean;
+}
+
+export interface Outcome {
+  /** A sentence that confirms the action. */
+  done?: string;
+  /** The page on which the action's progress can be watched. */
+  go?: string;
+  /** A value that the dialog shows until it is closed. */
+  revealed?: string;
+}
+
+export interface Action {
+  /** The text of the button that opens the dialog, and of the one that confirms. */
+  label: string;
+  icon: IconNode;
+  title: string;
+  /** What the action will do, in whole sentences. */
+  effect: string;
+  operation: Operation;
+  danger?: boolean;
+  reason?: "optional" | "required";
+  field?: { label: string; placeholder: string };
+  option?: { label: string; needsReason?: boolean };
+  plan?: PlanRequest;
+  /** The arguments of the `swell` command that does the same, without the reason. */
+  command(input: Input): string[];
+  run(input: Input, headers: Record<string, string>): Promise<Outcome>;
+}
+
+class Actions {
+  open = $state.raw<Action>();
+  done = $state<string>();
+  #timer?: number;
+
+  confirm(sentence: string | undefined) {
+    this.done = sentence;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => (this.done = undefined), 4000);
+  }
+}
+
+export const actions = new Actions();
+
+/** An option with its value, or nothing without a value. A value that begins with a dash must be joined to its option. */
+export function flag(name: string, value: string | null | undefined): string[] {
+  if (!value) return [];
+  return value.startsWith("-") ? [`${name}=${value}`] : [name, value];
+}

@@ -1,0 +1,91 @@
+// The actions on environments, targets and secrets.
+import { Ban, CircleCheck, Eye, ShieldOff, Snowflake, Sun } from "lucide";
+import { api, body } from "../api/client";
+import { type Action, flag } from "./action.svelte";
+
+export const freeze = (name: string): Action => ({
+  label: "Freeze",
+  icon: Snowflake,
+  title: `Freeze ${name}`,
+  effect: `This forbids deploys to ${name} until it is unfrozen. Rollbacks stay possible. Everyone who tries to deploy sees your reason.`,
+  operation: "post /v1/environments/{name}/freeze",
+  reason: "required",
+  command: () => ["env", "freeze", name],
+  async run({ why = "" }, headers) {
+    await api.POST("/v1/environments/{name}/freeze", { params: { path: { name } }, body: { why }, headers });
+    return { done: `${name} is frozen.` };
+  },
+});
+
+export const unfreeze = (name: string): Action => ({
+  label: "Unfreeze",
+  icon: Sun,
+  title: `Unfreeze ${name}`,
+  effect: `This allows deploys to ${name} again. Rollouts that wait for the end of the freeze start at once.`,
+  operation: "post /v1/environments/{name}/unfreeze",
+  command: () => ["env", "unfreeze", name],
+  async run(_, headers) {
+    await api.POST("/v1/environments/{name}/unfreeze", { params: { path: { name } }, headers });
+    return { done: `${name} takes deploys again.` };
+  },
+});
+
+export const clearQuarantine = (name: string, release: string): Action => ({
+  label: "Clear quarantine",
+  icon: ShieldOff,
+  title: `Clear the quarantine of ${release}`,
+  effect: `${release} was rolled back in ${name}. This allows it to be deployed there again, but does not deploy it.`,
+  operation: "post /v1/environments/{name}/quarantine/{release}/clear",
+  command: () => ["env", "unquarantine", name, release],
+  async run(_, headers) {
+    await api.POST("/v1/environments/{name}/quarantine/{release}/clear", { params: { path: { name, release } }, headers });
+    return { done: `${release} may be deployed to ${name} again.` };
+  },
+});
+
+export const cordon = (name: string): Action => ({
+  label: "Cordon",
+  icon: Ban,
+  title: `Cordon ${name}`,
+  effect: `This excludes ${name} from rollouts, and from traffic while other targets serve. Its instances keep running.`,
+  operation: "post /v1/targets/{name}/cordon",
+  reason: "required",
+  command: () => ["fleet", "cordon", name],
+  async run({ why = "" }, headers) {
+    await api.POST("/v1/targets/{name}/cordon", { params: { path: { name } }, body: { why }, headers });
+    return { done: `${name} is cordoned.` };
+  },
+});
+
+export const uncordon = (name: string): Action => ({
+  label: "Uncordon",
+  icon: CircleCheck,
+  title: `Uncordon ${name}`,
+  effect: `This includes ${name} in rollouts and traffic again.`,
+  operation: "post /v1/targets/{name}/uncordon",
+  command: () => ["fleet", "uncordon", name],
+  async run(_, headers) {
+    await api.POST("/v1/targets/{name}/uncordon", { params: { path: { name } }, headers });
+    return { done: `${name} is back in service.` };
+  },
+});
+
+export const reveal = (name: string, environment?: string | null): Action => ({
+  label: "Reveal",
+  icon: Eye,
+  title: `Reveal ${name}${environment ? ` for ${environment}` : ""}`,
+  effect: "This shows the current value on your screen. The audit log records that you read it.",
+  operation: "post /v1/secrets/{name}/reveal",
+  reason: "optional",
+  command: () => ["secret", "reveal", name, ...flag("--env", environment)],
+  async run({ why }, headers) {
+    const request = { params: { path: { name } }, body: { environment, why }, headers };
+    const { value_base64 } = await body(api.POST("/v1/secrets/{name}/reveal", request));
+    try {
+      const bytes = Uint8Array.from(atob(value_base64), (character) => character.charCodeAt(0));
+      return { revealed: new TextDecoder("utf-8", { fatal: true }).decode(bytes) };
+    } catch {
+      return { revealed: value_base64, done: "The value is not text, so it is shown in base64." };
+    }
+  },
+});

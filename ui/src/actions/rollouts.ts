@@ -1,0 +1,113 @@
+// The actions that change what a pipeline runs, and those that steer a rollout.
+import { CircleStop, FastForward, Pause, Play, Rocket, RotateCw, Undo2 } from "lucide";
+import { api, body } from "../api/client";
+import type { Rollout } from "../api/types";
+import { to } from "../shell/router.svelte";
+import { type Action, flag } from "./action.svelte";
+
+export const deploy = (pipeline: string, environment?: string, release?: string): Action => ({
+  label: "Deploy",
+  icon: Rocket,
+  title: `Deploy ${pipeline}`,
+  effect: "This starts a rollout with the plan below.",
+  operation: "post /v1/rollouts",
+  reason: "optional",
+  plan: { pipeline, environment, release },
+  command: ({ plan }) => ["deploy", pipeline, ...flag("--env", plan?.environment), ...flag("--release", plan?.release)],
+  async run({ plan, why }, headers) {
+    const request = { pipeline, environment: plan!.environment, release: plan!.release, if_plan: plan!.digest, why };
+    return { go: to.rollout((await body(api.POST("/v1/rollouts", { body: request, headers }))).id) };
+  },
+});
+
+export const rollBack = (pipeline: string, environment: string, release?: string): Action => ({
+  label: "Roll back",
+  icon: Undo2,
+  title: `Roll back ${pipeline} in ${environment}`,
+  effect: "A rollback skips the bakes, ignores a freeze, and replaces a deploy that is in progress.",
+  operation: "post /v1/rollbacks",
+  danger: true,
+  reason: "optional",
+  plan: { pipeline, environment, release, rollback: true },
+  command: ({ plan }) => ["rollback", pipeline, "--env", environment, ...flag("--to", plan?.release)],
+  async run({ plan, why }, headers) {
+    const request = { pipeline, environment, to: plan!.release, why };
+    return { go: to.rollout((await body(api.POST("/v1/rollbacks", { body: request, headers }))).id) };
+  },
+});
+
+export const restart = (pipeline: string, environment: string): Action => ({
+  label: "Restart",
+  icon: RotateCw,
+  title: `Restart ${pipeline} in ${environment}`,
+  effect: "This replaces the instances by new ones of the same release, a few targets at a time. Cordoned targets are left out.",
+  operation: "post /v1/restarts",
+  reason: "optional",
+  command: () => ["restart", pipeline, "--env", environment],
+  async run({ why }, headers) {
+    await api.POST("/v1/restarts", { body: { pipeline, environment, why }, headers });
+    return { done: `${pipeline} is restarting in ${environment}.` };
+  },
+});
+
+export const pause = ({ id, release, environment }: Rollout): Action => ({
+  label: "Pause",
+  icon: Pause,
+  title: `Pause rollout ${id}`,
+  effect: `The rollout of ${release} to ${environment} stops before its next change, until a person resumes or aborts it.`,
+  operation: "post /v1/rollouts/{id}/pause",
+  reason: "optional",
+  command: () => ["pause", id],
+  async run({ why }, headers) {
+    await api.POST("/v1/rollouts/{id}/pause", { params: { path: { id } }, body: { why }, headers });
+    return { done: `Rollout ${id} is paused.` };
+  },
+});
+
+export const resume = ({ id, release, environment }: Rollout): Action => ({
+  label: "Resume",
+  icon: Play,
+  title: `Resume rollout ${id}`,
+  effect: `The rollout of ${release} to ${environment} continues. If a gate paused it, that bake is repeated.`,
+  operation: "post /v1/rollouts/{id}/resume",
+  command: () => ["resume", id],
+  async run(_, headers) {
+    await api.POST("/v1/rollouts/{id}/resume", { params: { path: { id } }, headers });
+    return { done: `Rollout ${id} continues.` };
+  },
+});
+
+export const promote = ({ id, release, wave }: Rollout): Action => ({
+  label: "Promote",
+  icon: FastForward,
+  title: `Promote rollout ${id}`,
+  effect: `This skips the rest of the current gate in wave ${wave}, so ${release} goes on without its verdict. Later gates still apply.`,
+  operation: "post /v1/rollouts/{id}/promote",
+  reason: "optional",
+  option: { label: "Go on even if targets are not healthy", needsReason: true },
+  command: ({ checked }) => ["promote", id, ...(checked ? ["--force"] : [])],
+  async run({ why, checked }, headers) {
+    await api.POST("/v1/rollouts/{id}/promote", { params: { path: { id } }, body: { why, force: checked }, headers });
+    return { done: `Rollout ${id} has skipped its gate.` };
+  },
+});
+
+export const abort = ({ id, release, environment, stable, irreversible }: Rollout): Action => ({
+  label: "Abort",
+  icon: CircleStop,
+  title: `Abort rollout ${id}`,
+  effect:
+    `This stops the rollout of ${release} to ${environment}. ` +
+    (stable ? `Traffic and all changed targets return to ${stable}.` : "No earlier release ran there, so its instances stop.") +
+    (irreversible
+      ? ` ${release} is marked irreversible: the earlier release may not work with the data that it has written.`
+      : ""),
+  operation: "post /v1/rollouts/{id}/abort",
+  danger: true,
+  reason: "optional",
+  command: () => ["abort", id],
+  async run({ why }, headers) {
+    await api.POST("/v1/rollouts/{id}/abort", { params: { path: { id } }, body: { why }, headers });
+    return { done: `Rollout ${id} is aborted.` };
+  },
+});

@@ -1,0 +1,72 @@
+// Signs this browser in and out, and knows what the person's role allows.
+import { api, body, Problem, sessionKey } from "./client";
+import type { paths } from "./schema";
+import type { Whoami } from "./types";
+
+export type Operation = `${"get" | "post"} ${keyof paths}`;
+
+const roles = ["viewer", "developer", "admin"];
+
+class Session {
+  person = $state.raw<Whoami>();
+  state = $state<"checking" | "signed-in" | "signed-out" | "unreachable">("checking");
+  problem = $state.raw<Problem>();
+
+  /** Uses the one-time link in the address if there is one, and else the stored key. */
+  async start() {
+    const code = location.hash.match(/^#sign-in=(.+)$/)?.[1];
+    if (code) {
+      history.replaceState(null, "", location.pathname + location.search);
+      await this.signIn({ code });
+    }
+    if (this.state !== "signed-in") await this.identify();
+  }
+
+  async signIn(credential: { token: string } | { code: string }) {
+    try {
+      const { key } = await body(api.POST("/v1/browser-sessions", { body: credential }));
+      sessionKey.set(key);
+      await this.identify();
+    } catch (error) {
+      this.problem = Problem.from(error);
+    }
+  }
+
+  async identify() {
+    if (!sessionKey.get()) return this.forget();
+    try {
+      this.person = await body(api.GET("/v1/whoami"));
+      this.problem = undefined;
+      this.state = "signed-in";
+    } catch (error) {
+      if (this.state === "signed-out") return;
+      this.problem = Problem.from(error);
+      this.state = "unreachable";
+    }
+  }
+
+  async signOut() {
+    // Without the key the cookie is useless, so the person is signed out even if the server does not answer.
+    await api.DELETE("/v1/browser-sessions").catch(() => {});
+    this.forget();
+  }
+
+  forget() {
+    sessionKey.clear();
+    this.state = "signed-out";
+  }
+
+  /** Who may call the operation, or nothing if this person may. */
+  whoMay(operation: Operation): string | undefined {
+    const needed = OPERATION_ROLES[operation];
+    if (!needed || roles.indexOf(this.person?.role ?? "") >= roles.indexOf(needed)) return undefined;
+    return needed === "admin" ? "an admin" : "a developer or an admin";
+  }
+}
+
+export const session = new Session();
+
+sessionKey.onRefused = () => {
+  session.forget();
+  session.problem = new Problem(401, "Your session has ended.", "Sign in again to continue.");
+};

@@ -1,0 +1,33 @@
+// Short names for the types that are generated from openapi.json.
+import type { components, paths } from "./schema";
+
+type Schemas = components["schemas"];
+type Answer<Path extends keyof paths> = paths[Path] extends {
+  get: { responses: { 200: { content: { "application/json": infer Body } } } };
+}
+  ? Body
+  : never;
+
+export type Attempt = Schemas["AttemptView"];
+export type Build = Schemas["BuildView"];
+export type Deployment = Schemas["DeploymentView"];
+export type Environment = Schemas["EnvironmentView"];
+export type FailedTarget = Schemas["TargetFailureView"];
+export type LogChunk = Schemas["LogLine"];
+export type Plan = Schemas["PlanView"];
+export type Rollout = Schemas["RolloutView"];
+export type ServerEvent = Schemas["EventView"];
+export type ServiceLogEntry = Schemas["ServiceLogEntry"];
+export type Source = Schemas["SourceView"];
+export type Step = Schemas["StepView"];
+export type TargetSet = Schemas["TargetSet"];
+export type Wave = Schemas["WaveView"];
+export type Whoami = Schemas["WhoamiView"];
+export type Why = Schemas["WhyView"];
+
+export type Overview = Answer<"/v1/overview">;
+export type Attention = Overview["attention"][number];
+export type Commit = Answer<"/v1/pipelines/{name}/commits">["commits"][number];
+export type EventPage = Answer<"/v1/events">;
+export type FleetLayout = Answer<"/v1/fleet/layout">;
+export type Round = Answer<"/v1/rollouts/{id}/analysis">["rounds"][number];

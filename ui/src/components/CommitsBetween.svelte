@@ -1,0 +1,45 @@
+<!-- Lists the commits that one release has and another lacks. -->
+<script lang="ts">
+  import { api } from "../api/client";
+  import { query } from "../api/query.svelte";
+  import { pipelineOf, shortHash } from "../text/format";
+  import Few from "./Few.svelte";
+  import Loaded from "./Loaded.svelte";
+
+  let { from, to }: { from: string; to: string } = $props();
+
+  const older = $derived(from);
+  const newer = $derived(to);
+  const between = query(() =>
+    api.GET("/v1/pipelines/{name}/commits", { params: { path: { name: pipelineOf(newer) }, query: { from: older, to: newer } } }),
+  );
+</script>
+
+<Loaded query={between}>
+  {#snippet children({ commits, more })}
+    <Few items={commits} most={5} noun="commit" total={more ? Infinity : commits.length}>
+      {#snippet children(shown)}
+        <ul class="rows">
+          {#each shown as commit (commit.id)}
+            <li class="row">
+              <span class="mono muted nowrap">{shortHash(commit.id)}</span>
+              <bdi class="grow truncate" title={commit.subject}>{commit.subject}</bdi>
+              <bdi class="author muted small truncate">{commit.author}</bdi>
+            </li>
+          {:else}
+            <li class="muted">No commits were found that {to} has and {from} lacks.</li>
+          {/each}
+        </ul>
+      {/snippet}
+    </Few>
+  {/snippet}
+</Loaded>
+
+<style>
+  li {
+    padding-block: 8px;
+  }
+  .author {
+    max-width: 30%;
+  }
+</style>

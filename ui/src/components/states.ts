@@ -1,0 +1,47 @@
+// Gives each state that the server reports a color and a shape. Red is reserved for what is broken now.
+import {
+  Ban,
+  CircleCheck,
+  CircleDashed,
+  CircleDotDashed,
+  CircleMinus,
+  CirclePause,
+  CircleQuestionMark,
+  CircleX,
+  Clock,
+  type IconNode,
+  OctagonAlert,
+  Snowflake,
+  TriangleAlert,
+  Undo2,
+  Unplug,
+} from "lucide";
+import type { Rollout } from "../api/types";
+import { words } from "../text/format";
+
+export type Tone = "good" | "busy" | "warn" | "bad" | "idle";
+
+const looks: [Tone, IconNode, string][] = [
+  ["good", CircleCheck, "healthy deployed ready-to-deploy passed pass succeeded connected serving ready restarted hit reached"],
+  ["busy", CircleDotDashed, "building testing packaging uploading deploying canary-check rolling-out active running"],
+  ["busy", CircleDotDashed, "starting fetching restarting"],
+  ["bad", OctagonAlert, "broken down degraded unhealthy"],
+  ["warn", CircleX, "build-failed test-failed timed-out exhausted failed fail"],
+  ["warn", Undo2, "rolling-back rolled-back"],
+  ["warn", CirclePause, "paused needs-decision"],
+  ["warn", TriangleAlert, "suspect low-water high-water"],
+  ["warn", Unplug, "unreachable disconnected lost unavailable unknown"],
+  ["warn", Ban, "cordoned quarantined not-listed other-host private-address protected-address proxy-failed"],
+  ["busy", Snowflake, "frozen"],
+  ["idle", Clock, "queued blocked"],
+  ["idle", CircleDashed, "waiting"],
+  ["idle", CircleQuestionMark, "inconclusive"],
+];
+const byState = new Map(looks.flatMap(([tone, icon, states]) => states.split(" ").map((state) => [state, { tone, icon }])));
+
+export function lookOf(state: string): { tone: Tone; icon: IconNode; label: string } {
+  return { tone: "idle", icon: CircleMinus, ...byState.get(state), label: words(state) };
+}
+
+/** A pause is no state of its own in the API, but it is what a person must see first. */
+export const stateOf = (rollout: Rollout) => (rollout.paused && !rollout.ended ? "paused" : rollout.state);

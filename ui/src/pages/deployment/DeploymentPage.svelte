@@ -1,0 +1,130 @@
+<!-- Shows one pipeline in one environment: its health, traffic, instances, logs and earlier releases. -->
+<script lang="ts">
+  import { Rocket } from "lucide";
+  import ActionButton from "../../actions/ActionButton.svelte";
+  import { deploy, restart, rollBack } from "../../actions/rollouts";
+  import { api } from "../../api/client";
+  import { affecting, query, slowPoll } from "../../api/query.svelte";
+  import type { Deployment } from "../../api/types";
+  import Card from "../../components/Card.svelte";
+  import Empty from "../../components/Empty.svelte";
+  import Loaded from "../../components/Loaded.svelte";
+  import Notice from "../../components/Notice.svelte";
+  import Page from "../../components/Page.svelte";
+  import ReleaseCommit from "../../components/ReleaseCommit.svelte";
+  import { lookOf } from "../../components/states";
+  import Stats from "../../components/Stats.svelte";
+  import Status from "../../components/Status.svelte";
+  import TargetFailure from "../../components/TargetFailure.svelte";
+  import TargetNames from "../../components/TargetNames.svelte";
+  import TrafficSplit from "../../components/TrafficSplit.svelte";
+  import { to } from "../../shell/router.svelte";
+  import { errorShare, latency, number, orDash, percent, plural, timeOfDay } from "../../text/format";
+  import History from "./History.svelte";
+  import Instances from "./Instances.svelte";
+  import ServiceLogs from "./ServiceLogs.svelte";
+
+  let { pipeline, environment }: { pipeline: string; environment: string } = $props();
+
+  const all = query(() => api.GET("/v1/deployments", { params: { query: { pipeline, limit: 500 } } }), {
+    on: (event) => affecting(pipeline, event),
+    every: slowPoll,
+  });
+  const deployment = $derived(all.data?.items.find((one) => one.environment === environment));
+
+  function statsOf({ stable, former, health, traffic }: Deployment) {
+    const lastMinute = traffic ? "in the last minute" : "no gateway reports any";
+    return [
+      { name: "Release", value: stable ?? "None", note: former ? `before it: ${former}` : undefined },
+      {
+        name: "Healthy targets",
+        value: `${number(health.healthy)} of ${number(health.total)}`,
+        note: plural(health.restarts, "restart"),
+      },
+      { name: "Requests", value: orDash(traffic?.requests, number), note: lastMinute },
+      {
+        name: "Error rate",
+        value: orDash(traffic && errorShare(traffic), percent),
+        note: traffic ? plural(traffic.errors, "error") : undefined,
+      },
+      { name: "Latency, p99", value: orDash(traffic?.p99_ms, latency) },
+    ];
+  }
+</script>
+
+<Page
+  title="{pipeline} in {environment}"
+  trail={[
+    ["Overview", "/"],
+    [pipeline, to.pipeline(pipeline)],
+  ]}
+  here={environment}
+>
+  {#snippet status()}
+    {#if deployment}<Status state={deployment.health.state} form="pill" />{/if}
+  {/snippet}
+  {#snippet subtitle()}
+    {#if deployment?.stable}<ReleaseCommit release={deployment.stable} />{/if}
+  {/snippet}
+  {#snippet actions()}
+    {#if deployment}
+      {const broken = $derived(lookOf(deployment.health.state).tone === "bad" && deployment.former != null)}
+      {#if deployment.stable}<ActionButton action={restart(pipeline, environment)} />{/if}
+      {#if deployment.former}<ActionButton action={rollBack(pipeline, environment)} primary={broken} />{/if}
+      <ActionButton action={deploy(pipeline, environment)} primary={!broken} />
+    {/if}
+  {/snippet}
+
+  <Loaded query={all}>
+    {#if deployment}
+      {const { health, split, rollout, next } = $derived(deployment)}
+      {#if health.state !== "healthy"}<Notice tone={lookOf(health.state).tone} text={health.summary} hint={health.hint} />{/if}
+      {#if rollout}
+        <Notice tone="busy" text="Rollout {rollout} is in progress.{next ? ` Rollout ${next} waits for it.` : ''}">
+          <a class="link" href={to.rollout(rollout)}>Open the rollout</a>
+        </Notice>
+      {/if}
+      {#if deployment.restart?.state === "restarting" || deployment.restart?.state === "failed"}
+        <Notice tone={lookOf(deployment.restart.state).tone} text="Restart: {deployment.restart.summary}" />
+      {/if}
+      <Stats stats={statsOf(deployment)} />
+      {#if health.failure}
+        <Card title="Unhealthy targets">
+          <div class="padded stack tight">
+            <TargetNames targets={health.unhealthy} /><TargetFailure failure={health.failure} />
+          </div>
+        </Card>
+      {/if}
+      <div class="tiles">
+        <Instances {pipeline} {environment} />
+        <div class="stack">
+          {#if split}
+            <Card
+              title="Traffic"
+              note={split.warm_until ? `${split.old_release} stays warm until ${timeOfDay(split.warm_until)}` : undefined}
+            >
+              <div class="padded"><TrafficSplit {split} /></div>
+            </Card>
+          {/if}
+          <History {deployment} />
+        </div>
+      </div>
+      {#if health.total > 0}<ServiceLogs {pipeline} {environment} />{/if}
+    {:else}
+      <div class="surface">
+        <Empty
+          icon={Rocket}
+          title="{pipeline} does not run in {environment}"
+          command="swell deploy {pipeline} --env {environment}"
+        />
+      </div>
+    {/if}
+  </Loaded>
+</Page>
+
+<style>
+  .tiles {
+    grid-template-columns: repeat(auto-fit, minmax(min(100%, 440px), 1fr));
+    align-items: start;
+  }
+</style>

@@ -1,0 +1,38 @@
+<!-- Follows what a deployment's services print, on all targets or on the one that the address names. -->
+<script lang="ts">
+  import { Lock, X } from "lucide";
+  import { session } from "../../api/session.svelte";
+  import Card from "../../components/Card.svelte";
+  import Empty from "../../components/Empty.svelte";
+  import Icon from "../../components/Icon.svelte";
+  import LogViewer from "../../logs/LogViewer.svelte";
+  import { serviceLog } from "../../logs/sources";
+  import { router } from "../../shell/router.svelte";
+  import { isName } from "../../api/client";
+
+  let { pipeline, environment }: { pipeline: string; environment: string } = $props();
+
+  const whoMay = $derived(session.whoMay("get /v1/pipelines/{name}/logs"));
+  const target = $derived(isName(router.param("target")) ? router.param("target") : "");
+  const log = $derived(whoMay ? undefined : serviceLog(pipeline, environment, target));
+
+  $effect(() => log?.follow());
+</script>
+
+<div {@attach (card) => void (target && card.scrollIntoView())}>
+  {#if log}
+    <LogViewer {log} title="Service logs">
+      {#snippet filters()}
+        {#if target}
+          <button class="button" title="Show all targets" onclick={() => router.setParams({ target: "" })}>
+            Only {target}<Icon icon={X} size={14} />
+          </button>
+        {/if}
+      {/snippet}
+    </LogViewer>
+  {:else}
+    <Card title="Service logs">
+      <Empty icon={Lock} title="You may not see this" text="Only {whoMay} may read what services print." />
+    </Card>
+  {/if}
+</div>

@@ -1,0 +1,123 @@
+<!-- Shows one environment: its policy, its freeze, what runs there, and which releases are quarantined. -->
+<script lang="ts">
+  import ActionButton from "../../actions/ActionButton.svelte";
+  import { clearQuarantine, freeze, unfreeze } from "../../actions/administration";
+  import { api } from "../../api/client";
+  import { Paging } from "../../api/paging.svelte";
+  import { about, query, slowPoll } from "../../api/query.svelte";
+  import type { Environment } from "../../api/types";
+  import Card from "../../components/Card.svelte";
+  import Facts from "../../components/Facts.svelte";
+  import Few from "../../components/Few.svelte";
+  import Labels from "../../components/Labels.svelte";
+  import Loaded from "../../components/Loaded.svelte";
+  import Pager from "../../components/Pager.svelte";
+  import Sentence from "../../components/Sentence.svelte";
+  import Status from "../../components/Status.svelte";
+  import Table from "../../components/Table.svelte";
+  import Time from "../../components/Time.svelte";
+  import { to } from "../../shell/router.svelte";
+  import { duration, plural, who } from "../../text/format";
+
+  let { environment }: { environment: Environment } = $props();
+
+  const { name, frozen } = $derived(environment);
+  const paging = new Paging();
+  const deployments = query(
+    () =>
+      api.GET("/v1/environments/{name}/deployments", { params: { path: { name }, query: { limit: 10, cursor: paging.cursor } } }),
+    { on: (event) => about(`environment/${name}`, "rollout/")(event), every: slowPoll },
+  );
+</script>
+
+<Card title={name}>
+  {#snippet tools()}<ActionButton action={frozen ? unfreeze(name) : freeze(name)} small />{/snippet}
+  {#if frozen}
+    <div class="frozen row wrap" data-tone="busy">
+      <Status state="frozen" />
+      <p class="reason clamp">{frozen.why}</p>
+      <span class="muted small">by {who(frozen.by)}, <Time at={frozen.at} /></span>
+    </div>
+  {/if}
+  <div class="halves">
+    <div class="policy">
+      <Facts>
+        <dt>Targets</dt>
+        <dd><a class="link" href="/ui/fleet?environment={name}">{plural(environment.members.count, "target")}</a></dd>
+        <dt>Selects</dt>
+        <dd><Labels labels={environment.selector} none="Every target" /></dd>
+        <dt>Largest first wave</dt>
+        <dd>{environment.max_first_wave ?? "No limit"}</dd>
+        <dt>Shortest bake</dt>
+        <dd>{environment.min_bake_ms ? duration(environment.min_bake_ms) : "No limit"}</dd>
+        <dt>Too few requests</dt>
+        <dd>{environment.pause_inconclusive ? "The rollout pauses" : "The pipeline decides"}</dd>
+      </Facts>
+    </div>
+    <div class="running">
+      <Loaded query={deployments}>
+        {#snippet children({ items, next })}
+          <Table label="Pipelines in {name}" columns={["Pipeline", "Release", "Health", "Rollout"]}>
+            {#each items as { pipeline, stable, health, rollout } (pipeline)}
+              <tr>
+                <th scope="row"><a href={to.deployment(pipeline, name)}>{pipeline}</a></th>
+                <td class="nowrap">{stable ?? "–"}</td>
+                <td><Status state={health.state} /></td>
+                <td class="nowrap muted">
+                  {#if rollout}<a class="link" href={to.rollout(rollout)}>{rollout}</a>{:else}–{/if}
+                </td>
+              </tr>
+            {:else}
+              <tr><td class="muted" colspan="4">Nothing has been deployed here yet.</td></tr>
+            {/each}
+          </Table>
+          <Few items={items.flatMap(({ quarantined }) => quarantined)} most={3} noun="quarantined release">
+            {#snippet children(shown)}
+              {#each shown as { release, rollout, why } (release)}
+                <div class="quarantine row wrap">
+                  <div class="reason">
+                    <p class="row">
+                      <a href={to.rollout(rollout)}><strong>{release}</strong></a><Status state="quarantined" form="pill" />
+                    </p>
+                    <p class="muted small clamp"><Sentence text={why} begins /></p>
+                  </div>
+                  <ActionButton action={clearQuarantine(name, release)} small />
+                </div>
+              {/each}
+            {/snippet}
+          </Few>
+          <Pager {paging} {next} />
+        {/snippet}
+      </Loaded>
+    </div>
+  </div>
+</Card>
+
+<style>
+  .frozen {
+    padding: 10px 16px;
+    border-bottom: 1px solid var(--line);
+    background: var(--wash);
+  }
+  .reason {
+    flex: 1 1 240px;
+  }
+  .halves {
+    display: flex;
+    flex-wrap: wrap;
+    overflow: clip;
+  }
+  .policy {
+    flex: 1 1 320px;
+  }
+  .running {
+    flex: 3 1 440px;
+    box-shadow:
+      -1px -1px var(--line),
+      0 -1px var(--line);
+  }
+  .quarantine {
+    padding: 10px 16px;
+    border-top: 1px solid var(--line);
+  }
+</style>

@@ -1,0 +1,55 @@
+<!-- One thing that needs a person, with a link to its page and the action that usually answers it. -->
+<script lang="ts">
+  import RolloutActions from "../../actions/RolloutActions.svelte";
+  import type { Attention, Rollout } from "../../api/types";
+  import Sentence from "../../components/Sentence.svelte";
+  import Status from "../../components/Status.svelte";
+  import Time from "../../components/Time.svelte";
+  import { to } from "../../shell/router.svelte";
+
+  let { item, rollout }: { item: Attention; rollout?: Rollout } = $props();
+
+  const href = $derived.by(() => {
+    if (item.kind === "broken" && item.environment) return to.deployment(item.pipeline, item.environment);
+    if (item.rollout) return to.rollout(item.rollout);
+    return item.build ? to.build(item.build) : to.pipeline(item.pipeline);
+  });
+</script>
+
+<li class={{ broken: item.kind === "broken" }} data-tone={item.kind === "broken" ? "bad" : undefined}>
+  <span class="kind"><Status state={item.kind} form="pill" /></span>
+  <div class="text">
+    <a class="clamp" {href}><strong><Sentence text={item.summary} begins /></strong></a>
+    {#if item.detail}<p class="clamp muted small"><Sentence text={item.detail} begins /></p>{/if}
+  </div>
+  <div class="row">
+    {#if item.kind === "needs-decision" && rollout}<RolloutActions {rollout} small />{/if}
+    {#if item.at}<span class="muted small"><Time at={item.at} /></span>{/if}
+  </div>
+</li>
+
+<style>
+  li {
+    display: flex;
+    flex-wrap: wrap;
+    align-items: center;
+    gap: 6px 12px;
+  }
+  .broken {
+    background: var(--wash);
+  }
+  .kind {
+    width: 128px;
+  }
+  .text {
+    flex: 1 1 320px;
+  }
+  @media (max-width: 620px) {
+    li {
+      justify-content: space-between;
+    }
+    .text {
+      order: 1;
+    }
+  }
+</style>

@@ -1,0 +1,104 @@
+<!-- Leads a new installation to its first deploy, and checks off each step as it happens. -->
+<script lang="ts">
+  import { Check } from "lucide";
+  import type { Overview } from "../../api/types";
+  import Command from "../../components/Command.svelte";
+  import Icon from "../../components/Icon.svelte";
+  import Sentence from "../../components/Sentence.svelte";
+  import { pushCommands } from "../../components/push";
+  import { api } from "../../api/client";
+  import { query } from "../../api/query.svelte";
+
+  let { overview }: { overview: Overview } = $props();
+
+  const name = $derived(overview.pipelines[0]?.name);
+  const pipeline = query(() => (name ? api.GET("/v1/pipelines/{name}", { params: { path: { name } } }) : undefined));
+
+  const steps = $derived([
+    {
+      title: "Add a target",
+      text: "A target is a machine that runs your releases. This prints a token with which its agent joins.",
+      commands: ["swell cluster token --role agent"],
+      done: overview.targets > 0,
+    },
+    {
+      title: "Create an environment",
+      text: "An environment is a set of targets. This one has all of them.",
+      commands: ["swell env create production"],
+      done: overview.environments.length > 0,
+    },
+    {
+      title: "Create a pipeline",
+      text: "A pipeline builds a git repository and deploys it.",
+      commands: ["swell repo create hello", "swell pipeline create hello --repo hello"],
+      done: name !== undefined,
+    },
+    {
+      title: "Push your code",
+      text: "Run `swell init` in your repository, commit the `swell.toml` that it writes, and push. The build appears here at once.",
+      commands: pushCommands(name ?? "hello", pipeline.data?.source ?? { hosted: "hello" }),
+      done: false,
+    },
+  ]);
+  const current = $derived(steps.findIndex(({ done }) => !done));
+</script>
+
+<section class="surface" aria-labelledby="first-steps">
+  <h2 id="first-steps">Deploy your first release</h2>
+  <p class="muted">Groundswell turns a git push into a healthy fleet, and takes a bad push back before users notice.</p>
+  <ol>
+    {#each steps as { title, text, commands, done }, place (title)}
+      <li data-tone={done ? "good" : place === current ? "busy" : "idle"} aria-current={place === current ? "step" : undefined}>
+        <span class="mark">
+          {#if done}<Icon icon={Check} size={14} /><span class="unseen">Done:</span>{:else}{place + 1}{/if}
+        </span>
+        <div class="stack tight grow">
+          <h3 class={{ muted: done }}>{title}</h3>
+          {#if !done}
+            <p class="muted"><Sentence {text} /></p>
+            {#each commands as line (line)}<Command {line} />{/each}
+          {/if}
+        </div>
+      </li>
+    {/each}
+  </ol>
+</section>
+
+<style>
+  section {
+    padding: clamp(16px, 4vw, 40px);
+  }
+  h2 {
+    font-size: 18px;
+    letter-spacing: -0.02em;
+  }
+  ol {
+    max-width: 860px;
+    margin-top: 24px;
+  }
+  li {
+    display: flex;
+    gap: 14px;
+  }
+  li:not(:last-child) {
+    padding-bottom: 22px;
+    background: linear-gradient(var(--line), var(--line)) no-repeat 12px / 1px 100%;
+  }
+  h3 {
+    font-size: 14px;
+    line-height: 25px;
+  }
+  .mark {
+    display: grid;
+    flex: none;
+    place-items: center;
+    width: 25px;
+    height: 25px;
+    border: 1px solid var(--fill);
+    border-radius: 50%;
+    background: var(--wash);
+    color: var(--tone);
+    font-size: 12px;
+    font-weight: 600;
+  }
+</style>

@@ -1,0 +1,109 @@
+<!-- Answers at a glance what needs a person, what is in progress, and what runs where. -->
+<script lang="ts">
+  import { CircleCheck, SearchX } from "lucide";
+  import { api } from "../../api/client";
+  import { Paging } from "../../api/paging.svelte";
+  import { about, fastPoll, query, slowPoll } from "../../api/query.svelte";
+  import Card from "../../components/Card.svelte";
+  import Empty from "../../components/Empty.svelte";
+  import Few from "../../components/Few.svelte";
+  import Icon from "../../components/Icon.svelte";
+  import Loaded from "../../components/Loaded.svelte";
+  import Page from "../../components/Page.svelte";
+  import Pager from "../../components/Pager.svelte";
+  import SearchField from "../../components/SearchField.svelte";
+  import { router } from "../../shell/router.svelte";
+  import { number, plural } from "../../text/format";
+  import AttentionRow from "./AttentionRow.svelte";
+  import BuildsInProgress from "./BuildsInProgress.svelte";
+  import FirstSteps from "./FirstSteps.svelte";
+  import PipelineGrid from "./PipelineGrid.svelte";
+  import RolloutCard from "./RolloutCard.svelte";
+
+  const search = $derived(router.param("search"));
+  const paging = new Paging(() => search);
+  const overview = query(
+    () =>
+      api.GET("/v1/overview", { params: { query: { search: search.trim().toLowerCase() || undefined, cursor: paging.cursor } } }),
+    {
+      on: about("build/", "rollout/", "release/", "pipeline/", "environment/", "target/"),
+      every: ({ rollouts }) => (rollouts.some(({ gate, paused }) => gate && !paused) ? fastPoll : slowPoll),
+    },
+  );
+  const unused = $derived(
+    !search && !overview.pending && overview.data?.pipelines.every((one) => !one.last_build && one.deployments.length === 0),
+  );
+</script>
+
+<Page title="Overview">
+  {#snippet status()}
+    {#if overview.data}<a class="fleet muted" href="/ui/fleet">
+        {number(overview.data.targets_connected)} of {plural(overview.data.targets, "target")} connected
+      </a>{/if}
+  {/snippet}
+  {#snippet actions()}
+    <SearchField label="Search pipelines" value={search} onsearch={(search) => router.setParams({ search })} />
+  {/snippet}
+  <Loaded query={overview}>
+    {#snippet children(data)}
+      {#if unused && paging.number === 1 && !data.next}
+        <FirstSteps overview={data} />
+      {:else if data.attention.length > 0}
+        <Card title="Needs attention" note={number(data.attention_count)}>
+          <Few items={data.attention} most={4} total={data.attention_count} noun="item">
+            {#snippet children(items)}
+              <ul class="rows">
+                {#each items as item, place (place)}
+                  <AttentionRow {item} rollout={data.rollouts.find(({ id }) => id === item.rollout)} />
+                {/each}
+              </ul>
+            {/snippet}
+          </Few>
+        </Card>
+      {:else if !search && !overview.pending}
+        <p class="calm surface row" data-tone="good">
+          <span class="row toned"><Icon icon={CircleCheck} /></span><strong>Nothing needs your attention.</strong>
+        </p>
+      {/if}
+
+      {#if data.rollouts.length + data.builds.length > 0}
+        <section aria-labelledby="in-progress">
+          <h2 id="in-progress" class="unseen">In progress</h2>
+          <Few items={data.rollouts} most={5} total={data.rollout_count} noun="rollout">
+            {#snippet children(rollouts)}
+              <div class="progress">
+                {#each rollouts as rollout (rollout.id)}<RolloutCard {rollout} />{/each}
+                {#if data.builds.length > 0}<BuildsInProgress builds={data.builds} total={data.build_count} />{/if}
+              </div>
+            {/snippet}
+          </Few>
+        </section>
+      {/if}
+
+      {#if data.pipelines.length > 0 || !unused}
+        <Card title="Pipelines" note={number(data.pipeline_count)}>
+          {#if data.pipelines.length > 0}
+            <PipelineGrid overview={data} />
+          {:else}
+            <Empty icon={SearchX} title="No pipeline has this name" text="Try a shorter part of the name." />
+          {/if}
+          <Pager {paging} next={data.next} />
+        </Card>
+      {/if}
+    {/snippet}
+  </Loaded>
+</Page>
+
+<style>
+  .fleet {
+    margin-top: 5px;
+  }
+  .calm {
+    padding: 12px 16px;
+  }
+  .progress {
+    display: flex;
+    flex-wrap: wrap;
+    gap: 16px;
+  }
+</style>

@@ -1,0 +1,161 @@
+<!-- The grid of pipelines by environments. On a phone each pipeline becomes a block. -->
+<script lang="ts">
+  import type { Deployment, Overview } from "../../api/types";
+  import CommitLine from "../../components/CommitLine.svelte";
+  import { inOrderOfRelease } from "../../components/environments";
+  import { lookOf } from "../../components/states";
+  import Status from "../../components/Status.svelte";
+  import Time from "../../components/Time.svelte";
+  import { to } from "../../shell/router.svelte";
+  import { errorShare, number, orDash, percent } from "../../text/format";
+
+  let { overview }: { overview: Overview } = $props();
+
+  const mostColumns = 4;
+  const used = $derived(
+    new Set(overview.pipelines.flatMap(({ deployments }) => deployments.map(({ environment }) => environment))),
+  );
+  const environments = $derived(inOrderOfRelease(overview.environments.filter(({ name }) => used.has(name))).slice(-mostColumns));
+  const hasOthers = $derived(used.size > environments.length);
+</script>
+
+{#snippet cell({ pipeline, environment, stable, health, traffic, rollout }: Deployment)}
+  {const incoming = $derived(overview.rollouts.find(({ id }) => id === rollout)?.release)}
+  {const tone = $derived(lookOf(health.state).tone)}
+  <a class="cell" href={to.deployment(pipeline, environment)} data-tone={tone}>
+    <span class="row">
+      <Status state={health.state} form="icon" />
+      {#if stable || !incoming}<strong class="truncate">{stable ?? "No release"}</strong>{/if}
+      {#if incoming}<span class="incoming nowrap">{stable ? `→ @${incoming.split("@")[1]}` : `→ ${incoming}`}</span>{/if}
+    </span>
+    <span class={["detail small", { toned: tone !== "good", muted: tone === "good" }]}>
+      {#if tone !== "good"}{lookOf(health.state).label} ·{/if}
+      {number(health.healthy)}/{number(health.total)} healthy
+      {#if traffic?.requests}· {orDash(errorShare(traffic), percent)} errors{/if}
+    </span>
+  </a>
+{/snippet}
+
+<table aria-label="Pipelines by environment">
+  <thead>
+    <tr>
+      <th scope="col" class="name">Pipeline</th>
+      <th scope="col">Last build</th>
+      {#each environments as { name, frozen } (name)}
+        <th scope="col" class="environment">
+          <span class="row">
+            <span class="truncate">{name}</span>{#if frozen}<Status state="frozen" />{/if}
+          </span>
+        </th>
+      {/each}
+      {#if hasOthers}<th scope="col" class="others">Elsewhere</th>{/if}
+    </tr>
+  </thead>
+  <tbody>
+    {#each overview.pipelines as { name, last_build: build, deployments } (name)}
+      <tr>
+        <th scope="row" class="truncate"><a href={to.pipeline(name)}>{name}</a></th>
+        <td class="build">
+          {#if build}
+            <a class="cell" href={to.build(build.id)}>
+              <span class="row">
+                <Status state={build.state} label={build.state === "ready-to-deploy" ? "Passed" : undefined} />
+                <span class="muted small truncate">{build.id} · <Time at={build.ended_at ?? build.created_at} /></span>
+              </span>
+              <span class="small"><CommitLine pipeline={name} id={build.commit} author={false} /></span>
+            </a>
+          {:else}
+            <span class="muted">No build yet</span>
+          {/if}
+        </td>
+        {#each environments as environment (environment.name)}
+          {const deployment = $derived(deployments.find((one) => one.environment === environment.name))}
+          <td class={{ vacant: !deployment }} data-environment={environment.name}>
+            {#if deployment}{@render cell(deployment)}{:else}<span class="muted">–</span>{/if}
+          </td>
+        {/each}
+        {#if hasOthers}
+          {const count = $derived(
+            deployments.filter(({ environment }) => !environments.some(({ name }) => name === environment)).length,
+          )}
+          <td class={{ vacant: count === 0 }}>
+            {#if count > 0}<a class="link" href={to.pipeline(name)}>{count} more</a>{/if}
+          </td>
+        {/if}
+      </tr>
+    {/each}
+  </tbody>
+</table>
+
+<style>
+  table {
+    table-layout: fixed;
+  }
+  .name {
+    width: 14%;
+  }
+  .environment:nth-last-child(-n + 2):nth-child(-n + 4) {
+    width: 24%;
+  }
+  .others {
+    width: 100px;
+  }
+  tbody th {
+    font-size: 14px;
+  }
+  .cell {
+    display: flex;
+    flex-direction: column;
+    margin: -6px -8px;
+    padding: 5px 8px;
+    border-radius: var(--radius-small);
+    text-decoration: none;
+  }
+  .cell:hover {
+    background: var(--sunken);
+  }
+  .cell[data-tone="bad"] {
+    background: var(--wash);
+  }
+  .detail {
+    padding-left: 23px;
+  }
+  .incoming {
+    color: var(--accent);
+    font-weight: 580;
+  }
+  @media (max-width: 700px) {
+    thead,
+    .vacant {
+      display: none;
+    }
+    table,
+    tbody {
+      display: block;
+    }
+    tr {
+      display: grid;
+      grid-template-columns: 1fr 1fr;
+      gap: 10px 12px;
+      padding: 14px 16px;
+    }
+    tr:first-child {
+      border-top: 0;
+    }
+    th,
+    td {
+      padding: 0;
+    }
+    th,
+    .build {
+      grid-column: 1 / -1;
+    }
+    [data-environment]::before {
+      display: block;
+      margin-bottom: 2px;
+      color: var(--muted);
+      font-size: 12px;
+      content: attr(data-environment);
+    }
+  }
+</style>

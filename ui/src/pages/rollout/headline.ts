@@ -1,0 +1,40 @@
+// Puts the state that the server reports for a rollout into the words of a headline.
+import type { Rollout } from "../../api/types";
+import { percent, plural } from "../../text/format";
+
+export function headlineOf(rollout: Rollout): string {
+  const { release, environment, stable, traffic, wave, wave_count } = rollout;
+  const where = `wave ${wave} of ${wave_count}`;
+  if (rollout.paused && !rollout.ended) return `${release} is paused in ${where}`;
+  switch (rollout.state) {
+    case "blocked":
+      return `${release} is waiting to start`;
+    case "deploying":
+    case "canary-check":
+    case "rolling-out":
+      if (rollout.traffic_returned) return `All traffic is back on ${release}`;
+      return traffic?.share ? `${release} has ${percent(traffic.share)} of the traffic in ${where}` : `${release} is in ${where}`;
+    case "rolling-back":
+      return `${release} is being rolled back${stable ? ` to ${stable}` : ""}`;
+    case "deployed":
+      if (rollout.purpose === "rollback") return `${environment} went back to ${release}`;
+      return `${release} was deployed to ${plural(rollout.total, "target")}`;
+    case "rolled-back":
+      return `${release} was rolled back${stable ? `, and ${environment} returned to ${stable}` : ""}`;
+    case "canceled":
+      return `The rollout of ${release} was canceled`;
+    case "preempted":
+      return `A rollback replaced the rollout of ${release}`;
+    case "failed":
+      return `The rollout of ${release} failed, and not every target was restored`;
+  }
+}
+
+/** The server's summary begins with the id and the state, which the headline says already. This is the reason after them. */
+export function reasonOf(rollout: Rollout, summary: string): string | undefined {
+  if (rollout.state === "deployed") return rollout.health ? `Now: ${rollout.health.summary}` : undefined;
+  const reason = summary.match(/^[^:]*: (.*)$/s)?.[1];
+  return reason && reason === rollout.waits_for && !rollout.ended && rollout.state !== "blocked"
+    ? `Waiting for ${reason}`
+    : reason;
+}
