@@ -10,7 +10,7 @@
 <section class="surface" aria-labelledby={id}>
   <header class="row wrap">
     <h2 {id}>{title}</h2>
-    <span class="note muted small">{note}</span>
+    <span class="note muted">{note}</span>
     {@render tools?.()}
   </header>
   {@render children()}
@@ -21,7 +21,7 @@
     overflow: clip;
   }
   header {
-    min-height: 45px;
+    min-height: 47px;
     padding: 6px 16px;
     border-bottom: 1px solid var(--line);
   }

@@ -23,7 +23,7 @@
           {#each shown as commit (commit.id)}
             <li class="row">
               <span class="mono muted nowrap">{shortHash(commit.id)}</span>
-              <bdi class="grow truncate" title={commit.subject}>{commit.subject}</bdi>
+              <bdi class="grow truncate" title="{commit.subject} ({commit.author})">{commit.subject}</bdi>
               <bdi class="author muted small truncate">{commit.author}</bdi>
             </li>
           {:else}
@@ -38,6 +38,14 @@
 <style>
   li {
     padding-block: 8px;
+  }
+  ul {
+    container-type: inline-size;
+  }
+  @container (max-width: 440px) {
+    .author {
+      display: none;
+    }
   }
   .author {
     max-width: 30%;

@@ -2,6 +2,7 @@
 <script lang="ts">
   import type { IconNode } from "lucide";
   import type { Snippet } from "svelte";
+  import { asSentence } from "../text/format";
   import Command from "./Command.svelte";
   import Icon from "./Icon.svelte";
   import Sentence from "./Sentence.svelte";
@@ -21,7 +22,7 @@
   <span class="icon muted"><Icon {icon} size={18} /></span>
   <p><strong>{title}</strong></p>
   {#if text}<p class="muted"><Sentence {text} begins /></p>{/if}
-  {#if hint}<p class="muted"><Sentence text={hint} begins /></p>{/if}
+  {#if hint}<p class="muted"><Sentence text={asSentence(hint)} /></p>{/if}
   {#if command}<div class="next"><Command line={command} /></div>{/if}
   {#if children}<div class="next">{@render children()}</div>{/if}
 </div>

@@ -19,6 +19,7 @@
     height: 100%;
     border-radius: inherit;
     background: var(--fill, var(--accent-fill));
-    transition: width 0.4s;
+    min-width: 4px;
+    transition: width 1s;
   }
 </style>

@@ -2,6 +2,7 @@
 <script lang="ts">
   import { Info, OctagonAlert, TriangleAlert } from "lucide";
   import type { Snippet } from "svelte";
+  import { asSentence } from "../text/format";
   import Icon from "./Icon.svelte";
   import Sentence from "./Sentence.svelte";
   import type { Tone } from "./states";
@@ -20,7 +21,7 @@
   <span class="row toned"><Icon icon={tone === "bad" ? OctagonAlert : tone === "warn" ? TriangleAlert : Info} /></span>
   <div class="text">
     <p class={{ strong: hint }}><Sentence {text} begins /></p>
-    {#if hint}<p class="muted"><Sentence text={hint} begins /></p>{/if}
+    {#if hint}<p class="muted"><Sentence text={asSentence(hint)} /></p>{/if}
   </div>
   {@render children?.()}
 </div>

@@ -26,7 +26,7 @@
     display: inline-flex;
     flex: none;
     align-items: center;
-    gap: 6px;
+    gap: 8px;
     color: var(--tone);
     vertical-align: top;
     white-space: nowrap;

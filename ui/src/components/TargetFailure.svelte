@@ -2,6 +2,7 @@
 <script lang="ts">
   import type { FailedTarget } from "../api/types";
   import Output from "../logs/Output.svelte";
+  import { asSentence } from "../text/format";
   import Sentence from "./Sentence.svelte";
 
   let { failure }: { failure: FailedTarget } = $props();
@@ -11,5 +12,5 @@
   <p><Sentence text={failure.reason} begins /></p>
   {#if failure.probe}<p class="muted">Last probe: <Sentence text={failure.probe} /></p>{/if}
   {#if failure.output}<Output text={failure.output} />{/if}
-  <p class="muted"><Sentence text={failure.hint} begins /></p>
+  <p class="muted"><Sentence text={asSentence(failure.hint)} /></p>
 </div>

@@ -3,7 +3,6 @@ import {
   Ban,
   CircleCheck,
   CircleDashed,
-  CircleDotDashed,
   CircleMinus,
   CirclePause,
   CircleQuestionMark,
@@ -21,18 +20,24 @@ import { words } from "../text/format";
 
 export type Tone = "good" | "busy" | "warn" | "bad" | "idle";
 
+const HalfFull: IconNode = [
+  ["circle", { cx: 12, cy: 12, r: 10 }],
+  ["path", { d: "M12 6a6 6 0 0 1 0 12z", fill: "currentColor", stroke: "none" }],
+];
+
 const looks: [Tone, IconNode, string][] = [
   ["good", CircleCheck, "healthy deployed ready-to-deploy passed pass succeeded connected serving ready restarted hit reached"],
-  ["busy", CircleDotDashed, "building testing packaging uploading deploying canary-check rolling-out active running"],
-  ["busy", CircleDotDashed, "starting fetching restarting"],
+  ["busy", HalfFull, "building testing packaging uploading deploying canary-check rolling-out active running"],
+  ["busy", HalfFull, "starting fetching restarting"],
   ["bad", OctagonAlert, "broken down degraded unhealthy"],
   ["warn", CircleX, "build-failed test-failed timed-out exhausted failed fail"],
   ["warn", Undo2, "rolling-back rolled-back"],
   ["warn", CirclePause, "paused needs-decision"],
   ["warn", TriangleAlert, "suspect low-water high-water"],
   ["warn", Unplug, "unreachable disconnected lost unavailable unknown"],
-  ["warn", Ban, "cordoned quarantined not-listed other-host private-address protected-address proxy-failed"],
+  ["warn", Ban, "quarantined not-listed other-host private-address protected-address proxy-failed"],
   ["busy", Snowflake, "frozen"],
+  ["idle", Ban, "cordoned"],
   ["idle", Clock, "queued blocked"],
   ["idle", CircleDashed, "waiting"],
   ["idle", CircleQuestionMark, "inconclusive"],

@@ -58,7 +58,8 @@
   }
 
   function onscroll() {
-    if (Math.abs(scroller.scrollTop - expectedOffset) < 1 || scrollRange === 0) return;
+    const resized = scroller.clientHeight !== height;
+    if (resized || scrollRange === 0 || Math.abs(scroller.scrollTop - expectedOffset) < 1) return;
     moveTo(log.first + (scroller.scrollTop / scrollRange) * (lastTop - log.first));
   }
 
@@ -93,7 +94,7 @@
   aria-label={label}
   aria-live="off"
   tabindex="0"
-  style:height="clamp(120px, {Math.min(fullHeight, tallest) + 16}px, max(320px, 100dvh - 340px))"
+  style:height="clamp(120px, {Math.min(fullHeight, tallest) + 16}px, max(320px, 100dvh - 400px))"
   style:--digits="{Math.max(3, String(log.end).length)}ch"
   bind:this={scroller}
   bind:clientHeight={height}
@@ -153,7 +154,7 @@
     background: var(--sunken);
   }
   .line.error {
-    background: color-mix(in srgb, var(--warn-fill) 12%, var(--surface));
+    background: color-mix(in srgb, var(--warn-fill) 16%, var(--surface));
     box-shadow: inset 3px 0 var(--warn-fill);
   }
   .line[aria-current] {

@@ -107,6 +107,9 @@
 
 <style>
   .lines {
-    padding-block: 6px;
+    padding-block: 8px;
+    background: var(--page);
+    color: var(--text);
+    color-scheme: dark;
   }
 </style>

@@ -20,8 +20,8 @@
 <header>
   <div class="bar">
     <a class="home" href="/"><Logo /></a>
-    <button class="search row muted" aria-label="Go to…" aria-keyshortcuts="Control+K" onclick={() => open("palette")}>
-      <Icon icon={Search} size={14} /><span class="grow wide">Go to…</span><kbd class="wide" aria-hidden="true">Ctrl K</kbd>
+    <button class="search row muted" aria-keyshortcuts="Control+K" onclick={() => open("palette")}>
+      <Icon icon={Search} size={14} /><span class="label grow">Go to…</span><kbd class="wide" aria-hidden="true">Ctrl K</kbd>
     </button>
     <nav aria-label="Main">
       {#each sections as { label, href, icon, covers } (href)}
@@ -150,6 +150,13 @@
     }
     .wide {
       display: none;
+    }
+    .label {
+      position: absolute;
+      opacity: 0;
+      width: 1px;
+      overflow: hidden;
+      white-space: nowrap;
     }
     .search,
     .tools,

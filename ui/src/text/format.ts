@@ -39,12 +39,14 @@ export function bytes(count: number): string {
 }
 
 export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+/** Gives a hint of the server, which begins with a verb or a name such as shop@2, the form of a sentence. */
+export const asSentence = (hint: string) => (/^[a-z]+[ ,]/.test(hint) ? capitalize(hint) : hint).replace(/([^.?!])$/, "$1.");
 /** Turns a code such as `rolled-back` into "Rolled back". */
 export const words = (code: string) => capitalize(code.replaceAll("-", " "));
 export const shortHash = (hash: string) => hash.replace("sha256:", "").slice(0, 8);
 export const shortRef = (ref: string) => ref.replace(/^refs\/(heads|tags)\//, "");
-/** The name in a principal such as `developer:ada`. */
-export const who = (principal: string) => (principal.startsWith("system") ? "Groundswell" : principal.replace(/^\w+:/, ""));
+/** The person in a principal such as `developer:ada`. All of the cluster's machines count as Groundswell. */
+export const who = (principal: string) => principal.match(/^(?:admin|developer|viewer):(.*)/)?.[1] ?? "Groundswell";
 export const pipelineOf = (release: string) => release.split("@")[0];
 export const numberOf = (release: string) => Number(release.split("@")[1]);
 

@@ -42,7 +42,10 @@
   });
   const paging = new Paging(() => filter);
   const events = query(
-    () => api.GET("/v1/events", { params: { query: { ...filter, order: "newest", cursor: paging.cursor } } }) as Reply<EventPage>,
+    () =>
+      api.GET("/v1/events", {
+        params: { query: { ...filter, order: "newest", limit: 30, cursor: paging.cursor } },
+      }) as Reply<EventPage>,
     { on: () => paging.number === 1 },
   );
 </script>
@@ -79,9 +82,16 @@
               <span class="icon toned" data-tone={lookOf(event.kind.split(".")[1]).tone}>
                 <Icon icon={icons[event.subject.split("/")[0]] ?? Server} size={13} />
               </span>
-              <p class="summary clamp"><Sentence text={event.summary} begins /></p>
+              <p class="summary clamp">
+                <Sentence text={event.summary} begins />
+                {#if event.why && !event.summary.includes(event.why)}<span class="muted">
+                    · <Sentence text={event.why} />
+                  </span>{/if}
+              </p>
               <span class="subject row small"><EventLink {event} /></span>
-              <span class="by muted small truncate" title={event.by}>{who(event.by)}</span>
+              <span class={["by small truncate", { muted: who(event.by) === "Groundswell" }]} title={event.by}>
+                {who(event.by)}
+              </span>
               <a
                 class="button quiet"
                 href="/ui/activity?at={event.at}"

@@ -19,5 +19,17 @@
 
 <label class="field">
   {label}
-  <input type="datetime-local" step="1" value={local} onchange={({ currentTarget }) => change(currentTarget.value)} />
+  <input
+    class={{ muted: at === undefined }}
+    type="datetime-local"
+    step="1"
+    value={local}
+    onchange={({ currentTarget }) => change(currentTarget.value)}
+  />
 </label>
+
+<style>
+  .muted:not(:focus) {
+    color: var(--muted);
+  }
+</style>

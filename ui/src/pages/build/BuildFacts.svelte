@@ -18,90 +18,88 @@
   const artifact = query(() => (digest ? api.GET("/v1/artifacts/{digest}", { params: { path: { digest } } }) : undefined));
 </script>
 
-<div class="tiles">
-  <Card title="Details">
-    <Facts>
-      <dt>Branch</dt>
-      <dd class="truncate">{shortRef(build.git_ref)}</dd>
-      <dt>Requested</dt>
-      <dd>{words(build.cause)} by {who(build.by)}, <Time at={build.created_at} /></dd>
-      {#if attempt}
-        <dt>Runner</dt>
-        <dd>{attempt.runner}</dd>
-      {/if}
-      {#if attempt?.ended_at}
-        <dt>Duration</dt>
-        <dd>{duration(attempt.ended_at - attempt.assigned_at)}</dd>
-      {/if}
-      {#if attempt?.unisolated}
-        <dt>Not isolated</dt>
-        <dd><Sentence text={attempt.unisolated} begins /></dd>
-      {/if}
-      {#if attempt?.tests}
-        <dt>Tests</dt>
-        <dd>
-          {number(attempt.tests.passed)} passed, {number(attempt.tests.failed)} failed, {number(attempt.tests.skipped)} skipped
-        </dd>
-      {/if}
-      {#if build.unchanged_since}
-        <dt>Unchanged since</dt>
-        <dd><a class="link" href={to.build(build.unchanged_since)}>{build.unchanged_since}</a></dd>
-      {/if}
-      {#if build.release}
-        <dt>Release</dt>
-        <dd>{build.release}</dd>
-      {/if}
-      {#if build.artifact}
-        <dt>Artifact</dt>
-        <dd>
-          <span class="mono" title={build.artifact}>{shortHash(build.artifact)}</span>
-          {#if artifact.data}<span class="muted">
-              · {artifact.data.deleted_at ? "deleted" : bytes(artifact.data.size_bytes)}
-            </span>{/if}
-        </dd>
-      {/if}
-    </Facts>
+<Card title="Details">
+  <Facts>
+    <dt>Branch</dt>
+    <dd class="truncate">{shortRef(build.git_ref)}</dd>
+    <dt>Requested</dt>
+    <dd>{words(build.cause)} by {who(build.by)}, <Time at={build.created_at} /></dd>
+    {#if attempt}
+      <dt>Runner</dt>
+      <dd>{attempt.runner}</dd>
+    {/if}
+    {#if attempt?.ended_at}
+      <dt>Duration</dt>
+      <dd>{duration(attempt.ended_at - attempt.assigned_at)}</dd>
+    {/if}
+    {#if attempt?.unisolated}
+      <dt>Not isolated</dt>
+      <dd><Sentence text={attempt.unisolated} begins /></dd>
+    {/if}
+    {#if attempt?.tests}
+      <dt>Tests</dt>
+      <dd>
+        {number(attempt.tests.passed)} passed, {number(attempt.tests.failed)} failed, {number(attempt.tests.skipped)} skipped
+      </dd>
+    {/if}
+    {#if build.unchanged_since}
+      <dt>Unchanged since</dt>
+      <dd><a class="link" href={to.build(build.unchanged_since)}>{build.unchanged_since}</a></dd>
+    {/if}
+    {#if build.release}
+      <dt>Release</dt>
+      <dd>{build.release}</dd>
+    {/if}
+    {#if build.artifact}
+      <dt>Artifact</dt>
+      <dd>
+        <span class="mono" title={build.artifact}>{shortHash(build.artifact)}</span>
+        {#if artifact.data}<span class="muted">
+            · {artifact.data.deleted_at ? "deleted" : bytes(artifact.data.size_bytes)}
+          </span>{/if}
+      </dd>
+    {/if}
+  </Facts>
+</Card>
+
+{#if attempt?.caches.length}
+  <Card title="Caches">
+    <ul class="rows">
+      {#each attempt.caches as cache, place (place)}
+        <li class="row">
+          <span class="grow mono truncate">{cache.path}</span>
+          {#if cache.restored_from}
+            <span class="muted small nowrap">from {cache.restored_from} in {duration(cache.restore_ms)}</span>
+          {/if}
+          <Status state={cache.result} />
+        </li>
+      {/each}
+    </ul>
   </Card>
+{/if}
 
-  {#if attempt?.end}
-    <Card title="Caches">
-      <ul class="rows">
-        {#each attempt.caches as cache, place (place)}
-          <li class="row">
-            <span class="grow mono truncate">{cache.path}</span>
-            {#if cache.restored_from}
-              <span class="muted small nowrap">from {cache.restored_from} in {duration(cache.restore_ms)}</span>
-            {/if}
-            <Status state={cache.result} />
-          </li>
-        {:else}
-          <li class="muted">This build uses no cache.</li>
-        {/each}
-      </ul>
-    </Card>
-
-    <Card
-      title="Hosts reached"
-      note={attempt.egress.omitted > 0 ? `and ${plural(attempt.egress.omitted, "failed attempt")}` : undefined}
-    >
-      <Few items={attempt.egress.entries} most={6} noun="host">
-        {#snippet children(entries)}
-          <ul class="rows">
-            {#each entries as { host, port, outcome, received_bytes }, place (place)}
-              <li class="row">
-                <span class="grow mono truncate">{host}{port ? `:${port}` : ""}</span>
-                {#if received_bytes > 0}<span class="muted small nowrap">{bytes(received_bytes)}</span>{/if}
-                <Status state={outcome} />
-              </li>
-            {/each}
-            {#if attempt.egress.incomplete}
-              <li class="muted">The traffic of at least one phase is unknown.</li>
-            {:else if entries.length === 0}
-              <li class="muted">This build reached no other host.</li>
-            {/if}
-          </ul>
-        {/snippet}
-      </Few>
-    </Card>
-  {/if}
-</div>
+{#if attempt?.end}
+  <Card
+    title="Hosts reached"
+    note={attempt.egress.omitted > 0 ? `and ${plural(attempt.egress.omitted, "failed attempt")}` : undefined}
+  >
+    <Few items={attempt.egress.entries} most={6} noun="host">
+      {#snippet children(entries)}
+        <ul class="rows">
+          {#each entries as { host, port, outcome, received_bytes }, place (place)}
+            <li class="row">
+              <span class="grow mono truncate">{host}{port ? `:${port}` : ""}</span>
+              {#if received_bytes > 0}<span class="muted small nowrap">{bytes(received_bytes)}</span>{/if}
+              <Status state={outcome} />
+            </li>
+          {/each}
+          {#if attempt.egress.incomplete}
+            <li class="muted">The traffic of at least one phase is unknown.</li>
+          {:else if entries.length === 0}
+            <li class="muted">This build reached no other host.</li>
+          {/if}
+        </ul>
+      {/snippet}
+    </Few>
+  </Card>
+{/if}

@@ -73,10 +73,22 @@
       {/if}
       {#if attempt}
         <Phases {attempt} />
-        {#if attempt.tests?.failed && attempt === newest && attempt.log}<FailedTests {id} />{/if}
-        <BuildLog {id} {attempt} />
       {/if}
-      <BuildFacts {build} {attempt} />
+      <div class={{ columns: attempt }}>
+        {#if attempt}<div class="stack"><BuildLog {id} {attempt} /></div>{/if}
+        <div class="stack">
+          {#if attempt?.tests?.failed && attempt === newest && attempt.log}<FailedTests {id} />{/if}
+          <BuildFacts {build} {attempt} />
+        </div>
+      </div>
     {/snippet}
   </Loaded>
 </Page>
+
+<style>
+  @media (min-width: 1001px) {
+    .columns {
+      grid-template-columns: minmax(0, 1fr) 310px;
+    }
+  }
+</style>

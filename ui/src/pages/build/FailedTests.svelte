@@ -27,9 +27,7 @@
             {#each shown as test, place (place)}
               <li class="stack tight">
                 <div class="row">
-                  <p class="grow clamp">
-                    <strong>{test.name}</strong> <span class="tag">{test.class}</span> <span class="muted">{test.message}</span>
-                  </p>
+                  <p class="grow clamp"><strong>{test.name}</strong> <span class="tag">{test.class}</span></p>
                   {#if test.details}
                     <button
                       class="link small nowrap"
@@ -40,6 +38,7 @@
                     </button>
                   {/if}
                 </div>
+                <p class="muted small clamp">{test.message}</p>
                 {#if opened === place}<Output text={test.details} />{/if}
               </li>
             {/each}

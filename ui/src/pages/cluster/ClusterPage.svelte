@@ -97,7 +97,7 @@
                 <li class="row">
                   <div class="grow">
                     <p><strong>{name}</strong></p>
-                    <p class="muted small clamp">{serves}</p>
+                    <p class="muted small clamp">Serves {serves}</p>
                   </div>
                   <Status state={connected ? "connected" : "disconnected"} />
                 </li>

@@ -9,7 +9,7 @@
   import Stats from "../../components/Stats.svelte";
   import Status from "../../components/Status.svelte";
   import Table from "../../components/Table.svelte";
-  import { bytes, number, plural, words } from "../../text/format";
+  import { asSentence, bytes, number, plural, words } from "../../text/format";
 
   const changes = { on: about("cluster", "server/"), every: slowPoll };
   const cluster = query(() => api.GET("/v1/cluster"), changes);
@@ -40,7 +40,7 @@
           value: members.data ? `${servers.filter(({ healthy }) => healthy).length} of ${servers.length}` : "…",
           note: members.data && (tolerance == null ? "they are no majority" : `${tolerance || "none"} may fail`),
         },
-        { name: "Connected targets", value: number(figures.targets_connected), note: `of ${number(figures.targets)}` },
+        { name: "Connected targets", value: `${number(figures.targets_connected)} of ${number(figures.targets)}` },
         { name: "State on disk", value: bytes(figures.state_bytes), note: plural(figures.events, "event") },
       ]}
     />
@@ -57,7 +57,7 @@
           <td>
             <Status state={server.healthy ? "healthy" : "unhealthy"} />
             {#if server.problem}<p class="small"><Sentence text={server.problem} begins /></p>{/if}
-            {#if server.hint}<p class="muted small"><Sentence text={server.hint} begins /></p>{/if}
+            {#if server.hint}<p class="muted small"><Sentence text={asSentence(server.hint)} /></p>{/if}
           </td>
           <td>{server.id === cluster.data?.leader ? "Leader" : words(server.state)}</td>
           <td class="nowrap">

@@ -33,9 +33,13 @@
   const deployment = $derived(all.data?.items.find((one) => one.environment === environment));
 
   function statsOf({ stable, former, health, traffic }: Deployment) {
-    const lastMinute = traffic ? "in the last minute" : "no gateway reports any";
+    const lastMinute = traffic ? "in the last minute" : "No gateway has reported any";
     return [
-      { name: "Release", value: stable ?? "None", note: former ? `before it: ${former}` : undefined },
+      {
+        name: "Release",
+        value: stable ?? "None",
+        note: former && former !== stable ? `A rollback returns to ${former}` : undefined,
+      },
       {
         name: "Healthy targets",
         value: `${number(health.healthy)} of ${number(health.total)}`,
@@ -96,7 +100,7 @@
         </Card>
       {/if}
       <div class="tiles">
-        <Instances {pipeline} {environment} />
+        <Instances {pipeline} {environment} stable={deployment.stable} />
         <div class="stack">
           {#if split}
             <Card

@@ -9,9 +9,9 @@
   import Status from "../../components/Status.svelte";
   import Table from "../../components/Table.svelte";
   import { router, to } from "../../shell/router.svelte";
-  import { pipelineOf, plural } from "../../text/format";
+  import { numberOf, pipelineOf, plural } from "../../text/format";
 
-  let { pipeline, environment }: { pipeline: string; environment: string } = $props();
+  let { pipeline, environment, stable }: { pipeline: string; environment: string; stable?: string | null } = $props();
 
   const paging = new Paging();
   const targets = query(() => api.GET("/v1/targets", { params: { query: { environment, limit: 10, cursor: paging.cursor } } }), {
@@ -29,7 +29,10 @@
           {const instance = $derived(running.find(({ release }) => pipelineOf(release) === pipeline))}
           <tr>
             <th scope="row"><a href={to.target(name)}>{name}</a></th>
-            <td class="nowrap">{instance?.release ?? "–"}</td>
+            <td class="nowrap">
+              {instance?.release ?? "–"}
+              {#if instance && stable && numberOf(instance.release) > numberOf(stable)}<span class="new tag">new</span>{/if}
+            </td>
             <td>
               <span class="row wrap">
                 <Status state={instance?.health ?? "not-running"} />
@@ -55,3 +58,14 @@
     {/snippet}
   </Loaded>
 </Card>
+
+<style>
+  th,
+  td {
+    padding-block: 7px;
+  }
+  .new {
+    color: var(--accent);
+    font-weight: 560;
+  }
+</style>

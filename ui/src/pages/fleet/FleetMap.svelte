@@ -6,7 +6,7 @@
   import { number } from "../../text/format";
   import { type Cells, healthOf, type Zone } from "./cells";
   import { draw, looksOf } from "./drawing";
-  import { arrange, cornerOf, mostNamedTargets, neighbor, type Spot, spotAt } from "./geometry";
+  import { arrange, cornerOf, isNamed, mostNamedTargets, neighbor, type Spot, spotAt } from "./geometry";
 
   let { zones, cells, releases }: { zones: Zone[]; cells: Cells; releases?: string[] } = $props();
 
@@ -16,14 +16,17 @@
   let fontIsLoaded = $state(false);
   void document.fonts.ready.then(() => (fontIsLoaded = true));
 
-  const geometry = $derived(arrange(zones, width));
-  const named = $derived(geometry.named);
+  const named = $derived(isNamed(zones));
   const releaseList = $derived(releases?.join(" "));
   const looks = $derived(looksOf(releaseList?.split(" ")));
   const few = query(() => (named ? api.GET("/v1/targets", { params: { query: { limit: mostNamedTargets } } }) : undefined), {
     on: about("target/"),
   });
   const names = $derived(new Map(few.data?.items.map(({ index, name }) => [index, name])));
+
+  const byName = (a: number, b: number) => names.get(a)?.localeCompare(names.get(b) ?? "", "en", { numeric: true }) ?? 0;
+  const ordered = $derived(named ? zones.map((zone) => ({ ...zone, targets: zone.targets.toSorted(byName) })) : zones);
+  const geometry = $derived(arrange(ordered, width));
 
   $effect(() => {
     if (width > 0 && fontIsLoaded) draw(canvas, geometry, cells, looks, names);
@@ -39,7 +42,7 @@
     return [...entries];
   });
 
-  const index = $derived(spot && zones[spot[0]]?.targets[spot[1]]);
+  const index = $derived(spot && ordered[spot[0]]?.targets[spot[1]]);
   const find = (index: number) => api.GET("/v1/targets", { params: { query: { index } } });
 
   /** The name is looked up only where the pointer rests, not for each cell on its way. */

@@ -7,13 +7,13 @@
   import Loaded from "../../components/Loaded.svelte";
   import Page from "../../components/Page.svelte";
   import { plural } from "../../text/format";
-  import { zonesOf } from "./cells";
+  import { countOf, zonesOf } from "./cells";
   import MapCard from "./MapCard.svelte";
   import TargetTable from "./TargetTable.svelte";
 
   const layout = query(() => api.GET("/v1/fleet/layout"), { on: about("target/") });
   const zones = $derived(layout.data ? zonesOf(layout.data).filter(({ targets }) => targets.length > 0) : []);
-  const total = $derived(zones.reduce((sum, { targets }) => sum + targets.length, 0));
+  const total = $derived(countOf(zones));
   const regions = $derived([...new Set(zones.map(({ region }) => region))]);
 </script>
 

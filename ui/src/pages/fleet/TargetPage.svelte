@@ -57,23 +57,27 @@
                 <ul class="rows">
                   {#each observations as { pipeline, release, progress, instances, failure, at } (pipeline)}
                     <li class="stack tight">
-                      <div class="row wrap">
-                        <h3><a href={to.pipeline(pipeline)}>{release ?? pipeline}</a></h3>
-                        <Status state={progress} form="pill" tone={progress === "failed" ? "bad" : undefined} />
-                        <span class="grow end muted small">reported <Time {at} /></span>
-                      </div>
-                      {#each instances as instance, place (place)}
-                        <div class="instance small">
-                          <Status state={instance.state} />
-                          <span>{instance.service} <span class="muted">of {instance.release}</span></span>
-                          <span class="muted">
-                            {Object.entries(instance.ports)
-                              .map(([port, number]) => `${port} ${number}`)
-                              .join(", ")}
-                          </span>
-                          <span class="muted">{instance.restarts > 0 ? plural(instance.restarts, "restart") : ""}</span>
+                      <div class="report">
+                        <div>
+                          <h3><a href={to.pipeline(pipeline)}>{release ?? pipeline}</a></h3>
+                          <Status state={progress} tone={progress === "failed" ? "bad" : undefined} />
                         </div>
-                      {/each}
+                        <div class="stack tight">
+                          {#each instances as instance, place (place)}
+                            <div class="instance small">
+                              <Status state={instance.state} />
+                              <span>{instance.service} <span class="muted">of {instance.release}</span></span>
+                              <span class="muted">
+                                {Object.entries(instance.ports)
+                                  .map(([port, number]) => `${port} ${number}`)
+                                  .join(", ")}
+                              </span>
+                              <span class="muted">{instance.restarts > 0 ? plural(instance.restarts, "restart") : ""}</span>
+                            </div>
+                          {/each}
+                        </div>
+                        <span class="muted small nowrap"><Time {at} /></span>
+                      </div>
                       {#if failure}<TargetFailure {failure} />{/if}
                     </li>
                   {/each}
@@ -105,11 +109,23 @@
 
 <style>
   li {
-    padding-block: 14px;
+    padding-block: 12px;
+  }
+  .report {
+    display: flex;
+    flex-wrap: wrap;
+    align-items: center;
+    gap: 8px 16px;
+  }
+  .report > :first-child {
+    flex: 1 1 140px;
+  }
+  .report > :nth-child(2) {
+    flex: 3 1 340px;
   }
   .instance {
     display: grid;
-    grid-template-columns: 96px 2fr 1fr auto;
+    grid-template-columns: 90px 2fr 1fr auto;
     gap: 12px;
   }
 </style>

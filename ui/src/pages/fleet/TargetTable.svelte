@@ -16,7 +16,7 @@
 
   let { regions }: { regions: string[] } = $props();
 
-  const mostReleases = 4;
+  const mostReleases = 5;
   const search = $derived(router.param("search"));
   const region = $derived(router.param("region"));
   const environment = $derived(router.param("environment"));
@@ -74,7 +74,11 @@
               <td class="runs">
                 <span class="row wrap small">
                   {#each running.slice(0, mostReleases) as { release, health } (release)}
-                    <span class="release row"><Status state={health} form="icon" />{release}</span>
+                    {#if health === "healthy"}<span class="tag">{release}</span>{:else}<Status
+                        state={health}
+                        label="{release} {health}"
+                        form="pill"
+                      />{/if}
                   {:else}
                     <span class="muted">Nothing</span>
                   {/each}
@@ -97,8 +101,10 @@
   .runs {
     min-width: 280px;
   }
-  .release {
+  .runs .tag {
+    color: var(--text);
+  }
+  .runs .row {
     gap: 4px;
-    margin-right: 4px;
   }
 </style>

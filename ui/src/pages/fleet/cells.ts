@@ -34,6 +34,8 @@ function indexesOf(base64: string): number[] {
 export const zonesOf = (layout: FleetLayout): Zone[] =>
   layout.zones.map((zone) => ({ ...zone, targets: indexesOf(zone.targets) }));
 
+export const countOf = (zones: Zone[]) => zones.reduce((sum, { targets }) => sum + targets.length, 0);
+
 /** The chunks of the map that have arrived. Merging gives a new object, so that the page notices the change. */
 export class Cells {
   constructor(private chunks: { tag: string; bytes: Uint8Array }[] = []) {}

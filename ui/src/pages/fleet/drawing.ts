@@ -53,7 +53,7 @@ function shortened(context: CanvasRenderingContext2D, text: string, width: numbe
 
 export function draw(canvas: HTMLCanvasElement, geometry: Geometry, cells: Cells, looks: Look[], names: Map<number, string>) {
   const { panels, panelWidth, stepX, stepY, gap, named } = geometry;
-  const colors = theme.colors("text", "muted", "surface");
+  const colors = theme.colors("text", "muted", "surface", "page", "line");
   const [width, height] = [stepX - gap, stepY - gap];
   const context = canvas.getContext("2d")!;
   // Browsers refuse a canvas with a side of more than about 16,000 pixels.
@@ -76,10 +76,9 @@ export function draw(canvas: HTMLCanvasElement, geometry: Geometry, cells: Cells
   }
 
   function tile(x: number, y: number, { label, color, sign }: Look, name: string) {
-    context.globalAlpha = 0.12;
-    box(x, y, width, height, 8, color);
-    context.globalAlpha = 1;
-    box(x + 12, y + 15, 22, 22, 6, color);
+    box(x, y, width, height, 8, sign === signs.Unhealthy ? color : colors.line);
+    box(x + 1, y + 1, width - 2, height - 2, 7, colors.page);
+    box(x + 12, y + 15, 22, 22, 11, color);
     write(sign, x + 23, y + 26.5, 22, "700 12px", colors.surface, "center");
     write(name, x + 44, y + 18, width - 50, "580 13px", colors.text);
     write(label, x + 44, y + 35, width - 50, "12px", colors.muted);

@@ -1,5 +1,5 @@
 // Arranges the zones of the fleet map, with cells as large as the number of targets allows.
-import type { Zone } from "./cells";
+import { countOf, type Zone } from "./cells";
 
 export interface Panel {
   zone: Zone;
@@ -39,12 +39,13 @@ function place(zones: Zone[], across: number, panelWidth: number, stepX: number,
   return { panels, panelWidth, height, stepX, stepY };
 }
 
+export const isNamed = (zones: Zone[]) => countOf(zones) <= mostNamedTargets;
+
 export function arrange(zones: Zone[], width: number): Geometry {
-  const total = zones.reduce((sum, { targets }) => sum + targets.length, 0);
   const fitting = Math.max(1, Math.floor(width / 200));
   const across = Math.ceil(zones.length / Math.ceil(zones.length / fitting));
   const panelWidth = Math.floor((width + panelGap) / across - panelGap);
-  if (total <= mostNamedTargets) {
+  if (isNamed(zones)) {
     const stepX = panelWidth / Math.max(1, Math.floor(panelWidth / 150));
     return { ...place(zones, across, panelWidth, stepX, 58), gap: 6, named: true };
   }

@@ -1,7 +1,9 @@
 <!-- One thing that needs a person, with a link to its page and the action that usually answers it. -->
 <script lang="ts">
+  import { ChevronRight } from "lucide";
   import RolloutActions from "../../actions/RolloutActions.svelte";
   import type { Attention, Rollout } from "../../api/types";
+  import Icon from "../../components/Icon.svelte";
   import Sentence from "../../components/Sentence.svelte";
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
@@ -25,21 +27,34 @@
   <div class="row">
     {#if item.kind === "needs-decision" && rollout}<RolloutActions {rollout} small />{/if}
     {#if item.at}<span class="muted small"><Time at={item.at} /></span>{/if}
+    <span class="row muted"><Icon icon={ChevronRight} size={14} /></span>
   </div>
 </li>
 
 <style>
   li {
+    position: relative;
     display: flex;
     flex-wrap: wrap;
     align-items: center;
     gap: 6px 12px;
   }
-  .broken {
+  li:hover {
+    background: color-mix(in srgb, var(--sunken) 50%, var(--surface));
+  }
+  a::after {
+    position: absolute;
+    inset: 0;
+    content: "";
+  }
+  li :global(button) {
+    position: relative;
+  }
+  li.broken {
     background: var(--wash);
   }
   .kind {
-    width: 128px;
+    min-width: 112px;
   }
   .text {
     flex: 1 1 320px;

@@ -10,10 +10,12 @@
   import { duration } from "../../text/format";
 
   let { builds, total }: { builds: Build[]; total: number } = $props();
+
+  const runningFirst = $derived(builds.toSorted((a, b) => Number(a.state === "queued") - Number(b.state === "queued")));
 </script>
 
 <article class="surface" aria-label="Builds in progress">
-  <Few items={builds} most={3} {total} noun="build">
+  <Few items={runningFirst} most={3} {total} noun="build">
     {#snippet children(shown)}
       <ul class="rows">
         {#each shown as build (build.id)}
@@ -23,7 +25,7 @@
               <Status state={build.state} form="pill" />
               <span class="elapsed muted small figures nowrap">{duration(now() - build.queued_at)}</span>
             </div>
-            <CommitLine pipeline={build.pipeline} id={build.commit} />
+            <CommitLine pipeline={build.pipeline} id={build.commit} author={false} />
             {#if build.waits_for}<p class="muted small clamp">Waiting for <Sentence text={build.waits_for} /></p>{/if}
           </li>
         {/each}

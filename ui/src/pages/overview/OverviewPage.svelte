@@ -4,7 +4,6 @@
   import { api } from "../../api/client";
   import { Paging } from "../../api/paging.svelte";
   import { about, fastPoll, query, slowPoll } from "../../api/query.svelte";
-  import Card from "../../components/Card.svelte";
   import Empty from "../../components/Empty.svelte";
   import Few from "../../components/Few.svelte";
   import Icon from "../../components/Icon.svelte";
@@ -19,6 +18,7 @@
   import FirstSteps from "./FirstSteps.svelte";
   import PipelineGrid from "./PipelineGrid.svelte";
   import RolloutCard from "./RolloutCard.svelte";
+  import Section from "./Section.svelte";
 
   const search = $derived(router.param("search"));
   const paging = new Paging(() => search);
@@ -49,17 +49,19 @@
       {#if unused && paging.number === 1 && !data.next}
         <FirstSteps overview={data} />
       {:else if data.attention.length > 0}
-        <Card title="Needs attention" note={number(data.attention_count)}>
-          <Few items={data.attention} most={4} total={data.attention_count} noun="item">
-            {#snippet children(items)}
-              <ul class="rows">
-                {#each items as item, place (place)}
-                  <AttentionRow {item} rollout={data.rollouts.find(({ id }) => id === item.rollout)} />
-                {/each}
-              </ul>
-            {/snippet}
-          </Few>
-        </Card>
+        <Section title="Needs attention" count={data.attention_count}>
+          <div class="surface">
+            <Few items={data.attention} most={4} total={data.attention_count} noun="item">
+              {#snippet children(items)}
+                <ul class="rows">
+                  {#each items as item, place (place)}
+                    <AttentionRow {item} rollout={data.rollouts.find(({ id }) => id === item.rollout)} />
+                  {/each}
+                </ul>
+              {/snippet}
+            </Few>
+          </div>
+        </Section>
       {:else if !search && !overview.pending}
         <p class="calm surface row" data-tone="good">
           <span class="row toned"><Icon icon={CircleCheck} /></span><strong>Nothing needs your attention.</strong>
@@ -67,8 +69,7 @@
       {/if}
 
       {#if data.rollouts.length + data.builds.length > 0}
-        <section aria-labelledby="in-progress">
-          <h2 id="in-progress" class="unseen">In progress</h2>
+        <Section title="In progress" count={data.rollout_count + data.build_count}>
           <Few items={data.rollouts} most={5} total={data.rollout_count} noun="rollout">
             {#snippet children(rollouts)}
               <div class="progress">
@@ -77,18 +78,20 @@
               </div>
             {/snippet}
           </Few>
-        </section>
+        </Section>
       {/if}
 
       {#if data.pipelines.length > 0 || !unused}
-        <Card title="Pipelines" note={number(data.pipeline_count)}>
-          {#if data.pipelines.length > 0}
-            <PipelineGrid overview={data} />
-          {:else}
-            <Empty icon={SearchX} title="No pipeline has this name" text="Try a shorter part of the name." />
-          {/if}
-          <Pager {paging} next={data.next} />
-        </Card>
+        <Section title="Pipelines" count={data.pipeline_count}>
+          <div class="surface">
+            {#if data.pipelines.length > 0}
+              <PipelineGrid overview={data} />
+            {:else}
+              <Empty icon={SearchX} title="No pipeline has this name" text="Try a shorter part of the name." />
+            {/if}
+            <Pager {paging} next={data.next} />
+          </div>
+        </Section>
       {/if}
     {/snippet}
   </Loaded>
@@ -97,6 +100,9 @@
 <style>
   .fleet {
     margin-top: 5px;
+  }
+  div.surface {
+    overflow: clip;
   }
   .calm {
     padding: 12px 16px;

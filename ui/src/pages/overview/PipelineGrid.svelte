@@ -62,7 +62,7 @@
                 <Status state={build.state} label={build.state === "ready-to-deploy" ? "Passed" : undefined} />
                 <span class="muted small truncate">{build.id} · <Time at={build.ended_at ?? build.created_at} /></span>
               </span>
-              <span class="small"><CommitLine pipeline={name} id={build.commit} author={false} /></span>
+              <span class="commit small"><CommitLine pipeline={name} id={build.commit} author={false} /></span>
             </a>
           {:else}
             <span class="muted">No build yet</span>
@@ -100,6 +100,9 @@
   .others {
     width: 100px;
   }
+  tbody :is(th, td) {
+    padding-block: 8px;
+  }
   tbody th {
     font-size: 14px;
   }
@@ -116,6 +119,9 @@
   }
   .cell[data-tone="bad"] {
     background: var(--wash);
+  }
+  .cell .commit :global(bdi) {
+    color: inherit;
   }
   .detail {
     padding-left: 23px;
@@ -142,8 +148,7 @@
     tr:first-child {
       border-top: 0;
     }
-    th,
-    td {
+    tbody :is(th, td) {
       padding: 0;
     }
     th,

@@ -20,7 +20,7 @@
 </script>
 
 <article class="surface" aria-label={title}>
-  <div class="padded stack">
+  <div class="body padded stack">
     <div class="stack tight">
       <div class="row wrap">
         <h3><a href={to.rollout(rollout.id)}>{title}</a></h3>
@@ -70,6 +70,9 @@
     flex-direction: column;
     justify-content: space-between;
     overflow: clip;
+  }
+  .body {
+    gap: 12px;
   }
   h3 {
     font-size: 15px;

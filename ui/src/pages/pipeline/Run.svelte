@@ -13,6 +13,8 @@
   let { build, rollouts }: { build: Build; rollouts: Rollout[] } = $props();
 
   const mostRollouts = 5;
+  /** Smaller environments come first, as they do above the runs. */
+  const shown = $derived(rollouts.slice(-mostRollouts).sort((a, b) => a.total - b.total));
   const commit = $derived(commitOf(build.pipeline, build.commit));
   const built = $derived(build.state === "ready-to-deploy" ? "passed" : build.state);
 </script>
@@ -23,8 +25,8 @@
       <bdi class="truncate" title={commit?.subject}>{commit?.subject ?? `Commit ${shortHash(build.commit)}`}</bdi>
       {#if build.release}<span class="tag nowrap">{build.release}</span>{/if}
     </h3>
-    <p class="row muted small">
-      <span class="mono nowrap">{shortHash(build.commit)}</span>
+    <p class="origin row muted small">
+      <span class="mono nowrap">{shortHash(build.commit)}</span>·
       <bdi class="truncate">{shortRef(build.git_ref)}</bdi>·
       <bdi class="truncate">{commit?.author ?? who(build.by)}</bdi>·
       <span class="nowrap"><Time at={build.created_at} /></span>
@@ -40,7 +42,7 @@
         </span>
       </a>
     </li>
-    {#each rollouts.slice(-mostRollouts) as rollout (rollout.id)}
+    {#each shown as rollout (rollout.id)}
       {const state = $derived(stateOf(rollout))}
       <li>
         <a href={to.rollout(rollout.id)}>
@@ -76,6 +78,9 @@
     margin-bottom: 2px;
     font-weight: 560;
   }
+  .origin {
+    gap: 6px;
+  }
   .tag {
     font-weight: 450;
   }
@@ -96,8 +101,11 @@
   a:hover {
     background: var(--sunken);
   }
+  a :global([role="img"] i) {
+    height: 4px;
+  }
   i {
-    height: 6px;
+    height: 4px;
     border-radius: 3px;
     background: var(--fill);
   }

@@ -38,10 +38,14 @@
 {#if rollout.not_judged}<Notice tone="idle" text={rollout.not_judged} />{/if}
 {#if round || analysis.problem || (expected && !rollout.not_judged)}
   {const last = $derived(round?.points.at(-1))}
-  <Card title="New against old" note={last && `${number(last.new.requests)} and ${number(last.old.requests)} requests`}>
+  <Card title="New against old" note={last && `${number(last.new.requests)} requests against ${number(last.old.requests)}`}>
     {#snippet tools()}
       {#if round}
-        <Status state={round.verdict ?? "running"} label={words(round.finding)} form="pill" />
+        <Status
+          state={round.verdict ?? "running"}
+          label={round.finding === "fine" && !round.verdict ? "Fine so far" : words(round.finding)}
+          form="pill"
+        />
         {#if rounds.length > 4}
           <select aria-label="Bake" value={place} onchange={({ currentTarget }) => choose(Number(currentTarget.value))}>
             {#each rounds as one, index (index)}<option value={index}>{nameOf(one)}</option>{/each}
@@ -70,6 +74,7 @@
             {times}
             format={latency}
             least={10}
+            emptyText="Latency is measured after the warm-up."
             lead={{ name: last.new.release, values: points.map((point) => point.new.p99_ms ?? null) }}
             other={{ name: last.old.release, values: points.map((point) => point.old.p99_ms ?? null) }}
             limit={{ name: "Limit", values: points.map((point) => point.p99_limit_ms ?? null) }}

@@ -20,8 +20,10 @@
     format: (value: number) => string;
     /** The vertical axis reaches at least this value, so that noise does not look like a trend. */
     least: number;
+    /** Stands in the place of the chart while the new release has no value. */
+    emptyText?: string;
   }
-  let { title, times, lead, other, limit, format, least }: Props = $props();
+  let { title, times, lead, other, limit, format, least, emptyText = "No requests yet" }: Props = $props();
 
   const height = 168;
   let frame: HTMLElement;
@@ -30,6 +32,7 @@
   let plot = $state.raw<uPlot>();
 
   const data = $derived([times, other?.values ?? times.map(() => null), limit.values, lead.values] as uPlot.AlignedData);
+  const empty = $derived(lead.values.every((value) => value === null));
   const place = $derived(Math.min(pointed ?? Infinity, times.length - 1));
   const value = $derived(lead.values[place]);
   const over = $derived(value != null && value > 0 && value >= (limit.values[place] ?? Infinity));
@@ -47,7 +50,7 @@
     const options: uPlot.Options = {
       width: frame.clientWidth,
       height,
-      padding: [8, 14, 0, 0],
+      padding: [8, 18, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false }, sync: { key: "bake" }, points: { size: 6 } },
       scales: {
@@ -63,7 +66,7 @@
           incrs: [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1800, 3600, 14_400, 86_400].map((seconds) => 1000 * seconds),
           values: (_, marks) => marks.map(duration),
         },
-        { ...axis, size: 50, space: 30, grid: { stroke: colors.line, width: 1 }, values: (_, marks) => marks.map(format) },
+        { ...axis, size: 56, space: 30, grid: { stroke: colors.line, width: 1 }, values: (_, marks) => marks.map(format) },
       ],
       series: [
         {},
@@ -109,11 +112,13 @@
       </div>
     </dl>
   </figcaption>
-  <div class="frame" aria-hidden="true" style:height="{height}px" bind:this={frame} bind:clientWidth={width}></div>
+  <div class={["frame", { empty }]} aria-hidden="true" style:height="{height}px" bind:this={frame} bind:clientWidth={width}></div>
+  {#if empty}<p class="muted small">{emptyText}</p>{/if}
 </figure>
 
 <style>
   figure {
+    position: relative;
     padding: 14px 6px 8px;
     box-shadow:
       -1px -1px var(--line),
@@ -172,6 +177,20 @@
   }
   .frame {
     overflow: hidden;
+  }
+  .empty {
+    visibility: hidden;
+  }
+  p {
+    position: absolute;
+    inset: auto 20px 22px;
+    display: grid;
+    place-items: center;
+    height: 146px;
+    padding: 16px;
+    border: 1px dashed var(--line-strong);
+    border-radius: 8px;
+    text-align: center;
   }
   .frame :global(.u-cursor-x) {
     border-right: 1px solid var(--line-strong);

@@ -16,7 +16,7 @@
   <Facts>
     <dt>Requested</dt>
     <dd><Time at={rollout.created_at} /> by {who(rollout.by)}</dd>
-    {#if rollout.why}
+    {#if rollout.why && rollout.state !== "rolled-back" && rollout.state !== "rolling-back"}
       <dt>Reason</dt>
       <dd><Sentence text={rollout.why} /></dd>
     {/if}

@@ -4,6 +4,7 @@
   import Sentence from "../../components/Sentence.svelte";
   import { lookOf, stateOf } from "../../components/states";
   import TrafficSplit from "../../components/TrafficSplit.svelte";
+  import { asSentence } from "../../text/format";
   import Gate from "./Gate.svelte";
   import { headlineOf, reasonOf } from "./headline";
   import Waves from "./Waves.svelte";
@@ -11,15 +12,17 @@
   let { rollout, summary, hint }: { rollout: Rollout; summary: string; hint?: string | null } = $props();
 
   const reason = $derived(reasonOf(rollout, summary));
-  const atGate = $derived(!rollout.ended && rollout.gate && rollout.state !== "rolling-back" && rollout.state !== "blocked");
+  const atGate = $derived(
+    !rollout.ended && !rollout.paused && rollout.gate && rollout.state !== "rolling-back" && rollout.state !== "blocked",
+  );
 </script>
 
 <section class="surface" aria-label="Progress" data-tone={lookOf(stateOf(rollout)).tone}>
   <div class="headline">
     <p class="state">{headlineOf(rollout)}</p>
-    {#if reason}<p><Sentence text={reason} begins /></p>{/if}
-    {#if rollout.next_step}<p class="muted"><Sentence text={rollout.next_step} begins /></p>{/if}
-    {#if hint}<p class="muted"><Sentence text={hint} begins /></p>{/if}
+    {#if reason && !atGate}<p><Sentence text={reason} begins /></p>{/if}
+    {#if rollout.next_step && !rollout.paused}<p class="muted"><Sentence text={rollout.next_step} begins /></p>{/if}
+    {#if hint}<p class="muted"><Sentence text={asSentence(hint)} /></p>{/if}
   </div>
   {#if rollout.waves.length > 0}<Waves {rollout} />{/if}
   {#if rollout.traffic || atGate}
@@ -53,7 +56,9 @@
     flex-wrap: wrap;
   }
   .gauges > div {
+    display: grid;
     flex: 1 1 320px;
+    align-content: end;
     padding: 14px 20px 18px;
     box-shadow:
       -1px -1px var(--line),

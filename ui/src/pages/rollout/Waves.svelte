@@ -56,20 +56,22 @@
               {/if}
             {/each}
           </div>
-          <p class="muted small">
-            {parts.map(({ count, name }) => `${number(count)} ${name}`).join(", ")}{#if wave.counts.left_out > 0}, {number(
-                wave.counts.left_out,
-              )} left out{/if}
-          </p>
-          <ol class="steps" aria-label="Steps">
-            {#each wave.steps as step, place (place)}
-              {const reached = $derived(wave.number === rollout.wave && wave.state !== "waiting")}
-              {const passed = $derived(wave.state === "passed" || (reached && place + 1 < rollout.step))}
-              <li class={{ passed }} aria-current={reached && !passed && place + 1 === rollout.step ? "step" : undefined}>
-                {stepName(step)}
-              </li>
-            {/each}
-          </ol>
+          <div class="below row wrap">
+            <ol class="steps" aria-label="Steps">
+              {#each wave.steps as step, place (place)}
+                {const reached = $derived(wave.number === rollout.wave && wave.state !== "waiting")}
+                {const passed = $derived(wave.state === "passed" || (reached && place + 1 < rollout.step))}
+                <li class={{ passed }} aria-current={reached && !passed && place + 1 === rollout.step ? "step" : undefined}>
+                  {stepName(step)}
+                </li>
+              {/each}
+            </ol>
+            <p class="muted small">
+              {parts.map(({ count, name }) => `${number(count)} ${name}`).join(", ")}{#if wave.counts.left_out > 0}, {number(
+                  wave.counts.left_out,
+                )} left out{/if}
+            </p>
+          </div>
         </li>
       {/each}
     </ol>
@@ -80,7 +82,7 @@
   .waves {
     display: grid;
     grid-template-columns: repeat(auto-fit, minmax(min(100%, 220px), 1fr));
-    gap: 18px 24px;
+    gap: 18px 32px;
     padding: 16px 20px 18px;
   }
   .bar {
@@ -102,6 +104,10 @@
   i[data-tone="busy"],
   i[data-tone="warn"] {
     background: repeating-linear-gradient(-45deg, var(--fill) 0 5px, color-mix(in srgb, var(--fill) 55%, var(--surface)) 0 10px);
+  }
+  .below {
+    justify-content: space-between;
+    margin-top: 2px;
   }
   .steps {
     display: flex;
