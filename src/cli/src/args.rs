@@ -4,7 +4,7 @@ use clap::{Parser, Subcommand};
 
 use super::{
     commands::{
-        act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, env, events, fleet, forge,
+        act, artifact, audit, backup, build, changes, cluster, completion, config, deploy, diff, env, events, fleet, forge,
         git_credential, history, image, init, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, secret,
         status, test_results, token, trigger, undeploy, upgrade, validate, why,
     },
@@ -98,12 +98,16 @@ pub enum Command {
     History(history::HistoryArgs),
     /// Explains the state of a build or rollout, or the health of a pipeline
     Why(why::WhyArgs),
-    /// Compares two releases
+    /// Compares two releases, and lists the commits between them
     Diff(diff::DiffArgs),
+    /// Lists what changed lately and who changed it, newest first
+    Changes(changes::ChangesArgs),
     /// Lists events, and follows them
     Events(events::EventsArgs),
     /// Lists who changed what, from where and why, and who was refused
     Audit(audit::AuditArgs),
+    /// Prints a link that signs a browser in to the dashboard
+    Ui,
 
     /// Manages pipelines: repositories that are built and deployed
     #[command(subcommand)]

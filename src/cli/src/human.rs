@@ -63,6 +63,11 @@ pub fn count(number: u64, one: &str) -> String {
     if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
 }
 
+/// The author and reason of a pause or freeze: `by developer:ada: lunch`.
+pub fn attribution(by: &str, why: Option<&str>) -> String {
+    why.map_or_else(|| format!("by {by}"), |why| format!("by {by}: {why}"))
+}
+
 /// The first 12 digits of a commit or digest, without `sha256:`.
 pub fn short(id: &str) -> &str {
     let bare = id.strip_prefix("sha256:").unwrap_or(id);

@@ -6,6 +6,7 @@
 //! The command line:
 //! - `args`, `globals`: the tree of commands, and the options that all of them take
 //! - `roles`, `role_file`, `flag_values`: arguments of the roles, their configuration files, and parsers of values
+//! - `past_time`: times that people type, such as `02:14` or `2h`
 //! - `start`: parses, runs the command and turns its result into an exit code
 //!
 //! The commands:
@@ -15,7 +16,7 @@
 //! Shared by all commands:
 //! - `context`: what a command runs in: output, settings, client, clock
 //! - `client`, `response`, `retry`, `sse`: requests to the API, the result of one try, waits between retries, and streams of events
-//! - `views`, `problem`: the API's answers and errors
+//! - `views`, `problem`: reading the API's answers and errors
 //! - `config`, `credentials`, `trust`: settings with their origin, tokens, and the authorities of servers
 //! - `failure`, `check`: exit codes and failures, and results of `swell doctor`
 //! - `output`, `human`, `suggest`: what is printed, numbers and times for people, and names for mistyped ones
@@ -41,6 +42,7 @@ mod interrupt;
 mod new_file;
 mod once;
 mod output;
+mod past_time;
 mod problem;
 pub mod recovery;
 mod response;

@@ -7,9 +7,9 @@ use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind};
 use super::{
     args::{Cli, Command},
     commands::{
-        act, artifact, audit, backup, build, cluster, completion, config, deploy, diff, doctor, env, events, fleet, forge,
-        git_credential, history, image, init, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, runner,
-        schema, secret, status, test_results, token, trigger, undeploy, upgrade, validate, version, whoami, why,
+        act, artifact, audit, backup, build, changes, cluster, completion, config, deploy, diff, doctor, env, events, fleet,
+        forge, git_credential, history, image, init, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback,
+        runner, schema, secret, status, test_results, token, trigger, ui, undeploy, upgrade, validate, version, whoami, why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -181,6 +181,8 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::History(args) => history::run(context, args).await,
         Command::Why(args) => why::run(context, args).await,
         Command::Diff(args) => diff::run(context, args).await,
+        Command::Changes(args) => changes::run(context, args).await,
+        Command::Ui => ui::run(context).await,
         Command::Events(args) => events::run(context, args).await,
         Command::Secret(command) => secret::run(context, command).await,
         Command::Token(command) => token::run(context, command).await,

@@ -1,11 +1,11 @@
 //! Shares of traffic and the figures of releases as text, for every command that shows them. The server judges; this only words it. Pure.
 
-use crate::{
-    human,
-    output::table,
-    views::{Arm, Deployment, Rollout, Split},
+use crate::{human, output::table};
+use swell_api::{
+    fleet::DeploymentView,
+    rollout::RolloutView,
+    traffic::{ArmView, GateKind, SplitState, SplitView},
 };
-use swell_model::rollout::Gate;
 
 /// A share that the server gave in percent: `5%`, `16.6%`, `0.002%`.
 pub fn share(percent: f64) -> String {
@@ -26,63 +26,65 @@ fn latency(millis: Option<f64>) -> String {
     millis.map_or_else(|| "-".to_owned(), |millis| format!("{} ms", if millis < 10.0 { millis } else { millis.round() }))
 }
 
-impl Split {
-    /// Whether its rollout is running.
-    pub fn is_on_trial(&self) -> bool {
-        self.phase == "trial"
-    }
+/// Whether the rollout of `split` is running.
+pub fn is_on_trial(split: &SplitView) -> bool {
+    split.phase == SplitState::Trial
+}
 
-    /// `shop@5 has 5% of the traffic`
-    pub fn sentence(&self) -> String {
-        if self.phase == "withdrawn" {
-            return format!("all traffic is back on {}", self.old_release);
-        }
-        let regions: Vec<String> = self.regions.iter().map(|(region, percent)| format!("{region} {}", share(*percent))).collect();
-        let regions = if regions.len() > 1 { format!(" ({})", regions.join(", ")) } else { String::new() };
-        format!("{} has {} of the traffic{regions}", self.new_release, share(self.share))
+/// `shop@5 has 5% of the traffic`
+pub fn sentence(split: &SplitView) -> String {
+    if split.phase == SplitState::Withdrawn {
+        return format!("all traffic is back on {}", split.old_release);
     }
+    let regions: Vec<String> = split.regions.iter().map(|(region, percent)| format!("{region} {}", share(*percent))).collect();
+    let regions = if regions.len() > 1 { format!(" ({})", regions.join(", ")) } else { String::new() };
+    format!("{} has {} of the traffic{regions}", split.new_release, share(split.share))
+}
 
-    /// `shop@4 stays warm for 9m12s`. None unless it does.
-    pub fn warm(&self, now_ms: u64) -> Option<String> {
-        let left = self.warm_until?.checked_sub(now_ms)?;
-        Some(format!("{} stays warm for {}", self.old_release, human::duration(left)))
-    }
+/// `shop@4 stays warm for 9m12s`. None unless it does.
+pub fn warm(split: &SplitView, now_ms: u64) -> Option<String> {
+    let left = split.warm_until?.checked_sub(now_ms)?;
+    Some(format!("{} stays warm for {}", split.old_release, human::duration(left)))
+}
+
+/// The division of traffic by `rollout`. None if it has moved none.
+pub fn split(rollout: &RolloutView) -> Option<&SplitView> {
+    rollout.traffic.as_ref().map(|traffic| &traffic.split)
 }
 
 /// Whether the figures of `rollout` change without an event.
-pub fn is_baking(rollout: &Rollout) -> bool {
-    rollout.traffic.as_ref().is_some_and(Split::is_on_trial)
-        && rollout.gate.as_ref().is_some_and(|at| at.gate == Gate::Bake.name())
+pub fn is_baking(rollout: &RolloutView) -> bool {
+    split(rollout).is_some_and(is_on_trial) && rollout.gate.as_ref().is_some_and(|at| at.gate == GateKind::Bake)
 }
 
 /// Where the traffic is by the doing of `rollout`. None if it has moved none.
-pub fn position(rollout: &Rollout) -> Option<String> {
+pub fn position(rollout: &RolloutView) -> Option<String> {
     let returned = rollout.traffic_returned.then(|| format!("all traffic is back on {}", rollout.release));
-    returned.or_else(|| rollout.traffic.as_ref().map(Split::sentence))
+    returned.or_else(|| split(rollout).map(sentence))
 }
 
 /// The new release and the old one in the present bake.
-pub fn arms(rollout: &Rollout) -> Option<[&Arm; 2]> {
+pub fn arms(rollout: &RolloutView) -> Option<[&ArmView; 2]> {
     let traffic = rollout.traffic.as_ref()?;
     Some([traffic.new.as_ref()?, traffic.old.as_ref()?])
 }
 
 /// `shop@5: 23 requests, 11 failed (48%), p99 180 ms`
-pub fn arm(Arm { release, requests, errors, p99_ms, .. }: &Arm) -> String {
+pub fn arm(ArmView { release, requests, errors, p99_ms, .. }: &ArmView) -> String {
     let share = if *errors > 0 { format!(" ({})", error_share(*errors, *requests)) } else { String::new() };
     let p99 = p99_ms.map(|_| format!(", p99 {}", latency(*p99_ms))).unwrap_or_default();
     format!("{release}: {}, {errors} failed{share}{p99}", human::count(*requests, "request"))
 }
 
 /// The share and the figures of both releases in one line. None until the present bake has had a request.
-pub fn figures(rollout: &Rollout) -> Option<String> {
+pub fn figures(rollout: &RolloutView) -> Option<String> {
     let [new, old] = arms(rollout).filter(|[new, old]| new.requests + old.requests > 0)?;
-    Some(format!("at {} of the traffic, {}; {}", share(rollout.traffic.as_ref()?.share), arm(new), arm(old)))
+    Some(format!("at {} of the traffic, {}; {}", share(split(rollout)?.share), arm(new), arm(old)))
 }
 
 /// The figures of both releases as an indented table.
-pub fn comparison(arms: [&Arm; 2]) -> String {
-    let row = |arm: &Arm| {
+pub fn comparison(arms: [&ArmView; 2]) -> String {
+    let row = |arm: &ArmView| {
         let failed = format!("{} ({})", arm.errors, error_share(arm.errors, arm.requests));
         [arm.release.clone(), arm.requests.to_string(), failed, latency(arm.p50_ms), latency(arm.p99_ms)]
     };
@@ -91,7 +93,7 @@ pub fn comparison(arms: [&Arm; 2]) -> String {
 }
 
 /// The columns REQ/MIN and ERRORS.
-pub fn columns(deployment: &Deployment) -> [String; 2] {
+pub fn columns(deployment: &DeploymentView) -> [String; 2] {
     match &deployment.traffic {
         Some(recent) => [recent.requests.to_string(), error_share(recent.errors, recent.requests)],
         None => ["-".to_owned(), "-".to_owned()],
@@ -99,7 +101,7 @@ pub fn columns(deployment: &Deployment) -> [String; 2] {
 }
 
 /// `471 requests in the last minute, 52% failed, p99 180 ms`. None without requests.
-pub fn recent(deployment: &Deployment) -> Option<String> {
+pub fn recent(deployment: &DeploymentView) -> Option<String> {
     let recent = deployment.traffic.as_ref()?;
     let (count, failed) = (human::count(recent.requests, "request"), error_share(recent.errors, recent.requests));
     Some(format!("{count} in the last minute, {failed} failed, p99 {}", latency(recent.p99_ms)))

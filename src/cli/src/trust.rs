@@ -14,8 +14,8 @@ use super::{
     config::{Settings, user_folder},
     credentials::write_secret,
     failure::{Exit, Failure, Result, file_error},
-    views::Authority,
 };
+use swell_api::cluster::AuthorityView;
 use swell_model::digest::Digest;
 use swell_security::tls::pinned_client_config;
 use swell_system::error_chain::chain;
@@ -67,7 +67,7 @@ pub async fn fetch(servers: &[Url], hash: Digest, token: &str) -> Result<String>
     Err(failure)
 }
 
-async fn fetch_from(server: &Url, hash: Digest, token: &str) -> reqwest::Result<Authority> {
+async fn fetch_from(server: &Url, hash: Digest, token: &str) -> reqwest::Result<AuthorityView> {
     let client = reqwest::Client::builder().tls_backend_preconfigured(pinned_client_config(hash)).no_proxy();
     let client = client.redirect(redirect::Policy::none()).timeout(ANSWER_WITHIN).build()?;
     client.get(format!("{}/v1/cluster/ca", shown(server))).bearer_auth(token).send().await?.error_for_status()?.json().await

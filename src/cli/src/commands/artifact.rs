@@ -18,8 +18,9 @@ use crate::{
     follow::{FollowArgs, ResourceKind},
     human,
     output::{info, table},
-    views::{self, Artifact},
+    views,
 };
+use swell_api::release::ArtifactView;
 use swell_model::{
     digest::Digest,
     pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
@@ -95,10 +96,10 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
         ArtifactCommand::Ls(args) => {
             // The server lists them by digest, so all are read to find the newest.
             let items = context.client()?.list_all(&["v1", "artifacts"], &[("pipeline", args.pipeline)]).await?;
-            let mut artifacts: Vec<Artifact> = views::read_all(&items)?;
+            let mut artifacts: Vec<ArtifactView> = views::read_all(&items)?;
             artifacts.sort_by_key(|artifact| std::cmp::Reverse(artifact.created_at));
             let now = context.now_ms();
-            let row = |artifact: Artifact| {
+            let row = |artifact: ArtifactView| {
                 let bytes = if artifact.deleted_at.is_some() { "deleted" } else { "stored" }.to_owned();
                 let digest = human::short(&artifact.digest).to_owned();
                 let commit = human::short(&artifact.commit).to_owned();
@@ -120,7 +121,7 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
         ArtifactCommand::Show { digest } => {
             let client = context.client()?;
             let value = client.get(&["v1", "artifacts", &whole_digest(&client, &digest).await?], &[]).await?;
-            let artifact: Artifact = views::read(&value)?;
+            let artifact: ArtifactView = views::read(&value)?;
             let now = context.now_ms();
             context.output.result(&value, || {
                 info([

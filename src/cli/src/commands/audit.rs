@@ -9,7 +9,11 @@ use crate::{
     failure::{Exit, Failure, Result},
     human,
     output::table,
-    views::{self, Chain, Cluster, Event},
+    views,
+};
+use swell_api::{
+    cluster::{ChainView, ClusterView},
+    event::EventView,
 };
 use swell_model::{digest::Digest, event::EventSeq};
 
@@ -69,7 +73,7 @@ pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
             if let Some(index) = unsearched {
                 context.output.warn(format!("entries up to {index}.0 were not searched; `swell audit export` prints all"));
             }
-            let entries: Vec<Event> = views::read_all(&found)?;
+            let entries: Vec<EventView> = views::read_all(&found)?;
             let header = ["SEQ", "WHEN", "WHO", "TOKEN", "FROM", "WHAT", "SUBJECT", "DETAIL", "WHY"];
             let none =
                 if unsearched.is_some() { "none among the entries that were searched" } else { "nobody has changed anything" };
@@ -81,7 +85,7 @@ pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn row(context: &Context, event: Event) -> [String; 9] {
+fn row(context: &Context, event: EventView) -> [String; 9] {
     let mut detail: Vec<String> =
         ["holder", "request", "ref", "release", "environment"].iter().filter_map(|key| event.data.get(*key).cloned()).collect();
     detail.extend(event.data.get("count").filter(|count| *count != "1").map(|count| format!("(last of {count})")));
@@ -105,13 +109,13 @@ async fn verify(context: &Context, client: &Client, earlier: Option<(EventSeq, D
         // `/v1/cluster` shows the server's state as it is, which may end before the checkpoint. This read makes it catch up.
         client.refusing_stale().get(&["v1", "audit", "chain"], &[("up_to", EventSeq::default().to_string())]).await?;
     }
-    let cluster: Cluster = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
+    let cluster: ClusterView = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
     let earlier = earlier.map(|(seq, hash)| (seq.to_string(), hash.to_string(), "the checkpoint"));
     let (mut at, mut head, mut count) = (EventSeq::default().to_string(), Digest::default().to_string(), 0);
     for (goal, expected, source) in earlier.into_iter().chain([(cluster.last_event, cluster.event_head, "state")]) {
         while at != goal {
             let query = [("after", at.clone()), ("up_to", goal.clone())];
-            let part: Chain = views::read(&client.get(&["v1", "audit", "chain"], &query).await?)?;
+            let part: ChainView = views::read(&client.get(&["v1", "audit", "chain"], &query).await?)?;
             if part.events == 0 {
                 return Err(broken(format!("{source} names the event {goal}, which is missing")));
             }
@@ -121,7 +125,7 @@ async fn verify(context: &Context, client: &Client, earlier: Option<(EventSeq, D
             head = part
                 .head
                 .ok_or_else(|| broken(format!("event {} does not follow the one before it", or_dash(part.broken_at))))?;
-            (at, count) = (part.up_to, count + part.events);
+            (at, count) = (part.up_to, count + part.events as u64);
         }
         if head != expected {
             return Err(broken(format!("its hash at {goal} is {head}, and {source} has {expected}")));

@@ -5,7 +5,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::recover::{self, RecoverArgs, locally};
@@ -18,8 +17,9 @@ use crate::{
     new_file::NewFile,
     output::info,
     recovery::BackupFile,
-    views::{self, Authority},
+    views,
 };
+use swell_api::cluster::{AuthorityView, BackupStatusView};
 use swell_model::{
     backup::{BackupManifest, recipients_in},
     event::EventKind,
@@ -75,14 +75,6 @@ pub enum SealKeyCommand {
     },
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Status {
-    created_at: Option<u64>,
-    missing_objects: u64,
-    seal_key_exported_at: Option<u64>,
-}
-
 /// Runs `swell backup`.
 pub async fn run(context: &Context, command: BackupCommand) -> Result<Exit> {
     match command {
@@ -130,7 +122,7 @@ async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> 
     let response = client.download(&["v1", "backup"], &json!({ "recipients": recipients })).await?;
     let size = out.receive(response, "backup").await?;
     out.finish()?;
-    let Status { missing_objects, .. } = views::read(&client.get(&["v1", "backup"], &[]).await?)?;
+    let BackupStatusView { missing_objects, .. } = views::read(&client.get(&["v1", "backup"], &[]).await?)?;
     let value = json!({ "file": file.to_string_lossy(), "size_bytes": size, "missing_objects": missing_objects });
     context.output.result(&value, || format!("wrote {} ({})\n", file.display(), human::bytes(size)))?;
     Ok(exit_for(context, missing_objects))
@@ -158,7 +150,7 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
 
 /// Whether the cluster's CA has replaced another after `at`, by the cluster's clock.
 async fn is_rotated_since(client: &Client, at: u64) -> Result<bool> {
-    let authority: Authority = views::read(&client.get_once(&["v1", "cluster", "ca"]).await?)?;
+    let authority: AuthorityView = views::read(&client.get_once(&["v1", "cluster", "ca"]).await?)?;
     Ok(authority.number > 1 && authority.created_at > at)
 }
 
@@ -194,7 +186,7 @@ fn lacks(objects: u64) -> String {
 
 /// The checks of `swell doctor` on backups and the seal key.
 pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
-    let status: Status = match client.get_once(&["v1", "backup"]).await.and_then(|value| views::read(&value)) {
+    let status: BackupStatusView = match client.get_once(&["v1", "backup"]).await.and_then(|value| views::read(&value)) {
         Ok(status) => status,
         Err(failure) => return vec![Check::from_failure("backup", &failure)],
     };

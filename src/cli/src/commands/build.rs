@@ -42,7 +42,11 @@ pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
                 Failure::usage(format!("unexpected argument `{id}`")).hint(format!("to see that build: `swell build show {id}`"))
             );
         }
-        return status::run(context, status::StatusArgs { id: Some(id.to_string()), watch: false, timeout: None }).await;
+        return status::run(
+            context,
+            status::StatusArgs { id: Some(id.to_string()), watch: false, timeout: None, search: None, at: None },
+        )
+        .await;
     }
     let client = context.client()?;
     let request = body([

@@ -8,9 +8,9 @@ use crate::{
     client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
-    human,
-    views::{self, Impact, Leftovers},
+    human, views,
 };
+use swell_api::lifecycle::{ImpactView, LeftoversView};
 use swell_model::units::Millis;
 
 /// The flags of commands that change what others depend on.
@@ -108,7 +108,7 @@ impl<'a> Change<'a> {
     pub async fn run(self, context: &Context, flags: ChangeArgs) -> Result<Exit> {
         let (client, Self { verb, object, .. }) = (context.client()?, &self);
         let tried = self.send(&client, true).await.map_err(|failure| self.explained(failure))?;
-        let impact: Impact = views::read(&tried)?;
+        let impact: ImpactView = views::read(&tried)?;
         let mut lines: Vec<String> = impact.consequences.iter().map(|it| format!("\n  - {}", it.detail)).collect();
         lines.extend((impact.more > 0).then(|| format!("\n  - and {} more", impact.more)));
         if flags.dry_run {
@@ -167,11 +167,11 @@ impl<'a> Change<'a> {
 }
 
 /// Asks until only unreachable targets are left, and returns the last answer.
-async fn await_leftovers(context: &Context, client: &Client, kind: Kind, name: &str) -> Result<(Leftovers, Value)> {
+async fn await_leftovers(context: &Context, client: &Client, kind: Kind, name: &str) -> Result<(LeftoversView, Value)> {
     let (path, mut stopping) = (["v1", "leftovers", kind.nouns().0, name], 0);
     loop {
         let value = poll::answer(context, || client.get(&path, &[])).await?;
-        let left: Leftovers = views::read(&value)?;
+        let left: LeftoversView = views::read(&value)?;
         if left.stopping.count == 0 && !left.cleaning_up {
             return Ok((left, value));
         }

@@ -8,8 +8,9 @@ use crate::{
     client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
-    views::{self, Deployment, Environment},
+    views,
 };
+use swell_api::fleet::{DeploymentView, EnvironmentView};
 use swell_model::ids::ReleaseId;
 
 /// The environment that the user names: `--env`, else the setting.
@@ -22,7 +23,7 @@ pub async fn environment(context: &Context, client: &Client, given: Option<Strin
     if let Some(name) = named_environment(context, given) {
         return Ok(name);
     }
-    let all: Vec<Environment> = views::read_all(&client.list_all(&["v1", "environments"], &[]).await?)?;
+    let all: Vec<EnvironmentView> = views::read_all(&client.list_all(&["v1", "environments"], &[]).await?)?;
     let names: Vec<String> = all.into_iter().map(|environment| environment.name).collect();
     match names.as_slice() {
         [only] => Ok(only.clone()),
@@ -97,8 +98,8 @@ pub fn release(pipeline: &str, text: &str) -> Result<String> {
 }
 
 /// The deployments of one pipeline or all, by environment.
-pub async fn deployments(client: &Client, pipeline: Option<&str>) -> Result<Vec<(Deployment, Value)>> {
+pub async fn deployments(client: &Client, pipeline: Option<&str>) -> Result<Vec<(DeploymentView, Value)>> {
     let wanted: Vec<(&str, String)> = pipeline.map(|pipeline| ("pipeline", pipeline.to_owned())).into_iter().collect();
     let values = client.list_all(&["v1", "deployments"], &wanted).await?;
-    values.into_iter().map(|value| Ok((views::read::<Deployment>(&value)?, value))).collect()
+    values.into_iter().map(|value| Ok((views::read::<DeploymentView>(&value)?, value))).collect()
 }

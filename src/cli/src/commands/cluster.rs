@@ -14,7 +14,11 @@ use crate::{
     human,
     output::info,
     roles::MemberArgs,
-    views::{self, Cluster, Members, Ready},
+    views,
+};
+use swell_api::{
+    cluster::{ClusterView, ReadyView},
+    members::MembersView,
 };
 use swell_model::ids::ServerName;
 
@@ -78,9 +82,9 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<Exit> {
 async fn status(context: &Context) -> Result<Exit> {
     let client = context.client()?;
     let mut value = client.get(&["v1", "cluster"], &[]).await?;
-    let cluster: Cluster = views::read(&value)?;
+    let cluster: ClusterView = views::read(&value)?;
     let surveyed = client.get(&["v1", "cluster", "servers"], &[]).await?;
-    let members: Members = views::read(&surveyed)?;
+    let members: MembersView = views::read(&surveyed)?;
     if let (Value::Object(fields), Value::Object(surveyed)) = (&mut value, surveyed) {
         fields.extend(surveyed);
     }
@@ -92,11 +96,11 @@ async fn status(context: &Context) -> Result<Exit> {
     if let (Value::Object(fields), Some(ready)) = (&mut value, &ready) {
         fields.insert("ready".to_owned(), ready.get("ready").cloned().unwrap_or(json!(false)));
     }
-    let ready: Ready = ready.as_ref().map(views::read).transpose()?.unwrap_or_default();
+    let is_ready = ready.as_ref().map(views::read::<ReadyView>).transpose()?.is_some_and(|answer| answer.ready);
     context.output.result(&value, || {
         info([
             ("server", format!("{} at {}, version {}", cluster.server, client.addr(), cluster.version)),
-            ("ready", if ready.ready { "yes" } else { "no" }.to_owned()),
+            ("ready", if is_ready { "yes" } else { "no" }.to_owned()),
             ("stopped", cluster.stopped.unwrap_or_default()),
             (
                 "leader",

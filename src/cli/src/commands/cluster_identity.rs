@@ -10,8 +10,9 @@ use crate::{
     flag_values::key_value,
     human,
     output::info,
-    views::{self, Authority, Token},
+    views,
 };
+use swell_api::{cluster::AuthorityView, token::TokenView};
 use swell_model::{principal::Role, units::Millis};
 
 /// Options of `swell cluster token`
@@ -76,12 +77,12 @@ pub async fn token(context: &Context, args: JoinTokenArgs) -> Result<Exit> {
         "environments": args.environments, "all_environments": args.all_envs,
     });
     let value = context.client()?.post(&["v1", "join-tokens"], &body).await?;
-    let Token { id, token, role, expires_at, .. } = views::read(&value)?;
-    let (machines, until) = (human::count(u64::from(args.uses), &role), human::date_time(expires_at, &context.zone));
+    let TokenView { id, token, role, expires_at, .. } = views::read(&value)?;
+    let (machines, until) = (human::count(u64::from(args.uses), role.name()), human::date_time(expires_at, &context.zone));
     context
         .output
         .progress(format!("created join token {id} for {machines}, valid until {until}; start each with --join and this line"));
-    context.output.result(&value, || format!("{token}\n"))?;
+    context.output.result(&value, || format!("{}\n", token.unwrap_or_default()))?;
     Ok(Exit::Done)
 }
 
@@ -99,8 +100,8 @@ pub async fn authority(context: &Context, command: AuthorityCommand) -> Result<E
             (value, false)
         }
     };
-    let Authority { number, hash, certificate, created_at, unconfirmed_servers } = views::read(&value)?;
-    for (id, name) in unconfirmed_servers {
+    let AuthorityView { number, hash, certificate, created_at, unconfirmed_servers } = views::read(&value)?;
+    for (id, name) in unconfirmed_servers.into_iter().flatten() {
         context.output.error_line(format!(
             "server {id} ({name}) may still trust the former CA; if that was stolen, run `swell cluster remove {id}` before it returns"
         ));

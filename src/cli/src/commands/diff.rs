@@ -1,16 +1,17 @@
-//! `swell diff`: the differences between two releases: commit, artifact, and the keys of the pipeline file.
+//! `swell diff`: the differences between two releases: commit, artifact, the keys of the pipeline file, and the commits between them.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::choose;
+use super::{choose, commit_range::CommitRange};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     output::Tone,
-    views::{self, Release},
+    views,
 };
+use swell_api::release::ReleaseView;
 
 /// `swell diff A B`
 #[derive(Debug, clap::Args)]
@@ -37,12 +38,15 @@ pub async fn run(context: &Context, args: DiffArgs) -> Result<Exit> {
     })?;
     let b = choose::release(pipeline, &args.b)?;
     let client = context.client()?;
-    let from: Release = views::read(&client.get(&["v1", "releases", &args.a], &[]).await?)?;
-    let to: Release = views::read(&client.get(&["v1", "releases", &b], &[]).await?)?;
-    let changes = changes(&from, &to);
+    let older = client.get(&["v1", "releases", &args.a], &[]).await?;
+    let newer = client.get(&["v1", "releases", &b], &[]).await?;
+    let (from, to): (ReleaseView, ReleaseView) = (views::read(&older)?, views::read(&newer)?);
+    let changes = changes(&older, &newer);
+    let commits = CommitRange::read(&client, &from, &to).await?;
     let value = json!({
         "from": from.id,
         "to": to.id,
+        "commits": commits.json(),
         "changes": changes.iter().map(|change| json!({ "path": change.path, "from": change.from, "to": change.to })).collect::<Vec<_>>(),
     });
     context.output.result(&value, || {
@@ -58,7 +62,7 @@ pub async fn run(context: &Context, args: DiffArgs) -> Result<Exit> {
             };
             out += &(context.output.paint(tone, &line) + "\n");
         }
-        out
+        out + &commits.text()
     })?;
     Ok(Exit::Done)
 }
@@ -67,16 +71,16 @@ fn shown(value: &Option<Value>) -> String {
     value.as_ref().map_or_else(|| "nothing".to_owned(), Value::to_string)
 }
 
-fn changes(from: &Release, to: &Release) -> Vec<Change> {
+/// Compares the answers themselves, so that paths and values are spelled as the server spells them.
+fn changes(from: &Value, to: &Value) -> Vec<Change> {
     let mut changes = Vec::new();
-    let info =
-        [("commit", &from.commit, &to.commit), ("ref", &from.git_ref, &to.git_ref), ("artifact", &from.artifact, &to.artifact)];
-    for (name, from, to) in info {
+    for (name, field) in [("commit", "commit"), ("ref", "git_ref"), ("artifact", "artifact")] {
+        let (from, to) = (&from[field], &to[field]);
         if from != to {
-            changes.push(Change { path: name.to_owned(), from: Some(json!(from)), to: Some(json!(to)) });
+            changes.push(Change { path: name.to_owned(), from: Some(from.clone()), to: Some(to.clone()) });
         }
     }
-    let (before, after) = (flat(&from.file), flat(&to.file));
+    let (before, after) = (flat(&from["file"]), flat(&to["file"]));
     let mut paths: Vec<&String> = before.keys().chain(after.keys()).collect();
     paths.sort();
     paths.dedup();
@@ -114,7 +118,7 @@ mod tests {
 
     #[test]
     fn differences_are_listed_by_path_of_keys() {
-        let release = |commit: &str, file: Value| Release { commit: commit.to_owned(), file, ..Release::default() };
+        let release = |commit: &str, file: Value| json!({ "commit": commit, "file": file });
         let from = release("a", json!({ "build": { "run": "make" }, "service": { "api": { "env": { "LOG": "info" } } } }));
         let to =
             release("b", json!({ "build": { "run": "make" }, "service": { "api": { "env": { "LOG": "warn", "X": "1" } } } }));

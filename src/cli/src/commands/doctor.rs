@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{backup, choose, health, members, whoami::Who};
+use super::{backup, choose, health, members, whoami};
 use crate::{
     check::Check,
     client::Client,
@@ -10,7 +10,12 @@ use crate::{
     failure::{Exit, Failure, Result},
     human,
     output::Tone,
-    views::{self, Cluster, Deployment, Ready},
+    views,
+};
+use swell_api::{
+    cluster::{CheckView, ClusterView, ReadyView},
+    fleet::DeploymentView,
+    token::WhoamiView,
 };
 use swell_model::token::EXPIRY_WARNING;
 
@@ -66,12 +71,12 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
     checks.extend(readiness(ready).await);
     checks.push(token(context, client).await);
     if let Ok(value) = client.get_once(&["v1", "cluster"]).await
-        && let Ok(cluster) = views::read::<Cluster>(&value)
+        && let Ok(cluster) = views::read::<ClusterView>(&value)
     {
         checks.push(version(&cluster.version));
         checks.extend(members::checks(client).await);
         checks.extend(cluster.machine_token_expires_at.map(|at| machine_tokens(at.saturating_sub(context.now_ms()))));
-        let (targets, connected) = (cluster.targets, cluster.targets_connected);
+        let (targets, connected) = (u64::from(cluster.targets), cluster.targets_connected);
         let seen = format!("{connected} of {targets} connected");
         checks.push(if connected < targets {
             Check::failed("targets", seen, "`swell fleet ls --connected false` lists the others; check `swell agent` there")
@@ -104,9 +109,9 @@ async fn services(client: &Client) -> Vec<Check> {
     }
 }
 
-fn failed_service(deployment: &Deployment) -> Option<Check> {
-    let Deployment { pipeline, environment, .. } = deployment;
-    if deployment.health.is_broken() {
+fn failed_service(deployment: &DeploymentView) -> Option<Check> {
+    let DeploymentView { pipeline, environment, .. } = deployment;
+    if deployment.health.state.is_broken() {
         return Some(Check::failed("services", health::sentence(deployment), format!("run `swell why {pipeline}`")));
     }
     let (detail, rollout) = health::failed_first_deploy(deployment)?;
@@ -126,8 +131,11 @@ async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {
         }
     };
     let value: Value = response.json().await.unwrap_or_default();
-    let ready: Ready = views::read(&value).unwrap_or_default();
-    let check = |check: views::ReadyCheck| Check {
+    let ready: ReadyView = match views::read(&value) {
+        Ok(ready) => ready,
+        Err(failure) => return vec![Check::from_failure("ready", &failure)],
+    };
+    let check = |check: CheckView| Check {
         name: format!("server: {}", check.name),
         ok: check.ok,
         detail: check.detail,
@@ -137,8 +145,8 @@ async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {
 }
 
 async fn token(context: &Context, client: &Client) -> Check {
-    match client.get_once(&["v1", "whoami"]).await.and_then(|value| views::read::<Who>(&value)) {
-        Ok(who) => Check::passed("token", format!("you are {}:{} ({})", who.role, who.name, who.token(context))),
+    match client.get_once(&["v1", "whoami"]).await.and_then(|value| views::read::<WhoamiView>(&value)) {
+        Ok(who) => Check::passed("token", format!("you are {}:{} ({})", who.role, who.name, whoami::token(context, &who))),
         Err(failure) if !client.has_token() => Check::failed(
             "token",
             format!("no token for this server ({})", failure.code()),

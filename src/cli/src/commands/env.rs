@@ -16,8 +16,9 @@ use crate::{
     flag_values::key_value,
     human,
     output::{info, table},
-    views::{self, Deployment, Environment, Pause},
+    views,
 };
+use swell_api::fleet::{DeploymentView, EnvironmentView};
 use swell_model::units::{Amount, Millis};
 
 /// How many targets are listed by name.
@@ -176,9 +177,9 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
 
 async fn list(context: &Context, client: &Client) -> Result<Exit> {
     let items = client.list_all(&["v1", "environments"], &[]).await?;
-    let environments: Vec<Environment> = views::read_all(&items)?;
-    let row = |environment: Environment| {
-        let frozen = environment.frozen.as_ref().map(Pause::sentence);
+    let environments: Vec<EnvironmentView> = views::read_all(&items)?;
+    let row = |environment: EnvironmentView| {
+        let frozen = environment.frozen.as_ref().map(|freeze| human::attribution(&freeze.by, Some(&freeze.why)));
         [environment.name, environment.members.count.to_string(), labels(&environment.selector), or_dash(frozen)]
     };
     let header = ["ENVIRONMENT", "TARGETS", "SELECTS", "FROZEN"];
@@ -190,15 +191,15 @@ async fn list(context: &Context, client: &Client) -> Result<Exit> {
 
 async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
     let mut value = client.get(&["v1", "environments", name], &[]).await?;
-    let environment: Environment = views::read(&value)?;
+    let environment: EnvironmentView = views::read(&value)?;
     let items = client.list_all(&["v1", "environments", name, "deployments"], &[]).await?;
-    let deployments: Vec<Deployment> = views::read_all(&items)?;
+    let deployments: Vec<DeploymentView> = views::read_all(&items)?;
     if let Value::Object(fields) = &mut value {
         fields.insert("deployments".to_owned(), Value::Array(items));
     }
     context.output.result(&value, || {
         let alerts = health::alerts(&deployments);
-        let row = |deployment: Deployment| {
+        let row = |deployment: DeploymentView| {
             let [releases, state, restarts] = health::columns(context, &deployment);
             let quarantined: Vec<String> = deployment.quarantined.into_iter().map(|kept| kept.release).collect();
             [
@@ -218,12 +219,12 @@ async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
 }
 
 fn done(context: &Context, value: Value) -> Result<Exit> {
-    let environment: Environment = views::read(&value)?;
+    let environment: EnvironmentView = views::read(&value)?;
     context.output.result(&value, || text(&environment))?;
     Ok(Exit::Done)
 }
 
-fn text(environment: &Environment) -> String {
+fn text(environment: &EnvironmentView) -> String {
     let names: Vec<&str> = environment.members.names.iter().take(NAMED_MAX).map(String::as_str).collect();
     let more = environment.members.count.saturating_sub(names.len() as u64);
     let more = if more > 0 && !names.is_empty() { format!(" and {more} more") } else { String::new() };
@@ -231,7 +232,10 @@ fn text(environment: &Environment) -> String {
         ("environment", environment.name.clone()),
         ("selects", if environment.selector.is_empty() { "every target".to_owned() } else { labels(&environment.selector) }),
         ("targets", format!("{} {}{more}", environment.members.count, names.join(", ")).trim_end().to_owned()),
-        ("frozen", environment.frozen.as_ref().map(Pause::sentence).unwrap_or_default()),
+        (
+            "frozen",
+            environment.frozen.as_ref().map(|freeze| human::attribution(&freeze.by, Some(&freeze.why))).unwrap_or_default(),
+        ),
         ("min bake", environment.min_bake_ms.map(human::setting).unwrap_or_default()),
         ("first wave", environment.max_first_wave.as_ref().map(|most| format!("at most {most}")).unwrap_or_default()),
         ("inconclusive", if environment.pause_inconclusive { "pause".to_owned() } else { String::new() }),

@@ -9,8 +9,9 @@ use crate::{
     human,
     output::Tone,
     sse::{Feed, Item},
-    views::{self, Cluster, Event},
+    views,
 };
+use swell_api::{cluster::ClusterView, event::EventView};
 
 /// How many pages the search for the newest events reads, for each page of events that is asked for.
 const SEARCH_PAGES_MAX: usize = 100;
@@ -57,7 +58,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
         }
     };
     if !args.follow {
-        let events: Vec<Event> = views::read_all(&found)?;
+        let events: Vec<EventView> = views::read_all(&found)?;
         let value = json!({ "items": found, "truncated": is_truncated });
         context.output.result(&value, || events.iter().map(|event| line(context, event)).collect())?;
         return Ok(Exit::Done);
@@ -105,7 +106,7 @@ fn show(context: &Context, value: &Value) -> Result<()> {
 
 /// The log index of the newest event.
 pub async fn newest_index(client: &Client) -> Result<u64> {
-    let cluster: Cluster = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
+    let cluster: ClusterView = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
     let index = cluster.last_event.split_once('.').and_then(|(index, _)| index.parse().ok());
     Ok(index.unwrap_or_default())
 }
@@ -152,7 +153,7 @@ async fn last_after(
 }
 
 /// An event on a line.
-pub fn line(context: &Context, event: &Event) -> String {
+pub fn line(context: &Context, event: &EventView) -> String {
     let when = context.output.paint(Tone::Faint, &human::date_time(event.at, &context.zone));
     let change = match (&event.from, &event.to) {
         (Some(from), Some(to)) => format!(" {} -> {}", from, context.output.state(to)),

@@ -14,8 +14,9 @@ use crate::{
     follow::failed_targets,
     human,
     output::{info, table},
-    views::{self, Target},
+    views,
 };
+use swell_api::{failure::FailedTargetView, fleet::TargetView, health::RunningView};
 use swell_model::health::TargetHealth;
 
 /// Subcommands of `swell fleet`
@@ -114,8 +115,8 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
     query.extend(args.zone.map(|name| ("zone", name)));
     query.extend(args.connected.map(|connected| ("connected", connected.to_string())));
     let items = first_items(context, client, &["v1", "targets"], &query, args.limit).await?;
-    let targets: Vec<Target> = views::read_all(&items)?;
-    let row = |target: Target| {
+    let targets: Vec<TargetView> = views::read_all(&items)?;
+    let row = |target: TargetView| {
         let state = state(context, &target);
         let place = format!("{}/{}", target.region, target.zone);
         let runs: Vec<String> = target.running.iter().map(|running| runs(context, running)).collect();
@@ -129,20 +130,20 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
 }
 
 /// `shop@12`, or `shop@12 unhealthy (3 restarts)`.
-fn runs(context: &Context, running: &views::Running) -> String {
+fn runs(context: &Context, running: &RunningView) -> String {
     let mut text = running.release.clone();
-    if running.health != TargetHealth::Healthy.name() {
-        text += &format!(" {}", context.output.state(&running.health));
+    if running.health != TargetHealth::Healthy {
+        text += &format!(" {}", context.output.state(running.health.name()));
     }
     if running.restarts > 0 {
-        text += &format!(" ({})", human::count(running.restarts, "restart"));
+        text += &format!(" ({})", human::count(running.restarts.into(), "restart"));
     }
     text
 }
 
-fn state(context: &Context, target: &Target) -> String {
+fn state(context: &Context, target: &TargetView) -> String {
     let since = target.lost_at.map(|at| format!(" {}", human::ago(at, context.now_ms())));
-    let state = context.output.state(&target.state) + &since.unwrap_or_default();
+    let state = context.output.state(&views::name(target.state)) + &since.unwrap_or_default();
     if target.drained {
         format!("{state}, drained")
     } else if target.cordoned.is_some() {
@@ -153,12 +154,12 @@ fn state(context: &Context, target: &Target) -> String {
 }
 
 fn print(context: &Context, value: &Value) -> Result<Exit> {
-    let target: Target = views::read(value)?;
+    let target: TargetView = views::read(value)?;
     context.output.result(value, || text(context, &target))?;
     Ok(Exit::Done)
 }
 
-fn text(context: &Context, target: &Target) -> String {
+fn text(context: &Context, target: &TargetView) -> String {
     let now = context.now_ms();
     let mut out = info([
         ("target", target.name.clone()),
@@ -176,7 +177,7 @@ fn text(context: &Context, target: &Target) -> String {
         out += &format!(
             "\n{} {release}: {}, {serving}, reported {}\n",
             seen.pipeline,
-            context.output.state(&seen.progress),
+            context.output.state(seen.progress.name()),
             human::ago(seen.at, now)
         );
         for instance in &seen.instances {
@@ -186,10 +187,12 @@ fn text(context: &Context, target: &Target) -> String {
             } else {
                 String::new()
             };
-            out += &format!("  {} {} {} {}{restarts}\n", instance.service, instance.release, instance.state, ports.join(" "));
+            out +=
+                &format!("  {} {} {} {}{restarts}\n", instance.service, instance.release, instance.state.name(), ports.join(" "));
         }
         if let Some(failure) = &seen.failure {
-            let failure = views::FailedTarget { target: target.name.clone(), ..failure.clone() };
+            let failure =
+                FailedTargetView { target: target.name.clone(), reverting: false, at: seen.at, failure: failure.clone() };
             out += &failed_targets(std::slice::from_ref(&failure));
         }
     }

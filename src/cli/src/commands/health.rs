@@ -1,11 +1,12 @@
 //! The present health of deployments as text, for every command that shows it. The server judges; this only words it.
 
 use super::or_dash;
-use crate::{context::Context, follow::failed_targets, human, traffic, views::Deployment};
+use crate::{context::Context, follow::failed_targets, human, traffic};
+use swell_api::fleet::DeploymentView;
 use swell_model::rollout::RolloutState;
 
 /// The columns RELEASE, HEALTH and RESTARTS. Where targets are not all on the stable release, each release has its number of them.
-pub fn columns(context: &Context, deployment: &Deployment) -> [String; 3] {
+pub fn columns(context: &Context, deployment: &DeploymentView) -> [String; 3] {
     let health = &deployment.health;
     // A target is also healthy while its former instances serve, which says nothing for the release that it tries.
     let releases = if health.healthy > health.versions.iter().map(|version| version.healthy).sum::<u64>()
@@ -24,31 +25,31 @@ pub fn columns(context: &Context, deployment: &Deployment) -> [String; 3] {
 }
 
 /// `shop in production is down: 0 of 6 targets healthy; …`
-pub fn sentence(Deployment { pipeline, environment, health, .. }: &Deployment) -> String {
-    format!("{pipeline} in {environment} is {}: {}", health.state, health.summary)
+pub fn sentence(DeploymentView { pipeline, environment, health, .. }: &DeploymentView) -> String {
+    format!("{pipeline} in {environment} is {}: {}", health.state.name(), health.summary)
 }
 
 /// A sentence on a deployment that has no release because its last rollout went back, with that rollout, unless another one is open.
-pub fn failed_first_deploy(deployment: &Deployment) -> Option<(String, &str)> {
-    let Deployment { pipeline, environment, stable: None, rollout: None, next: None, history, .. } = deployment else {
+pub fn failed_first_deploy(deployment: &DeploymentView) -> Option<(String, &str)> {
+    let DeploymentView { pipeline, environment, stable: None, rollout: None, next: None, history, .. } = deployment else {
         return None;
     };
-    let last = history.first().filter(|past| past.end.get() == Some(RolloutState::RolledBack))?;
+    let last = history.first().filter(|past| past.end == RolloutState::RolledBack)?;
     let text = format!("{pipeline} does not run in {environment}: its first deploy, of {}, did not succeed", last.release);
     Some((text, last.rollout.as_str()))
 }
 
-fn failed_first_deploy_lines(deployment: &Deployment) -> Option<String> {
+fn failed_first_deploy_lines(deployment: &DeploymentView) -> Option<String> {
     failed_first_deploy(deployment).map(|(text, rollout)| format!("{text}\n  details: swell why {rollout}\n"))
 }
 
 /// A few lines on each deployment that is broken or never came to run, to follow a table.
-pub fn alerts(deployments: &[Deployment]) -> String {
+pub fn alerts(deployments: &[DeploymentView]) -> String {
     let mut out = String::new();
-    for deployment in deployments.iter().filter(|deployment| deployment.health.is_broken()) {
+    for deployment in deployments.iter().filter(|deployment| deployment.health.state.is_broken()) {
         out += &format!("\n{}\n", sentence(deployment));
         if let Some(failure) = &deployment.health.failure {
-            out += &format!("  {}: {}\n", failure.target, human::one_line(&failure.reason, 200));
+            out += &format!("  {}: {}\n", failure.target, human::one_line(&failure.failure.reason, 200));
         }
         out.extend(deployment.health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
         out += &format!("  details: swell why {}\n", deployment.pipeline);
@@ -60,18 +61,19 @@ pub fn alerts(deployments: &[Deployment]) -> String {
 }
 
 /// The health of a deployment with its releases, and the evidence of its first failure.
-pub fn explanation(deployment: &Deployment, now_ms: u64) -> String {
+pub fn explanation(deployment: &DeploymentView, now_ms: u64) -> String {
     if let Some(lines) = failed_first_deploy_lines(deployment) {
         return lines;
     }
-    let Deployment { pipeline, environment, health, .. } = deployment;
+    let DeploymentView { pipeline, environment, health, .. } = deployment;
     let mut out = sentence(deployment) + "\n";
     out.extend(health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
     for version in &health.versions {
         out += &format!("  {} on {}, {} healthy\n", version.release, human::count(version.targets, "target"), version.healthy);
     }
-    let split =
-        deployment.split.as_ref().and_then(|split| if split.is_on_trial() { Some(split.sentence()) } else { split.warm(now_ms) });
+    let split = deployment.split.as_ref().and_then(|split| {
+        if traffic::is_on_trial(split) { Some(traffic::sentence(split)) } else { traffic::warm(split, now_ms) }
+    });
     out.extend(traffic::recent(deployment).into_iter().chain(split).map(|line| format!("  {line}\n")));
     for rollout in deployment.rollout.iter().chain(&deployment.next) {
         out += &format!("  open rollout: swell why {rollout}\n");

@@ -10,8 +10,9 @@ use crate::{
     follow::short_ref,
     human,
     output::table,
-    views::{self, Build, Rollout},
+    views,
 };
+use swell_api::{build::BuildView, rollout::RolloutView};
 
 /// Pages that are searched beyond four for each full one that `--limit` takes. The server looks at up to 500 entries for each.
 const SEARCHED_PAGES: usize = 40;
@@ -74,7 +75,7 @@ fn created_at(value: &Value) -> u64 {
 
 fn row(kind: &str, value: &Value, now: u64) -> Result<[String; 7]> {
     if kind == "build" {
-        let build: Build = views::read(value)?;
+        let build: BuildView = views::read(value)?;
         let what = format!("build {} {}", build.pipeline, human::short(&build.commit));
         let place = short_ref(&build.git_ref).to_owned();
         return Ok([
@@ -87,8 +88,8 @@ fn row(kind: &str, value: &Value, now: u64) -> Result<[String; 7]> {
             build.by,
         ]);
     }
-    let rollout: Rollout = views::read(value)?;
-    let what = format!("{} {}", rollout.purpose, rollout.pipeline);
+    let rollout: RolloutView = views::read(value)?;
+    let what = format!("{} {}", rollout.purpose.name(), rollout.pipeline);
     let age = human::ago(rollout.created_at, now);
     Ok([rollout.id, age, what, rollout.state.to_string(), rollout.release, rollout.environment, rollout.by])
 }

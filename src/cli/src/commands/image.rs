@@ -10,8 +10,9 @@ use crate::{
     failure::{Exit, Failure, Result, file_error},
     human,
     output::table,
-    views::{self, Image},
+    views,
 };
+use swell_api::release::ImageView;
 use swell_model::image::ImageName;
 
 /// Subcommands of `swell image`
@@ -104,9 +105,9 @@ async fn archive(context: &Context, path: PathBuf) -> Result<(File, u64)> {
     done.map_err(|error| Failure::new(Exit::Failed, "pack", error.to_string()))?
 }
 
-fn show(context: &Context, value: &Value, mut images: Vec<Image>) -> Result<()> {
+fn show(context: &Context, value: &Value, mut images: Vec<ImageView>) -> Result<()> {
     images.sort_by(|one, other| one.names.cmp(&other.names));
-    let row = |image: Image| {
+    let row = |image: ImageView| {
         let imported = human::ago(image.imported_at, context.now_ms());
         [image.names.join(", "), image.architecture, human::bytes(image.size_bytes), imported, image.digest]
     };

@@ -1,7 +1,5 @@
 //! `swell logs --errors` and `--search`: the lines of a build's log that the server picks.
 
-use serde::Deserialize;
-
 use crate::{
     client::Client,
     context::Context,
@@ -10,6 +8,7 @@ use crate::{
     output::Tone,
     views,
 };
+use swell_api::log::{ExcerptLineView, ExcerptView};
 
 /// The flags of `swell logs` that ask for an excerpt.
 #[derive(Debug, clap::Args)]
@@ -25,33 +24,17 @@ pub struct ExcerptArgs {
     pub context: Option<u32>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Excerpt {
-    lines: Vec<Line>,
-    line_count: u64,
-    match_count: u64,
-    complete: bool,
-}
-
-#[derive(Deserialize)]
-struct Line {
-    number: u64,
-    text: String,
-    matches: bool,
-}
-
 /// Prints the excerpt with line numbers, as grep does.
 pub async fn print(context: &Context, client: &Client, id: &str, attempt: Option<u32>, args: ExcerptArgs) -> Result<Exit> {
     let mut query = Vec::from_iter(args.search.map(|text| ("search", text)));
     query.extend(attempt.map(|number| ("attempt", number.to_string())));
     query.extend(args.context.map(|lines| ("context", lines.to_string())));
     let value = client.get(&["v1", "builds", id, "log", "excerpt"], &query).await?;
-    let Excerpt { lines, line_count, match_count, complete } = views::read(&value)?;
+    let ExcerptView { lines, line_count, match_count, complete } = views::read(&value)?;
     let (output, shows_folds) = (&context.output, args.errors || args.context.is_some());
     output.result(&value, || {
         let (mut out, mut last) = (String::new(), 0);
-        for Line { number, text, matches } in &lines {
+        for ExcerptLineView { number, text, matches, .. } in &lines {
             let folded = number.saturating_sub(std::mem::replace(&mut last, *number) + 1);
             if shows_folds && folded > 0 {
                 out += &(output.paint(Tone::Faint, &format!("({} folded)", human::count(folded, "line"))) + "\n");

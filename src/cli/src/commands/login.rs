@@ -13,6 +13,7 @@ use crate::{
     failure::{Exit, Failure, Result, file_error},
     trust, views,
 };
+use swell_api::token::WhoamiView;
 use swell_model::digest::Digest;
 
 /// The longest token, in bytes.
@@ -51,7 +52,7 @@ pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
     if let Some(pem) = authorities {
         trust::store(&servers, &pem, &context.var)?;
     }
-    let who: super::whoami::Who = views::read(&value)?;
+    let who: WhoamiView = views::read(&value)?;
     let result = json!({ "addr": client.addr(), "role": who.role, "name": who.name, "file": path });
     context.output.result(&result, || {
         format!("logged in to {} as {}:{}; token stored in {}\n", client.addr(), who.role, who.name, path.display())

@@ -17,7 +17,11 @@ use crate::{
     follow::{FollowedResource, ResourceKind, failed_targets},
     human,
     output::Tone,
-    views::{self, LogLine, ServiceLine},
+    views,
+};
+use swell_api::{
+    log::{LogLine, ServiceLogEntry},
+    rollout::RolloutView,
 };
 use swell_model::units::Millis;
 
@@ -65,7 +69,7 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
     }
     if kind == ResourceKind::Rollout {
         let value = client.get(&["v1", "rollouts", &args.id], &[]).await?;
-        let rollout: views::Rollout = views::read(&value)?;
+        let rollout: RolloutView = views::read(&value)?;
         let failures = value.get("failures").cloned().unwrap_or_else(|| json!([]));
         context.output.result(&json!({ "failures": failures }), || match failed_targets(&rollout.failures) {
             text if text.is_empty() => format!("no target failed in {}\n", args.id),
@@ -144,12 +148,14 @@ async fn print_services(
 
 /// Every line begins with its origin, also after a carriage return, so that no service can speak for another.
 fn service_text(context: &Context, entry: &mut Value) -> Result<String> {
-    let ServiceLine { at, target, service, text } = views::read(entry)?;
-    let text = human::printable(text.trim_end_matches('\r'));
-    if entry["type"] == "notice" {
-        context.output.error_line(text);
-        return Ok(String::new());
-    }
+    let printable = |text: &str| human::printable(text.trim_end_matches('\r'));
+    let (at, target, service, text) = match views::read(entry)? {
+        ServiceLogEntry::Log { at, target, service, text, .. } => (at, target, service, printable(&text)),
+        ServiceLogEntry::Notice { text } => {
+            context.output.error_line(printable(&text));
+            return Ok(String::new());
+        }
+    };
     let origin = context.output.paint(Tone::Faint, &format!("{} {target} {service} |", human::date_time(at, &context.zone)));
     let lines = text.split('\n').map(|line| format!("{origin} {line}\n")).collect();
     entry["text"] = text.into();

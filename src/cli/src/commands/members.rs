@@ -10,7 +10,11 @@ use crate::{
     failure::{Exit, Failure, Result},
     human,
     output::table,
-    views::{self, Cluster, Member, Members},
+    views,
+};
+use swell_api::{
+    cluster::ClusterView,
+    members::{MemberView, MembersView},
 };
 use swell_model::ids::ServerName;
 
@@ -29,7 +33,7 @@ pub async fn leave(context: &Context, args: ServerRemovalArgs) -> Result<Exit> {
         let failure = Failure::usage("the address names several servers, and only one is to leave");
         return Err(failure.hint("give one with --addr, or run `swell cluster remove NAME`"));
     }
-    let cluster: Cluster = views::read(&client.get_once(&["v1", "cluster"]).await?)?;
+    let cluster: ClusterView = views::read(&client.get_once(&["v1", "cluster"]).await?)?;
     remove(context, &cluster.server.to_string(), args).await
 }
 
@@ -62,12 +66,12 @@ pub async fn raise_feature_level(context: &Context, level: u32) -> Result<Exit> 
 }
 
 /// A table of the servers, then their problems and what to do.
-pub fn text(members: &Members, leader: Option<u64>) -> String {
-    let row = |server: &Member| {
+pub fn text(members: &MembersView, leader: Option<u64>) -> String {
+    let row = |server: &MemberView| {
         [
             server.id.to_string(),
             server.name.clone(),
-            if leader == Some(server.id) { format!("{}, leads", server.state) } else { server.state.clone() },
+            if leader == Some(server.id) { format!("{}, leads", server.state.name()) } else { server.state.name().to_owned() },
             if server.problem.is_none() { "yes" } else { "no" }.to_owned(),
             or_dash(server.applied.map(|index| index.to_string())),
             server.version.clone(),
@@ -84,8 +88,8 @@ pub fn text(members: &Members, leader: Option<u64>) -> String {
 }
 
 /// A table of the content on each server that answers.
-fn content_text(members: &Members) -> String {
-    let row = |server: &Member| {
+fn content_text(members: &MembersView) -> String {
+    let row = |server: &MemberView| {
         let content = server.content.as_ref()?;
         let copies = match content.debt {
             None => "counting".to_owned(),
@@ -104,7 +108,7 @@ fn content_text(members: &Members) -> String {
 
 /// A failed check for each server with a problem, or one that passed.
 pub async fn checks(client: &Client) -> Vec<Check> {
-    let members: Members = match client.get_once(&["v1", "cluster", "servers"]).await.and_then(|value| views::read(&value)) {
+    let members: MembersView = match client.get_once(&["v1", "cluster", "servers"]).await.and_then(|value| views::read(&value)) {
         Ok(members) => members,
         Err(failure) => return vec![Check::from_failure("servers", &failure)],
     };
@@ -121,7 +125,7 @@ pub async fn checks(client: &Client) -> Vec<Check> {
     checks
 }
 
-fn problems(members: &Members) -> impl Iterator<Item = (String, String)> {
+fn problems(members: &MembersView) -> impl Iterator<Item = (String, String)> {
     members.servers.iter().filter_map(|server| {
         let problem = format!("server {} ({}) {}", server.id, server.name, server.problem.as_ref()?);
         Some((problem, server.hint.clone().unwrap_or_default()))

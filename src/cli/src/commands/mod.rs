@@ -18,15 +18,19 @@ pub mod validate;
 
 // Inspecting.
 pub mod audit;
+pub mod changes;
+mod commit_range;
 pub mod diff;
 pub mod events;
 pub mod history;
 mod log_excerpt;
 pub mod logs;
+mod placements;
 mod printed_lines;
 mod skipped_deploys;
 pub mod status;
 pub mod test_results;
+pub mod ui;
 pub mod why;
 
 // Nouns.

@@ -4,33 +4,54 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{choose, health, or_dash, poll};
+use super::{health, or_dash, poll};
 use crate::{
-    client::Client,
+    client::{Client, PAGE_ITEMS},
     context::Context,
     failure::{Exit, Result},
     human,
     output::table,
-    traffic,
-    views::{self, Build, Deployment, Environment, Rollout},
+    traffic, views,
+};
+use swell_api::{
+    build::BuildView,
+    fleet::{DeploymentView, EnvironmentView},
+    overview::{AttentionView, OverviewView},
+    rollout::RolloutView,
 };
 use swell_model::{
+    attention::AttentionKind,
     rollout::{RestartState, RolloutState},
     units::Millis,
 };
 
-/// How many open builds are shown.
-const OPEN_MAX: usize = 50;
-/// How many rollouts on trial are shown with their figures, each of which takes a request.
-const TRIALS_MAX: usize = 5;
+/// The pipelines that an overview is about.
+#[derive(Debug, Clone, Copy)]
+pub enum Filter<'a> {
+    All,
+    Pipeline(&'a str),
+    /// Those whose names contain this text.
+    Search(&'a str),
+}
+
+/// The overview of the first [`PAGE_ITEMS`] pipelines that match a filter.
+pub struct Overview {
+    /// The result for `--json`, made of the server's answers.
+    pub json: Value,
+    view: OverviewView,
+    /// Those of all listed pipelines, by environment and then by pipeline.
+    deployments: Vec<DeploymentView>,
+    /// The text for an overview without deployments.
+    nothing: String,
+}
 
 /// Shows the overview once, or with `watch` after every change.
-pub async fn run(context: &Context, watch: bool, timeout: Option<Millis>) -> Result<Exit> {
+pub async fn run(context: &Context, filter: Filter<'_>, watch: bool, timeout: Option<Millis>) -> Result<Exit> {
     let client = context.client()?;
     let time_is_up = timeout.map(|timeout| tokio::time::Instant::now() + timeout.as_duration());
     if !watch {
-        let value = overview(&client, None).await?;
-        context.output.result(&value, || text(context, &value))?;
+        let overview = Overview::read(&client, filter).await?;
+        context.output.result(&overview.json, || overview.text(context))?;
         return Ok(Exit::Done);
     }
     let up = async {
@@ -39,7 +60,7 @@ pub async fn run(context: &Context, watch: bool, timeout: Option<Millis>) -> Res
             None => std::future::pending().await,
         }
     };
-    let watched = watched(context, &client);
+    let watched = watched(context, &client, filter);
     let exit = tokio::select! {
         failed = watched => return failed.map(|never| match never {}),
         () = up => Exit::TimedOut,
@@ -52,26 +73,26 @@ pub async fn run(context: &Context, watch: bool, timeout: Option<Millis>) -> Res
 }
 
 /// Shows the overview after every change, until a request fails for good.
-async fn watched(context: &Context, client: &Client) -> Result<std::convert::Infallible> {
+async fn watched(context: &Context, client: &Client, filter: Filter<'_>) -> Result<std::convert::Infallible> {
     let mut shown: Option<Value> = None;
     let mut shown_at = tokio::time::Instant::now();
     loop {
         // A server that never answered is not waited for: its address may be wrong.
-        let value = match shown.is_some() {
-            true => poll::answer(context, || overview(client, None)).await?,
-            false => overview(client, None).await?,
+        let overview = match shown.is_some() {
+            true => poll::answer(context, || Overview::read(client, filter)).await?,
+            false => Overview::read(client, filter).await?,
         };
         // Figures change all the time. They alone repeat the overview only during a bake, and seldom.
-        let has_figures = part::<Rollout>(&value, "rollouts").iter().any(traffic::is_baking);
+        let has_figures = overview.view.rollouts.iter().any(traffic::is_baking);
         let is_due = has_figures && shown_at.elapsed() >= context.pace.heartbeat_every;
-        let state = without_figures(value.clone());
+        let state = without_figures(overview.json.clone());
         if is_due || shown.as_ref() != Some(&state) {
             match context.output.json {
-                true => context.output.json_line("status", value.clone())?,
+                true => context.output.json_line("status", overview.json.clone())?,
                 false => context.output.print(&format!(
                     "{}\n{}",
                     human::clock(context.now_ms(), &context.zone),
-                    text(context, &value)
+                    overview.text(context)
                 ))?,
             }
             (shown, shown_at) = (Some(state), tokio::time::Instant::now());
@@ -80,118 +101,193 @@ async fn watched(context: &Context, client: &Client) -> Result<std::convert::Inf
     }
 }
 
+/// The overview without the fields that change with every request of a user, or with time alone.
 fn without_figures(mut overview: Value) -> Value {
-    for list in ["deployments", "rollouts"] {
+    let figures = [
+        ("deployments", "traffic"),
+        ("rollouts", "traffic"),
+        ("rollouts", "gate"),
+        ("rollouts", "next_step"),
+        ("attention", "detail"),
+    ];
+    for (list, field) in figures {
         for item in overview[list].as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
-            item.remove("traffic");
+            item.remove(field);
         }
     }
     overview
 }
 
-/// The overview of one pipeline or all, as one object.
-pub async fn overview(client: &Client, pipeline: Option<&str>) -> Result<Value> {
-    let mut open = vec![("state", "open".to_owned())];
-    open.extend(pipeline.map(|name| ("pipeline", name.to_owned())));
-    let mut rollouts = client.list_all(&["v1", "rollouts"], &open).await?;
-    let mut builds = client.list(&["v1", "builds"], &open, OPEN_MAX + 1).await?;
-    let more_builds = builds.len() > OPEN_MAX;
-    builds.truncate(OPEN_MAX);
-    let deployments: Vec<Value> = choose::deployments(client, pipeline).await?.into_iter().map(|(_, value)| value).collect();
-    let is_on_trial = |rollout: &&mut Value| rollout["traffic"]["phase"] == "trial";
-    for rollout in rollouts.iter_mut().filter(is_on_trial).take(TRIALS_MAX) {
-        let id = rollout["id"].as_str().unwrap_or_default().to_owned();
-        rollout["traffic"] = client.get(&["v1", "rollouts", &id], &[]).await?["traffic"].take();
-    }
-    let mut frozen = client.list_all(&["v1", "environments"], &[]).await?;
-    frozen.retain(|environment| environment["frozen"].is_object());
-    Ok(
-        json!({ "deployments": deployments, "frozen": frozen, "rollouts": rollouts, "builds": builds, "more_builds": more_builds }),
-    )
+/// The items of a list in an answer.
+fn items(list: &mut Value) -> Vec<Value> {
+    list.as_array_mut().map(std::mem::take).unwrap_or_default()
 }
 
-fn part<T: serde::de::DeserializeOwned>(value: &Value, name: &str) -> Vec<T> {
-    value.get(name).and_then(Value::as_array).into_iter().flatten().filter_map(|item| views::read(item).ok()).collect()
-}
-
-/// The overview as tables.
-pub fn text(context: &Context, value: &Value) -> String {
-    let now = context.now_ms();
-    let rollouts: Vec<Rollout> = part(value, "rollouts");
-    let by_id: BTreeMap<&str, &Rollout> = rollouts.iter().map(|rollout| (rollout.id.as_str(), rollout)).collect();
-    let row = |deployment: &Deployment| {
-        let open = deployment.rollout.iter().chain(&deployment.next).map(|id| match by_id.get(id.as_str()) {
-            Some(rollout) => {
-                let is_blocked = rollout.state.get() == Some(RolloutState::Blocked);
-                let waiting = rollout.waits_for.as_ref().map(|reason| match is_blocked {
-                    true => format!(": {reason}"),
-                    false => format!(", waiting for {reason}"),
-                });
-                let direction = if rollout.state.get() == Some(RolloutState::RollingBack) { "from" } else { "to" };
-                format!("{id} {} {direction} {}{}", rollout.state, rollout.release, waiting.unwrap_or_default())
+impl Overview {
+    /// Takes one request, unless there are more open rollouts or environments than the server lists in its answer.
+    pub async fn read(client: &Client, filter: Filter<'_>) -> Result<Self> {
+        let mut query = vec![("limit", PAGE_ITEMS.to_string())];
+        let mut nothing = "nothing is deployed; run `swell deploy PIPELINE --env ENVIRONMENT`".to_owned();
+        match filter {
+            Filter::All => {}
+            Filter::Pipeline(name) => query.push(("pipeline", name.to_owned())),
+            Filter::Search(text) => {
+                query.push(("search", text.to_owned()));
+                nothing = format!("no deployed pipeline has `{text}` in its name");
             }
-            None => id.to_owned(),
+        }
+        let mut answer = client.get(&["v1", "overview"], &query).await?;
+        let mut view: OverviewView = views::read(&answer)?;
+
+        let mut rollouts = items(&mut answer["rollouts"]);
+        if view.rollout_count > rollouts.len() {
+            rollouts.extend(other_rollouts(client, &view).await?);
+            view.rollouts = views::read_all(&rollouts)?;
+        }
+        let mut frozen = items(&mut answer["environments"]);
+        if frozen.len() >= PAGE_ITEMS {
+            frozen = client.list_all(&["v1", "environments"], &[]).await?;
+            view.environments = views::read_all(&frozen)?;
+        }
+        frozen.retain(|environment| environment["frozen"].is_object());
+
+        let typed = view.pipelines.iter_mut().flat_map(|pipeline| std::mem::take(&mut pipeline.deployments));
+        let raw = items(&mut answer["pipelines"]).into_iter().flat_map(|mut pipeline| items(&mut pipeline["deployments"]));
+        let mut both: Vec<(DeploymentView, Value)> = typed.zip(raw).collect();
+        both.sort_by(|(a, _), (b, _)| (&a.environment, &a.pipeline).cmp(&(&b.environment, &b.pipeline)));
+        let (deployments, raw): (Vec<_>, Vec<_>) = both.into_iter().unzip();
+
+        let json = json!({
+            "deployments": raw, "frozen": frozen, "rollouts": rollouts, "builds": answer["builds"],
+            "more_builds": view.build_count > view.builds.len(), "more_pipelines": view.next.is_some(),
+            "attention": answer["attention"], "more_attention": view.attention_count > view.attention.len(),
         });
-        let last = deployment.history.first().map(|past| format!("{} {}", past.end, human::ago(past.at, now)));
-        let restart = deployment.restart.iter().filter(|restart| restart.state.get() == Some(RestartState::Restarting));
-        let open: Vec<String> = restart.map(|restart| restart.summary.clone()).chain(open).collect();
-        let split = deployment.split.as_ref();
-        let share = split.filter(|split| split.is_on_trial()).map(|split| format!("{}; ", split.sentence()));
-        let warm = split.and_then(|split| split.warm(now)).map(|warm| format!("; {warm}"));
-        let [requests, errors] = traffic::columns(deployment);
-        let quarantined: Vec<&str> = deployment.quarantined.iter().map(|kept| kept.release.as_str()).collect();
-        let [releases, state, restarts] = health::columns(context, deployment);
-        [
-            deployment.environment.clone(),
-            deployment.pipeline.clone(),
-            releases,
-            state,
-            requests,
-            errors,
-            restarts,
-            or_dash(Some(share.unwrap_or_default() + &open.join("; then "))),
-            or_dash(last) + &warm.unwrap_or_default(),
-            or_dash(Some(quarantined.join(" "))),
-        ]
-    };
-    let header = [
-        "ENVIRONMENT",
-        "PIPELINE",
-        "RELEASE",
-        "HEALTH",
-        "REQ/MIN",
-        "ERRORS",
-        "RESTARTS",
-        "IN PROGRESS",
-        "LAST ROLLOUT",
-        "QUARANTINED",
-    ];
-    let deployments: Vec<Deployment> = part(value, "deployments");
-    let mut out =
-        table(header, deployments.iter().map(row), "nothing is deployed; run `swell deploy PIPELINE --env ENVIRONMENT`");
-    out.extend(rollouts.iter().filter_map(|rollout| Some(format!("\n{} {}\n", rollout.id, traffic::figures(rollout)?))));
-    out += &health::alerts(&deployments);
-    for Environment { name, frozen, .. } in part(value, "frozen") {
-        out.extend(frozen.map(|freeze| format!("\n{name} is frozen {}\n", freeze.sentence())));
+        Ok(Self { json, view, deployments, nothing })
     }
-    let builds: Vec<Build> = part(value, "builds");
-    if !builds.is_empty() {
-        let row = |build: Build| {
-            let age = human::ago(build.created_at, now);
+
+    /// The overview as tables.
+    pub fn text(&self, context: &Context) -> String {
+        let Self { view, deployments, .. } = self;
+        let mut out = self.deployments_table(context);
+        if view.next.is_some() {
+            let (listed, all) = (view.pipelines.len(), view.pipeline_count);
+            out += &format!("only the first {listed} of {all} pipelines are listed; find others with --search TEXT\n");
+        }
+        out.extend(view.rollouts.iter().filter_map(|rollout| Some(format!("\n{} {}\n", rollout.id, traffic::figures(rollout)?))));
+        out += &health::alerts(deployments);
+        out.extend(view.attention.iter().filter(|item| !self.says(item)).map(attention_text));
+        if view.attention_count > view.attention.len() {
+            let (listed, all) = (view.attention.len(), view.attention_count);
+            out += &format!("\nonly {listed} of {all} things that need attention were read; find others with --search TEXT\n");
+        }
+        for EnvironmentView { name, frozen, .. } in &view.environments {
+            out.extend(
+                frozen.iter().map(|freeze| format!("\n{name} is frozen {}\n", human::attribution(&freeze.by, Some(&freeze.why)))),
+            );
+        }
+        if !view.builds.is_empty() {
+            out += "\n";
+            out += &builds_table(&view.builds, context.now_ms());
+        }
+        if view.build_count > view.builds.len() {
+            out += &format!("only {} of the open builds are listed; `swell history --limit N` lists more\n", view.builds.len());
+        }
+        out
+    }
+
+    /// Whether the table of deployments, or an alert below it, says the same as `item`.
+    fn says(&self, item: &AttentionView) -> bool {
+        let is_its = |one: &&DeploymentView| one.pipeline == item.pipeline && Some(&one.environment) == item.environment.as_ref();
+        let Some(deployment) = self.deployments.iter().find(is_its) else { return false };
+        match item.kind {
+            AttentionKind::Broken => true,
+            // The row of an open rollout has its reason for waiting. That of an ended one lacks the cause.
+            AttentionKind::NeedsDecision => self.view.rollouts.iter().any(|open| Some(&open.id) == item.rollout.as_ref()),
+            AttentionKind::RolledBack => health::failed_first_deploy(deployment).is_some(),
+            AttentionKind::BuildFailed => false,
+        }
+    }
+
+    fn deployments_table(&self, context: &Context) -> String {
+        let (now, rollouts) = (context.now_ms(), &self.view.rollouts);
+        let by_id: BTreeMap<&str, &RolloutView> = rollouts.iter().map(|rollout| (rollout.id.as_str(), rollout)).collect();
+        let row = |deployment: &DeploymentView| {
+            let open = deployment.rollout.iter().chain(&deployment.next).map(|id| match by_id.get(id.as_str()) {
+                Some(rollout) => {
+                    let is_blocked = rollout.state == RolloutState::Blocked;
+                    let waiting = rollout.waits_for.as_ref().map(|reason| match is_blocked {
+                        true => format!(": {reason}"),
+                        false => format!(", waiting for {reason}"),
+                    });
+                    let direction = if rollout.state == RolloutState::RollingBack { "from" } else { "to" };
+                    format!("{id} {} {direction} {}{}", rollout.state, rollout.release, waiting.unwrap_or_default())
+                }
+                None => id.to_owned(),
+            });
+            let last = deployment.history.first().map(|past| format!("{} {}", past.end, human::ago(past.at, now)));
+            let restart = deployment.restart.iter().filter(|restart| restart.state == RestartState::Restarting);
+            let open: Vec<String> = restart.map(|restart| restart.summary.clone()).chain(open).collect();
+            let split = deployment.split.as_ref();
+            let share = split.filter(|split| traffic::is_on_trial(split)).map(|split| format!("{}; ", traffic::sentence(split)));
+            let warm = split.and_then(|split| traffic::warm(split, now)).map(|warm| format!("; {warm}"));
+            let [requests, errors] = traffic::columns(deployment);
+            let quarantined: Vec<&str> = deployment.quarantined.iter().map(|kept| kept.release.as_str()).collect();
+            let [releases, state, restarts] = health::columns(context, deployment);
             [
-                build.id,
-                build.pipeline,
-                human::short(&build.commit).to_owned(),
-                build.state.to_string(),
-                or_dash(build.waits_for),
-                age,
+                deployment.environment.clone(),
+                deployment.pipeline.clone(),
+                releases,
+                state,
+                requests,
+                errors,
+                restarts,
+                or_dash(Some(share.unwrap_or_default() + &open.join("; then "))),
+                or_dash(last) + &warm.unwrap_or_default(),
+                or_dash(Some(quarantined.join(" "))),
             ]
         };
-        out += "\n";
-        out += &table(["BUILD", "PIPELINE", "COMMIT", "STATE", "WAITING FOR", "REQUESTED"], builds.into_iter().map(row), "");
+        let header = [
+            "ENVIRONMENT",
+            "PIPELINE",
+            "RELEASE",
+            "HEALTH",
+            "REQ/MIN",
+            "ERRORS",
+            "RESTARTS",
+            "IN PROGRESS",
+            "LAST ROLLOUT",
+            "QUARANTINED",
+        ];
+        table(header, self.deployments.iter().map(row), &self.nothing)
     }
-    if value["more_builds"] == true {
-        out += &format!("only {OPEN_MAX} of the open builds are listed; `swell history --limit N` lists more\n");
-    }
-    out
+}
+
+/// The open rollouts of the listed pipelines for which `view` had no room.
+async fn other_rollouts(client: &Client, view: &OverviewView) -> Result<Vec<Value>> {
+    let mut open = client.list_all(&["v1", "rollouts"], &[("state", "open".to_owned())]).await?;
+    open.retain(|rollout| {
+        view.pipelines.iter().any(|listed| rollout["pipeline"] == listed.name)
+            && view.rollouts.iter().all(|listed| rollout["id"] != listed.id)
+    });
+    Ok(open)
+}
+
+fn attention_text(item: &AttentionView) -> String {
+    let detail = item.detail.as_ref().map(|detail| format!("  {}\n", human::one_line(detail, 200))).unwrap_or_default();
+    let id = item.rollout.as_ref().or(item.build.as_ref()).unwrap_or(&item.pipeline);
+    format!("\n{}\n{detail}  details: swell why {id}\n", human::one_line(&item.summary, 200))
+}
+
+fn builds_table(builds: &[BuildView], now_ms: u64) -> String {
+    let row = |build: &BuildView| {
+        [
+            build.id.clone(),
+            build.pipeline.clone(),
+            human::short(&build.commit).to_owned(),
+            build.state.to_string(),
+            or_dash(build.waits_for.clone()),
+            human::ago(build.created_at, now_ms),
+        ]
+    };
+    table(["BUILD", "PIPELINE", "COMMIT", "STATE", "WAITING FOR", "REQUESTED"], builds.iter().map(row), "")
 }

@@ -1,6 +1,6 @@
 //! `swell pipeline`: repositories that are built and deployed.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     body,
@@ -15,7 +15,11 @@ use crate::{
     follow::short_ref,
     human,
     output::{info, table},
-    views::{self, Pipeline},
+    views,
+};
+use swell_api::{
+    pipeline::{PipelineView, SourceView},
+    skipped_push::SkippedPushView,
 };
 use swell_model::units::Millis;
 
@@ -151,7 +155,7 @@ async fn create(context: &Context, args: CreateArgs) -> Result<Exit> {
         ("retention_history", args.retention.history.map(|time| json!(time))),
     ]);
     let value = context.client()?.post(&["v1", "pipelines"], &request).await?;
-    let pipeline: Pipeline = views::read(&value)?;
+    let pipeline: PipelineView = views::read(&value)?;
     context.output.result(&value, || text(context, &pipeline))?;
     context.output.progress(format!("build it with `swell build {}`", pipeline.name));
     Ok(Exit::Done)
@@ -176,8 +180,8 @@ async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
 
 async fn list(context: &Context) -> Result<Exit> {
     let items = context.client()?.list_all(&["v1", "pipelines"], &[]).await?;
-    let pipelines: Vec<Pipeline> = views::read_all(&items)?;
-    let row = |pipeline: Pipeline| {
+    let pipelines: Vec<PipelineView> = views::read_all(&items)?;
+    let row = |pipeline: PipelineView| {
         let source = source(&pipeline.source);
         [
             pipeline.name,
@@ -198,20 +202,19 @@ async fn list(context: &Context) -> Result<Exit> {
 async fn show(context: &Context, name: &str) -> Result<Exit> {
     let client = context.client()?;
     let value = client.get(&["v1", "pipelines", name], &[]).await?;
-    let pipeline: Pipeline = views::read(&value)?;
+    let pipeline: PipelineView = views::read(&value)?;
     context.output.result(&value, || text(context, &pipeline))?;
     Ok(Exit::Done)
 }
 
-fn source(source: &Value) -> String {
-    let of = |kind: &str| source.get(kind).and_then(Value::as_str);
-    match (of("hosted"), of("remote")) {
-        (Some(name), _) => format!("repo {name}"),
-        (None, url) => url.unwrap_or("-").to_owned(),
+fn source(source: &SourceView) -> String {
+    match source {
+        SourceView::Hosted(name) => format!("repo {name}"),
+        SourceView::Remote(url) => url.clone(),
     }
 }
 
-fn text(context: &Context, pipeline: &Pipeline) -> String {
+fn text(context: &Context, pipeline: &PipelineView) -> String {
     info([
         ("pipeline", pipeline.name.clone()),
         ("source", source(&pipeline.source)),
@@ -257,11 +260,11 @@ fn text(context: &Context, pipeline: &Pipeline) -> String {
 }
 
 /// A table of the pushes that led to no build, after an empty line; nothing where there are none.
-pub fn skipped_pushes(context: &Context, pushes: &[views::SkippedPush]) -> String {
+pub fn skipped_pushes(context: &Context, pushes: &[SkippedPushView]) -> String {
     if pushes.is_empty() {
         return String::new();
     }
-    let row = |push: &views::SkippedPush| {
+    let row = |push: &SkippedPushView| {
         let age = human::ago(push.pushed_at, context.now_ms());
         [short_ref(&push.git_ref).to_owned(), human::short(&push.commit).to_owned(), age, push.why.clone()]
     };

@@ -9,9 +9,9 @@ use crate::{
     context::Context,
     failure::{Exit, Result},
     follow::short_ref,
-    human,
-    views::{self, Plan},
+    human, views,
 };
+use swell_api::plan::PlanView;
 use swell_model::rollout::Purpose;
 
 /// How many targets of a wave are listed by name.
@@ -48,18 +48,18 @@ pub async fn run(context: &Context, args: PlanArgs) -> Result<Exit> {
         ("rollback", args.rollback.then(|| true.into())),
     ]);
     let value = choose::plan(&client, request).await?;
-    let plan: Plan = views::read(&value)?;
+    let plan: PlanView = views::read(&value)?;
     context.output.result(&value, || text(&plan))?;
     Ok(if changes_nothing(&plan) { Exit::Done } else { Exit::Changes })
 }
 
 /// A rollback always changes something: the server plans one to the stable release only while a rollout is in progress.
-fn changes_nothing(plan: &Plan) -> bool {
-    plan.stable.as_ref() == Some(&plan.release) && plan.purpose.get() != Some(Purpose::Rollback)
+fn changes_nothing(plan: &PlanView) -> bool {
+    plan.stable.as_ref() == Some(&plan.release) && plan.purpose != Purpose::Rollback
 }
 
 /// The plan as text.
-fn text(plan: &Plan) -> String {
+fn text(plan: &PlanView) -> String {
     let mut out = String::new();
     // Writing to a String cannot fail.
     let mut put = |line: std::fmt::Arguments<'_>| out.write_fmt(format_args!("{line}\n")).unwrap_or_default();
@@ -67,19 +67,27 @@ fn text(plan: &Plan) -> String {
     if changes_nothing(plan) {
         put(format_args!(
             "{} already runs {}: a {} restarts nothing; `swell restart` does",
-            plan.environment, plan.release, plan.purpose
+            plan.environment,
+            plan.release,
+            plan.purpose.name()
         ));
     } else if stable == plan.release {
         put(format_args!("{}: a rollback ends the rollout in progress and returns its targets to {stable}", plan.environment));
     } else {
-        put(format_args!("{}: {stable} -> {} ({}, {})", plan.environment, plan.release, plan.purpose, plan.settings.strategy));
+        put(format_args!(
+            "{}: {stable} -> {} ({}, {})",
+            plan.environment,
+            plan.release,
+            plan.purpose.name(),
+            views::name(plan.settings.strategy)
+        ));
     }
     let subject = plan.subject.as_ref().map(|subject| format!(": {subject}")).unwrap_or_default();
     put(format_args!("built from {} at {}{subject}", short_ref(&plan.git_ref), human::short(&plan.commit)));
     if let Some(blocked) = &plan.blocked {
         put(format_args!("blocked: {blocked}"));
     }
-    put(format_args!("{}, {} of them connected", human::count(plan.total, "target"), plan.connected));
+    put(format_args!("{}, {} of them connected", human::count(plan.total.into(), "target"), plan.connected));
     for wave in &plan.waves {
         let named: Vec<&str> = wave.targets.names.iter().take(NAMED_MAX).map(String::as_str).collect();
         let more = wave.targets.count.saturating_sub(named.len() as u64);
@@ -111,7 +119,7 @@ fn text(plan: &Plan) -> String {
     let timing = &plan.timing;
     let (least, back) = (human::duration(timing.min_duration_ms), human::duration(timing.min_rollback_ms));
     put(format_args!("takes at least {least}; a rollback at least {back}"));
-    if plan.purpose.get() == Some(Purpose::Deploy) {
+    if plan.purpose == Purpose::Deploy {
         let (pipeline, environment) = (&plan.pipeline, &plan.environment);
         put(format_args!(
             "deploy this plan: swell deploy {pipeline} --env {environment} --release {} --if-plan {}",
@@ -125,6 +133,7 @@ fn text(plan: &Plan) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::tests::fixtures::complete;
 
     #[test]
     fn plan_text_shows_waves_gates_limits_and_timing() {
@@ -140,7 +149,7 @@ mod tests {
             "settings": { "strategy": "canary", "max_unavailable": 1 },
             "timing": { "min_duration_ms": 400_000, "min_rollback_ms": 12_000 },
         });
-        insta::assert_snapshot!(text(&views::read(&plan).unwrap()), @r"
+        insta::assert_snapshot!(text(&views::read(&complete("PlanView", plan)).unwrap()), @r"
         production: shop@11 -> shop@12 (deploy, canary)
         built from main at 0123abc: Fix the cart
         blocked: the environment is frozen by ada: audit

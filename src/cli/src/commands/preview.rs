@@ -6,8 +6,9 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     follow::ResourceKind,
-    views::{self, Preview},
+    views,
 };
+use swell_api::traffic::PreviewView;
 
 /// `swell preview PIPELINE|ROLLOUT`
 #[derive(Debug, clap::Args)]
@@ -28,7 +29,7 @@ pub async fn run(context: &Context, args: PreviewArgs) -> Result<Exit> {
         _ => running_rollout(&client, &args.id, choose::named_environment(context, args.env)).await?,
     };
     let value = client.get(&["v1", "rollouts", &id, "preview"], &[]).await?;
-    let Preview { header, token } = views::read(&value)?;
+    let PreviewView { header, token } = views::read(&value)?;
     context.output.result(&value, || {
         format!(
             "{header}: {token}\n\nA request with this header reaches the new release until {id} ends. For example:\n  \

@@ -17,6 +17,7 @@ use crate::{
     output::info,
     views,
 };
+use swell_api::{cluster::SigningKeyView, release::ReleaseView};
 use swell_model::{build::provenance::Expected, digest::Digest, repository::CommitId};
 use swell_security::{
     bundle::digest_of_file,
@@ -51,7 +52,7 @@ pub struct VerifyArgs {
 /// Runs `swell artifact key`.
 pub async fn key(context: &Context) -> Result<Exit> {
     let value = context.client()?.get(&["v1", "cluster", "signing-key"], &[]).await?;
-    let pem: String = views::read(&value["public_key"])?;
+    let SigningKeyView { public_key: pem, .. } = views::read(&value)?;
     context.output.result(&value, || pem)?;
     Ok(Exit::Done)
 }
@@ -60,7 +61,7 @@ pub async fn key(context: &Context) -> Result<Exit> {
 pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit> {
     let (client, beside) = (context.client()?, file.with_added_extension(EXTENSION));
     let (mut archive, mut provenance) = (NewFile::create(file)?, NewFile::create(&beside)?);
-    let views::Release { artifact, .. } = views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
+    let ReleaseView { artifact, .. } = views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
     let size = archive
         .receive(client.stream(&["v1", "artifacts", &artifact, "content"], &[], HeaderMap::new()).await?, "artifact")
         .await?;

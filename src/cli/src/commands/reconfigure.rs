@@ -9,8 +9,9 @@ use crate::{
     context::Context,
     failure::{Exit, Result},
     follow::{FollowArgs, ResourceKind},
-    views::{self, Rollout},
+    views,
 };
+use swell_api::rollout::RolloutView;
 
 /// `swell reconfigure PIPELINE`
 #[derive(Debug, clap::Args)]
@@ -56,7 +57,7 @@ pub async fn run(context: &Context, args: ReconfigureArgs) -> Result<Exit> {
         ("why", args.why.map(Into::into)),
     ]);
     let value = client.post(&["v1", "reconfigurations"], &request).await?;
-    let Rollout { release, .. } = views::read(&value)?;
+    let RolloutView { release, .. } = views::read(&value)?;
     context
         .output
         .progress(format!("{release} has the new settings; commit them to swell.toml, or the next build is without them"));

@@ -9,8 +9,9 @@ use crate::{
     follow::short_ref,
     human,
     output::{info, table},
-    views::{self, Repository},
+    views,
 };
+use swell_api::pipeline::{RefView, RepositoryView};
 
 /// Subcommands of `swell repo`
 #[derive(Debug, clap::Subcommand)]
@@ -73,7 +74,7 @@ pub struct ProtectionArgs {
 
 async fn change_protection(context: &Context, verb: &str, args: ProtectionArgs) -> Result<()> {
     let value = context.client()?.post(&["v1", "repositories", &args.name, verb], &json!({ "branch": args.branch })).await?;
-    let repository: Repository = views::read(&value)?;
+    let repository: RepositoryView = views::read(&value)?;
     context.output.result(&value, || info([("repository", repository.name), ("protected", protected(&repository.protected))]))
 }
 
@@ -88,7 +89,7 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
     match command {
         RepoCommand::Create { name, default_branch } => {
             let value = client.post(&["v1", "repositories"], &json!({ "name": name, "default_branch": default_branch })).await?;
-            let repository: Repository = views::read(&value)?;
+            let repository: RepositoryView = views::read(&value)?;
             let (addr, path) = (client.addr(), repository.path.clone());
             context.output.result(&value, || info([("repository", repository.name), ("address", format!("{addr}{path}"))]))?;
             let helper = format!("git config credential.{addr}.helper '!swell git-credential --addr {addr}'");
@@ -112,8 +113,8 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
         RepoCommand::Unprotect(args) => change_protection(context, "unprotect", args).await?,
         RepoCommand::Ls => {
             let items = client.list_all(&["v1", "repositories"], &[]).await?;
-            let repositories: Vec<Repository> = views::read_all(&items)?;
-            let row = |repository: Repository| {
+            let repositories: Vec<RepositoryView> = views::read_all(&items)?;
+            let row = |repository: RepositoryView| {
                 let address = format!("{}{}", client.addr(), repository.path);
                 [repository.name, repository.default_branch, address, human::ago(repository.created_at, now)]
             };
@@ -128,7 +129,7 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
         }
         RepoCommand::Show { name } => {
             let value = client.get(&["v1", "repositories", &name], &[]).await?;
-            let repository: Repository = views::read(&value)?;
+            let repository: RepositoryView = views::read(&value)?;
             context.output.result(&value, || {
                 let shown = info([
                     ("repository", repository.name),
@@ -137,10 +138,10 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
                     ("protected", protected(&repository.protected)),
                     ("created", human::ago(repository.created_at, now)),
                 ]);
-                let row = |r: views::Ref| {
+                let row = |r: RefView| {
                     [short_ref(&r.name).to_owned(), human::short(&r.commit).to_owned(), human::ago(r.moved_at, now), r.moved_by]
                 };
-                let more = match repository.ref_count.saturating_sub(repository.refs.len() as u64) {
+                let more = match u64::from(repository.ref_count).saturating_sub(repository.refs.len() as u64) {
                     0 => String::new(),
                     more => format!("and {more} more; `git ls-remote` lists all\n"),
                 };

@@ -11,8 +11,9 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     follow::FollowArgs,
-    views::{self, Deployment, Restart},
+    views,
 };
+use swell_api::{fleet::DeploymentView, health::RestartView};
 use swell_model::{rollout::RestartState, units::Millis};
 
 /// `swell restart PIPELINE`
@@ -51,17 +52,17 @@ pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
             () = context.interrupt.pressed() => {}
         }
     }
-    let deployment: Deployment = views::read(&value)?;
-    let restart = restart_of(&deployment);
+    let deployment: DeploymentView = views::read(&value)?;
+    let restart = restart_of(&deployment)?;
     context.output.result(&value, || format!("{pipeline} in {}: {}\n", deployment.environment, restart.summary))?;
-    Ok(match restart.state.get() {
-        Some(RestartState::Restarted) => Exit::Done,
-        Some(RestartState::Restarting) => {
+    Ok(match restart.state {
+        RestartState::Restarted => Exit::Done,
+        RestartState::Restarting => {
             context.output.progress("the restart continues. Follow it: swell status --watch");
             if args.follow.detach { Exit::Done } else { Exit::TimedOut }
         }
-        Some(RestartState::Superseded) => Exit::Conflict,
-        Some(RestartState::Failed) | None => {
+        RestartState::Superseded => Exit::Conflict,
+        RestartState::Failed => {
             let hint = "the restart has stopped; mend or cordon the targets that failed, and restart again";
             context.output.error_line(health::explanation(&deployment, context.now_ms()) + hint);
             Exit::Failed
@@ -69,16 +70,21 @@ pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
     })
 }
 
-fn restart_of(deployment: &Deployment) -> Restart {
-    deployment.restart.clone().unwrap_or_default()
+fn restart_of(deployment: &DeploymentView) -> Result<RestartView> {
+    deployment.restart.clone().ok_or_else(superseded)
+}
+
+fn superseded() -> Failure {
+    Failure::new(Exit::Conflict, "superseded", "the restart has ended, and another change has taken its place")
+        .hint("`swell events` says how it ended")
 }
 
 /// Keeps `value`, a deployment, up to date until its restart has ended.
 async fn follow(context: &Context, client: &Client, value: &mut Value) -> Result<()> {
-    let first: Deployment = views::read(value)?;
-    let mut restart = restart_of(&first);
+    let first: DeploymentView = views::read(value)?;
+    let mut restart = restart_of(&first)?;
     let mut shown = None;
-    while restart.state.get() == Some(RestartState::Restarting) {
+    while restart.state == RestartState::Restarting {
         if shown.as_ref() != Some(&restart.summary) {
             context.output.progress(shown.insert(restart.summary.clone()));
         }
@@ -87,12 +93,11 @@ async fn follow(context: &Context, client: &Client, value: &mut Value) -> Result
         let deployments = answered.map_err(|failure| failure.after_change("the restart has begun"))?;
         let (deployment, newer) = deployments
             .into_iter()
-            .find(|(one, _)| restart_of(one).number == restart.number && one.environment == first.environment)
-            .ok_or_else(|| {
-                Failure::new(Exit::Conflict, "superseded", "the restart has ended, and another change has taken its place")
-                    .hint("`swell events` says how it ended")
-            })?;
-        (restart, *value) = (restart_of(&deployment), newer);
+            .find(|(one, _)| {
+                one.restart.as_ref().is_some_and(|its| its.number == restart.number) && one.environment == first.environment
+            })
+            .ok_or_else(superseded)?;
+        (restart, *value) = (restart_of(&deployment)?, newer);
     }
     Ok(())
 }

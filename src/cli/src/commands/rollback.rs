@@ -7,8 +7,9 @@ use crate::{
     context::Context,
     failure::{Exit, Result},
     follow::{FollowArgs, ResourceKind},
-    views::{self, Plan},
+    views,
 };
+use swell_api::plan::PlanView;
 
 /// `swell rollback PIPELINE`
 #[derive(Debug, clap::Args)]
@@ -40,7 +41,7 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
         ("release", to.map(Into::into)),
         ("rollback", Some(true.into())),
     ]);
-    let plan: Plan = views::read(&choose::plan(&client, wanted).await?)?;
+    let plan: PlanView = views::read(&choose::plan(&client, wanted).await?)?;
     let environment = &plan.environment;
     // During a deploy the stable release is the one to return to, not the one to leave.
     let from = plan

@@ -11,8 +11,9 @@ use crate::{
     human,
     output::table,
     roles::RunnerCommand,
-    views::{self, Runner},
+    views,
 };
+use swell_api::fleet::RunnerView;
 use swell_model::build::RunnerState;
 
 /// Interval between looks at a runner that drains. The time limits of its builds bound the wait.
@@ -44,8 +45,8 @@ async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Res
     let (client, path) = (context.client()?, ["v1", "runners", name]);
     let (mut value, mut announced) = (client.post(&["v1", "runners", name, "edit"], &request).await?, Vec::new());
     loop {
-        let runner: Runner = views::read(&value)?;
-        if !waits || runner.state.get() != Some(RunnerState::Draining) {
+        let runner: RunnerView = views::read(&value)?;
+        if !waits || runner.state != RunnerState::Draining {
             return context.output.result(&value, || text(vec![runner]));
         }
         if runner.builds != announced {
@@ -58,12 +59,12 @@ async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Res
     }
 }
 
-fn text(runners: Vec<Runner>) -> String {
-    let row = |runner: Runner| {
+fn text(runners: Vec<RunnerView>) -> String {
+    let row = |runner: RunnerView| {
         let (cpus, builds) = (f64::from(runner.cpu_millis) / 1000.0, or_dash(Some(runner.builds.join(","))));
         [
             runner.name,
-            runner.state.to_string(),
+            views::name(runner.state),
             cpus.to_string(),
             human::bytes(runner.memory_bytes),
             labels(&runner.labels),

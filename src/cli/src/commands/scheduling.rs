@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::body;
-use crate::{context::Context, flag_values::key_value, human, views::Scheduling};
+use crate::{context::Context, flag_values::key_value, human};
+use swell_api::scheduling::SchedulingView;
 
 /// The order, runners and times of builds; what is not named stays as it is.
 #[derive(Debug, clap::Args)]
@@ -46,12 +47,17 @@ impl SchedulingArgs {
 }
 
 /// The scheduled builds of a pipeline in a line; empty if it has none.
-pub fn cron_text(context: &Context, scheduling: &Scheduling) -> String {
+pub fn cron_text(context: &Context, scheduling: &SchedulingView) -> String {
     let Some(cron) = &scheduling.cron else { return String::new() };
     let next = match scheduling.next_scheduled_at {
         Some(at) if at >= context.now_ms() => format!("next in {}", human::duration(at - context.now_ms())),
         Some(at) => format!("was due {}; check that the ref exists, and the leader's log", human::ago(at, context.now_ms())),
         None => "this server does not know the time zone; install tzdata".to_owned(),
     };
-    format!("{} at {} ({}); {next}", cron.git_ref.as_deref().unwrap_or("the default branch"), cron.expression, cron.time_zone)
+    format!(
+        "{} at {} ({}); {next}",
+        cron.git_ref.as_deref().unwrap_or("the default branch"),
+        cron.expression,
+        cron.time_zone.as_deref().unwrap_or("UTC")
+    )
 }

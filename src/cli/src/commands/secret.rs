@@ -18,9 +18,10 @@ use crate::{
     follow::{FollowArgs, FollowedResource, ResourceKind, follow},
     human,
     output::table,
-    views::{self, Secret},
+    views,
 };
-use swell_model::secret::VALUE_BYTES_MAX;
+use swell_api::secret::SecretView;
+use swell_model::secret::{Scope, VALUE_BYTES_MAX};
 
 /// Subcommands of `swell secret`
 #[derive(Debug, clap::Subcommand)]
@@ -156,7 +157,7 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
         }
         SecretCommand::Ls { limit } => {
             let items = first_items(context, &client, &["v1", "secrets"], &[], limit).await?;
-            let secrets: Vec<Secret> = views::read_all(&items)?;
+            let secrets: Vec<SecretView> = views::read_all(&items)?;
             output.result(&json!({ "items": items }), || overview(context, &secrets))?;
         }
         SecretCommand::Reveal { name, number, env, why } => {
@@ -224,7 +225,7 @@ fn without_line_ending(bytes: &[u8]) -> &[u8] {
 async fn rotate(context: &Context, client: &Client, args: &ValueArgs, following: &FollowArgs) -> Result<Exit> {
     // A mistyped name, or a forgotten environment, must not make a new value that nothing uses.
     let mut answer = client.get(&["v1", "secrets", &args.name], &[]).await?;
-    let before: Secret = views::read(&answer)?;
+    let before: SecretView = views::read(&answer)?;
     if !args.keep_value && args.env.is_none() && before.entries.iter().all(|entry| entry.environment.is_some()) {
         return Err(Failure::usage(format!("secret {} has a value for each environment", args.name)).hint("name one with --env"));
     }
@@ -236,7 +237,7 @@ async fn rotate(context: &Context, client: &Client, args: &ValueArgs, following:
     if !args.keep_value {
         answer = set(client, args, None).await?;
     }
-    let secret: Secret = views::read(&answer)?;
+    let secret: SecretView = views::read(&answer)?;
     let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {}", args.name));
     let (mut remaining, mut rollouts, mut text) = (to_rotate(&secret, args, false), Vec::<Value>::new(), String::new());
     let ended: Result<Exit> = async {
@@ -281,7 +282,7 @@ async fn rotate(context: &Context, client: &Client, args: &ValueArgs, following:
 }
 
 /// The pipelines and environments that a rotation rolls out to. A value that is yet to be set outdates those with the current one too.
-fn to_rotate<'a>(secret: &'a Secret, args: &ValueArgs, is_yet_to_be_set: bool) -> BTreeSet<(&'a str, &'a str)> {
+fn to_rotate<'a>(secret: &'a SecretView, args: &ValueArgs, is_yet_to_be_set: bool) -> BTreeSet<(&'a str, &'a str)> {
     let has_own = |environment: &str| secret.entries.iter().any(|entry| entry.environment.as_deref() == Some(environment));
     let is_meant =
         |environment: &str| args.env.as_deref().map_or(args.keep_value || !has_own(environment), |env| env == environment);
@@ -296,20 +297,20 @@ fn listed(deployments: &BTreeSet<(&str, &str)>) -> String {
 }
 
 /// The pipelines and environments that run with an older version.
-fn outdated(secret: &Secret) -> BTreeSet<(&str, &str)> {
+fn outdated(secret: &SecretView) -> BTreeSet<(&str, &str)> {
     let usages = secret.usages.iter().flatten().filter(|usage| usage.outdated);
     usages.map(|usage| (usage.pipeline.as_str(), usage.environment.as_str())).collect()
 }
 
-fn how_to_roll_out(secret: &Secret) -> String {
+fn how_to_roll_out(secret: &SecretView) -> String {
     format!(
         "releases still run with an older version; `swell secret rotate {} --keep-value` rolls the current one out",
         secret.name
     )
 }
 
-fn show(context: &Context, answer: &Value, text: impl FnOnce(&Secret) -> String) -> Result<()> {
-    let secret: Secret = views::read(answer)?;
+fn show(context: &Context, answer: &Value, text: impl FnOnce(&SecretView) -> String) -> Result<()> {
+    let secret: SecretView = views::read(answer)?;
     context.output.result(answer, || text(&secret))?;
     if !outdated(&secret).is_empty() {
         context.output.progress(how_to_roll_out(&secret));
@@ -317,17 +318,17 @@ fn show(context: &Context, answer: &Value, text: impl FnOnce(&Secret) -> String)
     Ok(())
 }
 
-fn overview(context: &Context, secrets: &[Secret]) -> String {
+fn overview(context: &Context, secrets: &[SecretView]) -> String {
     let entries = secrets.iter().flat_map(|secret| secret.entries.iter().map(move |entry| (secret, entry)));
     let rows = entries.filter_map(|(secret, entry)| {
         let (current, environment) = (entry.versions.first()?, entry.environment.clone().unwrap_or_else(|| "-".to_owned()));
         let age = human::ago(current.created_at, context.now_ms());
-        Some([secret.name.clone(), environment, current.number.to_string(), age, entry.scope.to_string()])
+        Some([secret.name.clone(), environment, current.number.to_string(), age, Scope::from(entry.scope.clone()).to_string()])
     });
     table(["NAME", "ENVIRONMENT", "VERSION", "SET", "FOR"], rows, "no secrets; `swell secret set` makes one")
 }
 
-fn history(context: &Context, secret: &Secret) -> String {
+fn history(context: &Context, secret: &SecretView) -> String {
     let mut rows = Vec::new();
     for entry in &secret.entries {
         for (place, version) in entry.versions.iter().enumerate() {

@@ -1,12 +1,8 @@
 //! Automatic deploys that did not start, as text. No rollout tells of them, only events of their release.
 
 use super::choose;
-use crate::{
-    client::Client,
-    failure::Result,
-    human,
-    views::{self, Deployment, Event},
-};
+use crate::{client::Client, failure::Result, human, views};
+use swell_api::{event::EventView, fleet::DeploymentView, release::ReleaseView};
 use swell_model::event::EventKind;
 
 /// How many events of a release are read.
@@ -23,7 +19,7 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
     let mut query = vec![("subject", format!("release/{release}"))];
     query.extend(build_start(client, release).await?.map(|seq| ("after", seq)));
     let found = client.list(&["v1", "events"], &query, EVENTS_MAX).await?;
-    let mut skipped: Vec<Event> = views::read_all(&found)?;
+    let mut skipped: Vec<EventView> = views::read_all(&found)?;
     let kind = EventKind::ReleaseDeploySkipped.to_string();
     skipped.retain(|event| event.kind == kind);
     let mut out = String::new();
@@ -33,7 +29,7 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
     let deployments = choose::deployments(client, release.split_once('@').map(|(pipeline, _)| pipeline)).await?;
     for event in &skipped {
         let environment = event.data.get("environment");
-        let is_concerned = |deployment: &Deployment| environment.is_none_or(|name| *name == deployment.environment);
+        let is_concerned = |deployment: &DeploymentView| environment.is_none_or(|name| *name == deployment.environment);
         if deployments.iter().any(|(deployment, _)| is_concerned(deployment) && has_had(deployment, release)) {
             continue;
         }
@@ -46,14 +42,13 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
 
 /// The first event of the build that made `release`. The archive knows which segments have a build, but asks each about a release.
 async fn build_start(client: &Client, release: &str) -> Result<Option<String>> {
-    let shown = client.get(&["v1", "releases", release], &[]).await?;
-    let Some(build) = shown["build"].as_str() else { return Ok(None) };
+    let ReleaseView { build, .. } = views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
     let first = client.list(&["v1", "events"], &[("subject", format!("build/{build}"))], 1).await?;
-    Ok(first.first().and_then(|event| event["seq"].as_str()).map(str::to_owned))
+    Ok(views::read_all::<EventView>(&first)?.pop().map(|event| event.seq))
 }
 
 /// Whether the release runs there, or a rollout has tried it.
-fn has_had(deployment: &Deployment, release: &str) -> bool {
+fn has_had(deployment: &DeploymentView, release: &str) -> bool {
     deployment.stable.as_deref() == Some(release)
         || deployment.health.versions.iter().any(|version| version.release == release)
         || deployment.history.iter().any(|past| past.release == release)

@@ -2,7 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{overview, pipeline::skipped_pushes, skipped_deploys};
+use super::{
+    overview::{self, Filter, Overview},
+    pipeline::skipped_pushes,
+    placements, skipped_deploys,
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -10,10 +14,16 @@ use crate::{
     human,
     once::Once,
     output::info,
-    traffic,
-    views::{self, Pause},
+    past_time::PastTime,
+    traffic, views,
 };
-use swell_model::{ids::ReleaseId, rollout::RolloutState, units::Millis};
+use swell_api::{
+    cache::CacheView,
+    egress::{EgressEntryView, EgressView},
+    pipeline::PipelineView,
+    release::ReleaseView,
+};
+use swell_model::{build::cache::CacheResult, ids::ReleaseId, rollout::RolloutState, units::Millis};
 
 /// `swell status [ID]`
 #[derive(Debug, clap::Args)]
@@ -26,11 +36,23 @@ pub struct StatusArgs {
     /// Stop watching after this time, such as 10m, with exit code 6
     #[arg(long, value_name = "TIME", requires = "watch")]
     pub timeout: Option<Millis>,
+    /// Show only the pipelines whose names contain this text
+    #[arg(long, value_name = "TEXT", conflicts_with = "id")]
+    pub search: Option<String>,
+    /// Show what ran where at this time, such as 02:14, '2027-01-01 02:14' or 2h (ago)
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["watch", "search"])]
+    pub at: Option<PastTime>,
 }
 
 /// Runs `swell status`.
 pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
-    let Some(id) = args.id else { return overview::run(context, args.watch, args.timeout).await };
+    if let Some(at) = args.at {
+        return placements::run(context, at, args.id).await;
+    }
+    let Some(id) = args.id else {
+        let filter = args.search.as_deref().map_or(Filter::All, Filter::Search);
+        return overview::run(context, filter, args.watch, args.timeout).await;
+    };
     let client = context.client()?;
     let Some(kind) = ResourceKind::of(&id) else {
         if args.watch {
@@ -42,14 +64,14 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
             return release(context, &id).await;
         }
         let pipeline = client.get(&["v1", "pipelines", &id], &[]).await?;
-        let mut value = overview::overview(&client, Some(&id)).await?;
-        let views::Pipeline { skipped_pushes: skipped, newest_release, failure, .. } = views::read(&pipeline)?;
+        let mut overview = Overview::read(&client, Filter::Pipeline(&id)).await?;
+        let PipelineView { skipped_pushes: skipped, newest_release, failure, .. } = views::read(&pipeline)?;
         let failing = failure.map(|why| format!("\nfailing: {why}\n")).unwrap_or_default();
         let not_deployed = skipped_deploys::text(&client, newest_release.as_deref()).await;
-        value["pipeline"] = pipeline;
+        overview.json["pipeline"] = pipeline;
         context
             .output
-            .result(&value, || overview::text(context, &value) + &failing + &not_deployed + &skipped_pushes(context, &skipped))?;
+            .result(&overview.json, || overview.text(context) + &failing + &not_deployed + &skipped_pushes(context, &skipped))?;
         return Ok(Exit::Done);
     };
     let first = client.get(&["v1", kind.collection(), &id], &[]).await?;
@@ -79,7 +101,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
     match resource {
         FollowedResource::Build(build) => {
             out += &info([
-                ("requested", format!("{} by {} ({})", human::ago(build.created_at, now), build.by, build.cause)),
+                ("requested", format!("{} by {} ({})", human::ago(build.created_at, now), build.by, views::name(build.cause))),
                 ("commit", build.commit.clone()),
                 ("artifact", build.artifact.clone().unwrap_or_default()),
                 ("unchanged since", build.unchanged_since.clone().unwrap_or_default()),
@@ -90,7 +112,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                     "attempt {} on {}: {}\n",
                     attempt.number,
                     attempt.runner,
-                    attempt.end.as_deref().unwrap_or("running")
+                    attempt.end.map_or_else(|| "running".to_owned(), views::name)
                 );
                 for phase in &attempt.phases {
                     let took = human::duration(phase.ended_at.unwrap_or(now).saturating_sub(phase.started_at));
@@ -102,9 +124,9 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                     };
                     let memory =
                         phase.memory_peak_bytes.map(|peak| format!(", peak memory {}", human::bytes(peak))).unwrap_or_default();
-                    out += &format!("  {:9} {how}{memory}\n", phase.phase);
+                    out += &format!("  {:9} {how}{memory}\n", phase.phase.name());
                 }
-                if let Some(tests) = attempt.tests {
+                if let Some(tests) = &attempt.tests {
                     out +=
                         &format!("  {:9} {} passed, {} failed, {} skipped\n", "tests", tests.passed, tests.failed, tests.skipped);
                 }
@@ -119,17 +141,18 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
             }
         }
         FollowedResource::Rollout(rollout) => {
-            let is_blocked = rollout.state.get() == Some(RolloutState::Blocked);
-            let pause = rollout.paused.as_ref().map(Pause::sentence).unwrap_or_default();
+            let is_blocked = rollout.state == RolloutState::Blocked;
+            let pause =
+                rollout.paused.as_ref().map(|pause| human::attribution(&pause.by, pause.why.as_deref())).unwrap_or_default();
             // A pause and the wait for its end have the same reason.
             let reason = rollout.paused.as_ref().and_then(|pause| pause.why.as_ref()).map(|why| format!(": {why}"));
             let waits_for = rollout.waits_for.as_deref().unwrap_or_default();
             let waits_for = reason.and_then(|reason| waits_for.strip_suffix(&reason)).unwrap_or(waits_for).to_owned();
-            let warm = rollout.traffic.as_ref().and_then(|split| split.warm(now));
+            let warm = traffic::split(rollout).and_then(|split| traffic::warm(split, now));
             out += &info([
                 ("requested", format!("{} by {}", human::ago(rollout.created_at, now), rollout.by)),
                 ("why", rollout.why.clone().unwrap_or_default()),
-                ("now", rollout.health.as_ref().map(|now| format!("{}: {}", now.state, now.summary)).unwrap_or_default()),
+                ("now", rollout.health.as_ref().map(|now| format!("{}: {}", now.state.name(), now.summary)).unwrap_or_default()),
                 ("stable", rollout.stable.clone().unwrap_or_default()),
                 ("traffic", traffic::position(rollout).into_iter().chain(warm).collect::<Vec<_>>().join("; ")),
                 ("note", rollout.not_judged.clone().unwrap_or_default()),
@@ -138,7 +161,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
             ]);
             for wave in &rollout.waves {
                 let at = counts(&wave.counts, wave.targets.count);
-                out += &format!("  wave {}/{}  {:8} {at}\n", wave.number, rollout.waves.len(), wave.state);
+                out += &format!("  wave {}/{}  {:8} {at}\n", wave.number, rollout.waves.len(), wave.state.name());
             }
             let mut once = Once::after(&out);
             out.extend(rollout.verdicts.iter().map(|record| format!("  {}\n", verdict(record, &mut once))));
@@ -152,29 +175,36 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
 }
 
 /// The hit rate, and a line for each cache.
-fn caches(caches: &[views::Cache]) -> String {
+fn caches(caches: &[CacheView]) -> String {
     if caches.is_empty() {
         return String::new();
     }
-    let line = |cache: &views::Cache| {
+    let line = |cache: &CacheView| {
         let restored =
             cache.restored_from.as_ref().map(|build| format!(", from {build} in {}", human::duration(cache.restore_ms)));
         let saved = cache.uploaded_bytes.map(|bytes| format!(", saved with {} new", human::bytes(bytes)));
-        format!("  {:9} {}: {}{}{}\n", "", cache.path, cache.result, restored.unwrap_or_default(), saved.unwrap_or_default())
+        format!(
+            "  {:9} {}: {}{}{}\n",
+            "",
+            cache.path,
+            cache.result.name(),
+            restored.unwrap_or_default(),
+            saved.unwrap_or_default()
+        )
     };
-    let hits = caches.iter().filter(|cache| cache.result == "hit").count();
+    let hits = caches.iter().filter(|cache| cache.result == CacheResult::Hit).count();
     format!("  {:9} {hits} of {} hit\n{}", "caches", caches.len(), caches.iter().map(line).collect::<String>())
 }
 
 /// The egress ledger, a line for each entry.
-fn egress(ledger: &views::Egress) -> String {
-    let line = |entry: &views::EgressEntry| {
+fn egress(ledger: &EgressView) -> String {
+    let line = |entry: &EgressEntryView| {
         let port = entry.port.map(|port| format!(":{port}")).unwrap_or_default();
         let bytes = match (entry.sent_bytes, entry.received_bytes) {
             (0, 0) => String::new(),
             (sent, received) => format!(", sent {}, received {}", human::bytes(sent), human::bytes(received)),
         };
-        format!("{}{port} {} ({}x){bytes}", entry.host, entry.outcome, entry.count)
+        format!("{}{port} {} ({}x){bytes}", entry.host, entry.outcome.name(), entry.count)
     };
     let omitted = (ledger.omitted > 0).then(|| format!("further tries that failed: {}", ledger.omitted));
     let incomplete = ledger.incomplete.then(|| "the traffic of a phase is unknown".to_owned());
@@ -194,7 +224,7 @@ pub async fn release(context: &Context, id: &str) -> Result<Exit> {
     let client = context.client()?;
     let value: Value = client.get(&["v1", "releases", id], &[]).await?;
     let not_deployed = skipped_deploys::text(&client, Some(id)).await;
-    let release: views::Release = views::read(&value)?;
+    let release: ReleaseView = views::read(&value)?;
     context.output.result(&value, || {
         info([
             ("release", release.id),

@@ -1,7 +1,5 @@
 //! `swell tests`: the results in a build's JUnit reports.
 
-use serde::Deserialize;
-
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -9,10 +7,8 @@ use crate::{
     output::Tone,
     views,
 };
-use swell_model::{
-    build::test_results::{FailedTest, TestSummary},
-    ids::BuildId,
-};
+use swell_api::test_results::{FailedTestView, TestCountsView, TestResultsView};
+use swell_model::ids::BuildId;
 
 /// `swell tests BUILD`
 #[derive(Debug, clap::Args)]
@@ -22,20 +18,13 @@ pub struct TestsArgs {
     pub id: BuildId,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct TestResults {
-    counts: TestSummary,
-    failures: Vec<FailedTest>,
-}
-
 /// Runs `swell tests`.
 pub async fn run(context: &Context, TestsArgs { id }: TestsArgs) -> Result<Exit> {
     let value = context.client()?.get(&["v1", "builds", &id.to_string(), "tests"], &[]).await?;
-    let TestResults { counts: TestSummary { passed, failed, skipped, unread_reports, .. }, failures } = views::read(&value)?;
+    let TestResultsView { counts: TestCountsView { passed, failed, skipped, unread_reports }, failures } = views::read(&value)?;
     context.output.result(&value, || {
         let mut text = String::new();
-        for FailedTest { class, name, message, details } in &failures {
+        for FailedTestView { class, name, message, details } in &failures {
             text +=
                 &format!("{} {}\n", context.output.paint(Tone::Bad, "failed"), human::one_line(&format!("{class} {name}"), 200));
             let said = if details.contains(message.as_str()) { details.clone() } else { format!("{message}\n{details}") };

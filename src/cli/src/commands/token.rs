@@ -12,8 +12,9 @@ use crate::{
     flag_values::key_value,
     human,
     output::{Tone, table},
-    views::{self, Token},
+    views,
 };
+use swell_api::token::{TokenView, WhoamiView};
 use swell_model::{ids::TokenId, principal::Role, token::TokenState, units::Millis};
 
 /// Subcommands of `swell token`
@@ -113,12 +114,11 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
         }
         TokenCommand::Revoke(args) => change(context, &client, args, "revoke", json!({})).await?,
     };
-    let tokens: Vec<Token> = views::read_all(&items)?;
+    let tokens: Vec<TokenView> = views::read_all(&items)?;
     // A server lets its own expire only once it has replaced them.
-    let expiring = tokens
-        .iter()
-        .filter(|token| token.state.get() == Some(TokenState::Expiring) && !token.created_by.starts_with("system:"))
-        .count() as u64;
+    let expiring =
+        tokens.iter().filter(|token| token.state == TokenState::Expiring && !token.created_by.starts_with("system:")).count()
+            as u64;
     let header = ["ID", "NAME", "ROLE", "KIND", "STATE", "EXPIRES", "BOUND TO", "CREATED BY"];
     let rows = tokens.into_iter().map(|token| row(context, token));
     context.output.result(&json!({ "items": items }), || table(header, rows, "no such tokens"))?;
@@ -136,10 +136,10 @@ async fn create(context: &Context, client: &Client, args: CreateArgs) -> Result<
         "environments": args.environments, "all_environments": args.all_envs,
     });
     let value = client.post(&["v1", "tokens"], &body).await?;
-    let Token { id, token, role, name, expires_at, .. } = views::read(&value)?;
+    let TokenView { id, token, role, name, expires_at, .. } = views::read(&value)?;
     let until = human::date_time(expires_at, &context.zone);
     context.output.progress(format!("created token {id} for {role}:{name}, valid until {until}; its secret is shown only now"));
-    context.output.result(&value, || format!("{token}\n"))?;
+    context.output.result(&value, || format!("{}\n", token.unwrap_or_default()))?;
     Ok(Exit::Done)
 }
 
@@ -163,8 +163,9 @@ async fn change(context: &Context, client: &Client, args: ChangeArgs, verb: &str
         return Err(Failure::usage(format!("no token to {verb} is named")).hint("give its id, the name of its holder, or --role"));
     }
     // A stale list would leave out the newest tokens.
-    let mut tokens: Vec<Token> = views::read_all(&select(context, &client.refusing_stale(), args.selection, usize::MAX).await?)?;
-    tokens.retain(|token| token.state.get() != Some(TokenState::Revoked));
+    let mut tokens: Vec<TokenView> =
+        views::read_all(&select(context, &client.refusing_stale(), args.selection, usize::MAX).await?)?;
+    tokens.retain(|token| token.state != TokenState::Revoked);
     if tokens.is_empty() {
         let failure = Failure::new(Exit::Failed, "not_found", "there is no such token, or it is revoked already");
         return Err(failure.hint("`swell token ls` lists them"));
@@ -174,8 +175,8 @@ async fn change(context: &Context, client: &Client, args: ChangeArgs, verb: &str
         return Err(Failure::usage(format!("{} tokens are selected", tokens.len())).hint(hint));
     }
     // The caller's own comes last: once that is revoked, it changes no other.
-    let own = client.get(&["v1", "whoami"], &[]).await?;
-    tokens.sort_by_key(|token| own["token_id"] == token.id);
+    let own: WhoamiView = views::read(&client.get(&["v1", "whoami"], &[]).await?)?;
+    tokens.sort_by_key(|token| own.token_id == token.id);
     body["why"] = json!(args.why);
     let mut changed = Vec::new();
     for token in tokens {
@@ -184,20 +185,21 @@ async fn change(context: &Context, client: &Client, args: ChangeArgs, verb: &str
     Ok(changed)
 }
 
-fn row(context: &Context, token: Token) -> [String; 8] {
+fn row(context: &Context, token: TokenView) -> [String; 8] {
     let listed = |values: &[String], none: &str| if values.is_empty() { none.to_owned() } else { values.join(",") };
     let bound = match token.region.zip(token.zone) {
         Some((region, zone)) => {
             format!("{region}/{zone}, {}, labels {}", listed(&token.addresses, "own address"), labels(&token.labels))
         }
-        None if token.role == Role::Gateway.name() => listed(&token.environments, "all environments"),
+        None if token.role == Role::Gateway => listed(&token.environments, "all environments"),
         None => "-".to_owned(),
     };
-    let tone = match token.state.get() {
-        Some(TokenState::Active) => Tone::Good,
-        Some(TokenState::Revoked) => Tone::Faint,
+    let tone = match token.state {
+        TokenState::Active => Tone::Good,
+        TokenState::Revoked => Tone::Faint,
         _ => Tone::Bad,
     };
-    let (state, expires) = (context.output.paint(tone, token.state.name()), human::date_time(token.expires_at, &context.zone));
-    [token.id, token.name, token.role, token.kind, state, expires, token.terms.unwrap_or(bound), token.created_by]
+    let (state, expires) =
+        (context.output.paint(tone, &views::name(token.state)), human::date_time(token.expires_at, &context.zone));
+    [token.id, token.name, token.role.to_string(), token.kind, state, expires, token.terms.unwrap_or(bound), token.created_by]
 }

@@ -1,6 +1,6 @@
 //! `swell trigger`: how a pipeline follows a repository elsewhere.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
     context::Context,
@@ -8,7 +8,9 @@ use crate::{
     follow::short_ref,
     human,
     output::info,
+    views,
 };
+use swell_api::pipeline::TriggerView;
 use swell_model::units::Millis;
 
 /// Subcommands of `swell trigger`
@@ -45,33 +47,29 @@ pub async fn run(context: &Context, command: TriggerCommand) -> Result<Exit> {
         }
         TriggerCommand::Show { .. } => client.get(&path, &[]).await?,
     };
-    context.output.result(&trigger, || text(context, client.addr(), pipeline, &trigger))?;
+    let shown = views::read(&trigger)?;
+    context.output.result(&trigger, || text(context, client.addr(), pipeline, shown))?;
     Ok(Exit::Done)
 }
 
-fn text(context: &Context, server: &str, pipeline: &str, trigger: &Value) -> String {
-    let poll = match trigger["poll_ms"].as_u64() {
+fn text(context: &Context, server: &str, pipeline: &str, trigger: TriggerView) -> String {
+    let poll = match trigger.poll_ms {
         Some(poll) => poll,
-        None if trigger["builds_pushes"] == true => return format!("{pipeline} builds every push to its hosted repository\n"),
+        None if trigger.builds_pushes => return format!("{pipeline} builds every push to its hosted repository\n"),
         None => {
             return format!("{pipeline} builds no pushes; run `swell trigger set {pipeline} --poll 1m`, or `swell forge set`\n");
         }
     };
-    let field = |name: &str| trigger[name].as_str().unwrap_or_default().to_owned();
-    let hook =
-        trigger["hook_secret"].as_str().map(|secret| format!("{server}/hooks/PROVIDER/{pipeline}, with the secret {secret}"));
+    let hook = trigger.hook_secret.map(|secret| format!("{server}/hooks/PROVIDER/{pipeline}, with the secret {secret}"));
     info([
         ("pipeline", pipeline.to_owned()),
-        ("forge", field("forge")),
+        ("forge", trigger.forge.unwrap_or_default()),
         ("own hook", hook.unwrap_or_default()),
         ("polls every", human::setting(poll)),
-        ("forks", if trigger["forks"] == true { "built" } else { "not built" }.to_owned()),
-        ("default branch", short_ref(&field("default_ref")).to_owned()),
-        (
-            "last delivery",
-            trigger["delivered_at"].as_u64().map_or_else(|| "none".to_owned(), |at| human::ago(at, context.now_ms())),
-        ),
-        ("polling fails", field("poll_failure")),
-        ("statuses fail", field("status_failure")),
+        ("forks", if trigger.forks { "built" } else { "not built" }.to_owned()),
+        ("default branch", short_ref(&trigger.default_ref.unwrap_or_default()).to_owned()),
+        ("last delivery", trigger.delivered_at.map_or_else(|| "none".to_owned(), |at| human::ago(at, context.now_ms()))),
+        ("polling fails", trigger.poll_failure.unwrap_or_default()),
+        ("statuses fail", trigger.status_failure.unwrap_or_default()),
     ])
 }

@@ -8,9 +8,9 @@ use crate::{
     failure::{Exit, Result},
     follow::{FollowedResource, ResourceKind, other_details, other_failed_targets, verdict},
     once::Once,
-    traffic,
-    views::{self, Event, Pipeline, Rollout, Why},
+    traffic, views,
 };
+use swell_api::{event::EventView, pipeline::PipelineView, rollout::RolloutView, why::WhyView};
 use swell_model::{
     event::{DataKey, EventKind},
     ids::ReleaseId,
@@ -33,7 +33,7 @@ pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
     }
     let client = context.client()?;
     let value = client.get(&["v1", "why", &args.id], &[]).await?;
-    let why: Why = views::read(&value)?;
+    let why: WhyView = views::read(&value)?;
     let not_deployed = skipped_deploys::text(&client, why.build.as_ref().and_then(|build| build.release.as_deref())).await;
     context.output.result(&value, || text(context, why, &not_deployed))?;
     Ok(Exit::Done)
@@ -42,7 +42,7 @@ pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
 async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
     let client = context.client()?;
     // A mistyped name is an error, not a pipeline that runs nowhere.
-    let pipeline: Pipeline = views::read(&client.get(&["v1", "pipelines", name], &[]).await?)?;
+    let pipeline: PipelineView = views::read(&client.get(&["v1", "pipelines", name], &[]).await?)?;
     let not_deployed = skipped_deploys::text(&client, pipeline.newest_release.as_deref()).await;
     let (deployments, values): (Vec<_>, Vec<_>) = choose::deployments(&client, Some(name)).await?.into_iter().unzip();
     context.output.result(&json!({ "deployments": values }), || match deployments.as_slice() {
@@ -55,7 +55,7 @@ async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn text(context: &Context, why: Why, not_deployed: &str) -> String {
+fn text(context: &Context, why: WhyView, not_deployed: &str) -> String {
     let mut out = format!("{}\n{not_deployed}", why.summary);
     if let Some(hint) = why.hint.filter(|hint| !hint.is_empty()) {
         out += &format!("hint: {hint}\n");
@@ -83,7 +83,7 @@ fn text(context: &Context, why: Why, not_deployed: &str) -> String {
 }
 
 /// The verdicts, and the figures of both releases: those of the present bake, or else those of the last verdict on traffic.
-fn evidence(rollout: &Rollout, once: &mut Once) -> String {
+fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
     let mut out = rollout.not_judged.iter().fold(String::new(), |out, sentence| out + sentence + "\n");
     out += &other_failed_targets(rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()), once);
     let live = traffic::arms(rollout);
@@ -99,7 +99,7 @@ fn evidence(rollout: &Rollout, once: &mut Once) -> String {
 }
 
 /// The events, without the causes that were given before. Of equal events in a row only the first is shown.
-fn timeline(context: &Context, mut events: Vec<Event>, mut once: Once) -> String {
+fn timeline(context: &Context, mut events: Vec<EventView>, mut once: Once) -> String {
     for event in &mut events {
         let data = |key: DataKey| event.data.get(key.as_str());
         event.why = match (data(DataKey::Wave), data(DataKey::Gate), data(DataKey::Verdict)) {
@@ -112,7 +112,7 @@ fn timeline(context: &Context, mut events: Vec<Event>, mut once: Once) -> String
     }
     let runs =
         events.chunk_by(|one, next| (&one.kind, &one.to, &one.why, &one.by) == (&next.kind, &next.to, &next.why, &next.by));
-    let line = |run: &[Event]| match (events::line(context, &run[0]), run.len()) {
+    let line = |run: &[EventView]| match (events::line(context, &run[0]), run.len()) {
         (line, 1) => line,
         (line, count) => format!("{}, {count} times\n", line.trim_end()),
     };

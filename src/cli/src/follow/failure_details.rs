@@ -4,12 +4,10 @@ use super::resource::FollowedResource;
 use crate::{
     human,
     once::{Once, folded},
-    views::{Build, FailedTarget, Rollout},
+    views,
 };
-use swell_model::{
-    build::BuildState,
-    rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict},
-};
+use swell_api::{build::BuildView, failure::FailedTargetView, rollout::RolloutView};
+use swell_model::rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict};
 
 /// How many failed targets are shown.
 const TARGETS_SHOWN_MAX: usize = 3;
@@ -34,9 +32,9 @@ pub fn other_details(resource: &FollowedResource, once: &mut Once) -> Option<Str
     (!text.is_empty()).then_some(text)
 }
 
-fn of_build(build: &Build, once: &mut Once) -> String {
+fn of_build(build: &BuildView, once: &mut Once) -> String {
     // A lost attempt does not explain a build that was queued again.
-    let last = build.attempts.last().filter(|_| build.state.get().is_none_or(BuildState::is_failure));
+    let last = build.attempts.last().filter(|_| build.state.is_failure());
     let Some(failure) = last.and_then(|attempt| attempt.failure.as_ref()) else { return String::new() };
     let phase = failure.phase.as_ref().map(|phase| format!(" in {phase}")).unwrap_or_default();
     let mut text = format!("{} failed{phase}{}\n", build.id, once.cause(&failure.reason));
@@ -45,15 +43,15 @@ fn of_build(build: &Build, once: &mut Once) -> String {
     text + &format!("  full log: swell logs {}\n", build.id)
 }
 
-fn of_rollout(rollout: &Rollout, once: &mut Once) -> String {
+fn of_rollout(rollout: &RolloutView, once: &mut Once) -> String {
     let mut text = String::new();
-    for record in rollout.verdicts.iter().filter(|record| record.verdict.get() == Some(Verdict::Fail)) {
+    for record in rollout.verdicts.iter().filter(|record| record.verdict == Verdict::Fail) {
         if let Some(evidence) = once.say(&record.evidence) {
-            text += &format!("{} wave {} failed its {} gate: {evidence}\n", rollout.id, record.wave, record.gate);
+            text += &format!("{} wave {} failed its {} gate: {evidence}\n", rollout.id, record.wave, views::name(record.gate));
         }
     }
     use RolloutState::{Canceled, Failed, Preempted, RolledBack};
-    let stopped = matches!(rollout.state.get(), Some(RolledBack | Failed | Canceled | Preempted));
+    let stopped = matches!(rollout.state, RolledBack | Failed | Canceled | Preempted);
     if let Some(why) = rollout.why.as_ref().filter(|_| stopped && text.is_empty()).and_then(|why| once.say(why)) {
         text += &format!("{} {}: {why}\n", rollout.id, rollout.state);
     }
@@ -61,25 +59,28 @@ fn of_rollout(rollout: &Rollout, once: &mut Once) -> String {
 }
 
 /// The first failed targets: reason, exit status, last probe and last output.
-pub fn failed_targets(failures: &[FailedTarget]) -> String {
+pub fn failed_targets(failures: &[FailedTargetView]) -> String {
     other_failed_targets(failures, &mut Once::default())
 }
 
 /// The same without the reasons and hints that a report has given already.
-pub fn other_failed_targets(failures: &[FailedTarget], once: &mut Once) -> String {
+pub fn other_failed_targets(failures: &[FailedTargetView], once: &mut Once) -> String {
     let mut text = String::new();
-    for (place, failed) in failures.iter().enumerate().take(TARGETS_SHOWN_MAX) {
-        let service = failed.service.as_ref().map(|service| format!(" ({service})")).unwrap_or_default();
-        let when = if failed.reverting { " while being reverted" } else { "" };
-        text += &format!("{}{service} failed{when}{}\n", failed.target, human::printable(&once.cause(&failed.reason)));
-        text += &failed.exit.as_ref().map(|exit| format!("  ended: {exit}\n")).unwrap_or_default();
-        let probe = failed.probe.as_ref().and_then(|probe| once.say(probe));
+    for (place, FailedTargetView { target, reverting, failure, .. }) in failures.iter().enumerate().take(TARGETS_SHOWN_MAX) {
+        let service = failure.service.as_ref().map(|service| format!(" ({service})")).unwrap_or_default();
+        let when = if *reverting { " while being reverted" } else { "" };
+        text += &format!("{target}{service} failed{when}{}\n", human::printable(&once.cause(&failure.reason)));
+        text += &failure.exit.as_ref().map(|exit| format!("  ended: {exit}\n")).unwrap_or_default();
+        let probe = failure.probe.as_ref().and_then(|probe| once.say(probe));
         text += &probe.map(|probe| format!("  last probe: {}\n", human::one_line(probe, 200))).unwrap_or_default();
-        text += &match failures[..place].iter().find(|earlier| !failed.output.is_empty() && earlier.output == failed.output) {
+        text += &match failures[..place]
+            .iter()
+            .find(|earlier| !failure.output.is_empty() && earlier.failure.output == failure.output)
+        {
             Some(earlier) => format!("  | (the same output as on {})\n", earlier.target),
-            None => output(&failed.output),
+            None => output(&failure.output),
         };
-        text += &hint(&failed.hint, once);
+        text += &hint(&failure.hint, once);
     }
     if let more @ 1.. = failures.len().saturating_sub(TARGETS_SHOWN_MAX) {
         let bound = if failures.len() >= FAILURES_KEPT_MAX { "at least " } else { "" };

@@ -1,11 +1,10 @@
 //! Progress without a terminal: a line for each change since the last poll. Pure.
 
 use super::resource::{FollowedResource, short_ref};
-use crate::{
-    human,
-    once::Once,
-    traffic,
-    views::{Attempt, Build, Counts, Rollout, VerdictRecord},
+use crate::{human, once::Once, traffic, views};
+use swell_api::{
+    build::{AttemptView, BuildView},
+    rollout::{Counts, RolloutView, VerdictView},
 };
 use swell_model::rollout::{RolloutState, Verdict};
 
@@ -36,7 +35,7 @@ fn state(id: &str, old: Option<&str>, new: &str) -> Option<String> {
     }
 }
 
-fn build(old: Option<&Build>, new: &Build) -> Vec<String> {
+fn build(old: Option<&BuildView>, new: &BuildView) -> Vec<String> {
     let mut lines = Vec::new();
     if old.is_none() {
         lines.push(format!("{}: building {} {} ({})", new.id, new.pipeline, human::short(&new.commit), short_ref(&new.git_ref)));
@@ -52,7 +51,7 @@ fn build(old: Option<&Build>, new: &Build) -> Vec<String> {
     lines
 }
 
-fn attempt_changes(id: &str, old: Option<&Attempt>, new: &Attempt) -> Vec<String> {
+fn attempt_changes(id: &str, old: Option<&AttemptView>, new: &AttemptView) -> Vec<String> {
     let mut lines = Vec::new();
     if old.is_none() {
         lines.push(format!("{id} attempt {} on runner {}", new.number, new.runner));
@@ -82,7 +81,7 @@ fn attempt_changes(id: &str, old: Option<&Attempt>, new: &Attempt) -> Vec<String
     lines
 }
 
-fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
+fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
     let mut lines = Vec::new();
     let id = &new.id;
     // A rollout has no targets or waves before it starts.
@@ -99,7 +98,7 @@ fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
             .filter(|stable| **stable != new.release)
             .map(|stable| format!(" from {stable}"))
             .unwrap_or_default();
-        let targets = human::count(new.total, "target");
+        let targets = human::count(new.total.into(), "target");
         lines.push(format!("{id}: {} to {}{from}, {targets} in {waves}{least}", new.release, new.environment));
     }
     // Every rollout begins as `blocked`, if only until it has its plan, so that word would alarm for nothing.
@@ -111,7 +110,7 @@ fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
     }
     if old.map(|old| old.paused.is_some()) != Some(new.paused.is_some()) {
         match &new.paused {
-            Some(pause) => lines.push(format!("{id} paused {}", pause.sentence())),
+            Some(pause) => lines.push(format!("{id} paused {}", human::attribution(&pause.by, pause.why.as_deref()))),
             None if old.is_some() => lines.push(format!("{id} resumed")),
             None => {}
         }
@@ -132,28 +131,29 @@ fn rollout(old: Option<&Rollout>, new: &Rollout) -> Vec<String> {
     }
     let (before, now) = (old.and_then(traffic::position), traffic::position(new));
     // Every split begins without traffic, which is no news.
-    let has_just_begun = before.is_none() && new.traffic.as_ref().is_some_and(|split| split.is_on_trial() && split.share == 0.0);
+    let has_just_begun =
+        before.is_none() && traffic::split(new).is_some_and(|split| traffic::is_on_trial(split) && split.share == 0.0);
     if before != now && !has_just_begun {
         lines.extend(now.map(|position| format!("{id} {position}")));
     }
     for failed in new.failures.iter().skip(old.map_or(0, |old| old.failures.len())) {
-        lines.push(format!("{id} {} failed: {}", failed.target, failed.reason));
+        lines.push(format!("{id} {} failed: {}", failed.target, failed.failure.reason));
     }
     lines
 }
 
 /// `wave 1 bake: pass: …`. The evidence of a verdict that stopped the rollout is left out if it was said before.
-pub fn verdict(record: &VerdictRecord, once: &mut Once) -> String {
+pub fn verdict(record: &VerdictView, once: &mut Once) -> String {
     let share = record.traffic.as_ref().map(|traffic| format!(" at {} of the traffic", traffic::share(traffic.share)));
-    let evidence = match record.verdict.get() {
-        Some(Verdict::Pass | Verdict::Overridden) => format!(": {}", record.evidence),
+    let evidence = match record.verdict {
+        Verdict::Pass | Verdict::Overridden => format!(": {}", record.evidence),
         _ => once.cause(&record.evidence),
     };
-    format!("wave {} {}{}: {}{evidence}", record.wave, record.gate, share.unwrap_or_default(), record.verdict)
+    format!("wave {} {}{}: {}{evidence}", record.wave, views::name(record.gate), share.unwrap_or_default(), record.verdict.name())
 }
 
-fn is_blocked(rollout: &Rollout) -> bool {
-    rollout.state.get() == Some(RolloutState::Blocked)
+fn is_blocked(rollout: &RolloutView) -> bool {
+    rollout.state == RolloutState::Blocked
 }
 
 /// The targets of a wave by state: `3/5 healthy, 2 changing`.

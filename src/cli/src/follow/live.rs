@@ -148,6 +148,8 @@ struct Screen<'a> {
     tree: Option<Tree>,
     as_lines: bool,
     shown: Option<FollowedResource>,
+    /// The answer that `shown` was read from.
+    shown_answer: Value,
     heartbeat_at: Instant,
     /// The earliest time for the next line with figures.
     figures_at: Instant,
@@ -157,7 +159,7 @@ impl<'a> Screen<'a> {
     fn new(context: &'a Context, as_lines: bool) -> Self {
         let tree = (context.output.live && !as_lines).then(Tree::new);
         let heartbeat_at = Instant::now() + context.pace.heartbeat_every;
-        Self { context, tree, as_lines, shown: None, heartbeat_at, figures_at: Instant::now() }
+        Self { context, tree, as_lines, shown: None, shown_answer: Value::Null, heartbeat_at, figures_at: Instant::now() }
     }
 
     fn show(&mut self, resource: &FollowedResource, value: &Value) -> Result<()> {
@@ -166,7 +168,7 @@ impl<'a> Screen<'a> {
             tree.show(output, resource, self.context.now_ms());
             return Ok(());
         }
-        if self.shown.as_ref() == Some(resource) {
+        if self.shown_answer == *value {
             return Ok(());
         }
         if self.as_lines && output.json {
@@ -186,7 +188,7 @@ impl<'a> Screen<'a> {
         for line in lines {
             output.progress(line);
         }
-        self.shown = Some(resource.clone());
+        (self.shown, self.shown_answer) = (Some(resource.clone()), value.clone());
         Ok(())
     }
 

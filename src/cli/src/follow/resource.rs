@@ -5,9 +5,9 @@ use serde_json::Value;
 
 use crate::{
     failure::{Exit, Failure, Result},
-    human, traffic,
-    views::{self, Build, Rollout},
+    human, traffic, views,
 };
+use swell_api::{build::BuildView, rollout::RolloutView};
 use swell_model::{
     build::BuildState,
     ids::{BuildId, RolloutId},
@@ -66,10 +66,10 @@ impl ResourceKind {
 }
 
 /// A build or a rollout as the server described it last.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub enum FollowedResource {
-    Build(Box<Build>),
-    Rollout(Box<Rollout>),
+    Build(Box<BuildView>),
+    Rollout(Box<RolloutView>),
 }
 
 impl FollowedResource {
@@ -125,7 +125,7 @@ impl FollowedResource {
     pub fn waiting(&self) -> Option<String> {
         let reason = self.waits_for()?;
         Some(match self {
-            Self::Rollout(rollout) if rollout.state.get() == Some(RolloutState::Blocked) => {
+            Self::Rollout(rollout) if rollout.state == RolloutState::Blocked => {
                 format!("{reason}; cancel with `swell abort {}`", rollout.id)
             }
             _ => format!("waiting for {reason}"),
@@ -140,21 +140,21 @@ impl FollowedResource {
         }
     }
 
-    /// The exit code of its end; none while it goes on. An end that this client does not know counts as failed.
+    /// The exit code of its end; none while it goes on.
     pub fn exit(&self) -> Option<Exit> {
         if !self.ended() {
             return None;
         }
         Some(match self {
-            Self::Build(build) => match build.state.get() {
-                Some(BuildState::ReadyToDeploy | BuildState::Passed) => Exit::Done,
+            Self::Build(build) => match build.state {
+                BuildState::ReadyToDeploy | BuildState::Passed => Exit::Done,
                 _ => Exit::Failed,
             },
-            Self::Rollout(rollout) => match rollout.state.get() {
-                Some(RolloutState::Deployed) if is_forced_and_unhealthy(rollout) => Exit::Failed,
-                Some(RolloutState::Deployed) => Exit::Done,
-                Some(RolloutState::RolledBack) => Exit::RolledBack,
-                Some(RolloutState::Failed) => Exit::RollbackFailed,
+            Self::Rollout(rollout) => match rollout.state {
+                RolloutState::Deployed if is_forced_and_unhealthy(rollout) => Exit::Failed,
+                RolloutState::Deployed => Exit::Done,
+                RolloutState::RolledBack => Exit::RolledBack,
+                RolloutState::Failed => Exit::RollbackFailed,
                 _ => Exit::Failed,
             },
         })
@@ -172,7 +172,7 @@ impl FollowedResource {
     /// of its targets.
     pub fn result(&self) -> String {
         let note = match self {
-            Self::Rollout(rollout) if rollout.state.get() == Some(RolloutState::Deployed) => rollout.not_judged.clone(),
+            Self::Rollout(rollout) if rollout.state == RolloutState::Deployed => rollout.not_judged.clone(),
             Self::Rollout(rollout) if rollout.traffic_returned && !rollout.ended => traffic::position(rollout),
             _ => None,
         };
@@ -191,7 +191,7 @@ impl FollowedResource {
     }
 }
 
-fn build_sentence(build: &Build) -> String {
+fn build_sentence(build: &BuildView) -> String {
     let what = format!("{}: {} {} ({})", build.id, build.pipeline, human::short(&build.commit), short_ref(&build.git_ref));
     if build.cancel_requested && !build.ended {
         return format!("{what} is being canceled");
@@ -201,30 +201,30 @@ fn build_sentence(build: &Build) -> String {
     format!("{what} {}{release}{verified}{}", build.state, took(build.created_at, build.ended_at))
 }
 
-fn rollout_sentence(rollout: &Rollout) -> String {
+fn rollout_sentence(rollout: &RolloutView) -> String {
     let (id, release, environment) = (&rollout.id, &rollout.release, &rollout.environment);
-    let targets = human::count(rollout.total, "target");
-    let end = match rollout.state.get() {
-        Some(RolloutState::Deployed) => deployed_sentence(rollout),
-        Some(RolloutState::RolledBack) => rolled_back_sentence(rollout),
-        Some(RolloutState::Failed) => {
-            let direction = if rollout.purpose.get() == Some(Purpose::Rollback) { "to" } else { "from" };
+    let targets = human::count(rollout.total.into(), "target");
+    let end = match rollout.state {
+        RolloutState::Deployed => deployed_sentence(rollout),
+        RolloutState::RolledBack => rolled_back_sentence(rollout),
+        RolloutState::Failed => {
+            let direction = if rollout.purpose == Purpose::Rollback { "to" } else { "from" };
             format!("not every target of {environment} could be returned {direction} {release}; run `swell why {id}`")
         }
-        Some(RolloutState::Preempted) => {
+        RolloutState::Preempted => {
             let by = rollout.preempted_by.as_deref().unwrap_or("another rollout");
             format!("{by} replaced the rollout of {release} in {environment}")
         }
-        Some(RolloutState::Canceled) => format!("{release} was not deployed to {environment}"),
+        RolloutState::Canceled => format!("{release} was not deployed to {environment}"),
         _ if rollout.total == 0 => return format!("{id}: {release} to {environment}: {}", rollout.state),
         _ => return format!("{id}: {release} to {environment}, {targets}: {}", rollout.state),
     };
     format!("{id}: {}: {end}{}", rollout.state, took(rollout.created_at, rollout.ended_at))
 }
 
-fn rolled_back_sentence(rollout: &Rollout) -> String {
-    let Rollout { release, environment, counts, .. } = rollout;
-    let is_untouched = counts.waiting == rollout.total && counts.reverting + counts.restored == 0;
+fn rolled_back_sentence(rollout: &RolloutView) -> String {
+    let RolloutView { release, environment, counts, .. } = rollout;
+    let is_untouched = counts.waiting == u64::from(rollout.total) && counts.reverting + counts.restored == 0;
     let end = match &rollout.stable {
         stable if is_untouched && stable.as_ref() != Some(release) => {
             format!("{release} was not deployed to {environment}: no target was changed")
@@ -237,26 +237,26 @@ fn rolled_back_sentence(rollout: &Rollout) -> String {
 
 /// The numbers of all targets, of those that the release has reached, and of those that are healthy on it: now, or at the rollout's
 /// end where another release has followed.
-fn coverage(rollout: &Rollout) -> (u64, u64, u64) {
-    let Rollout { release, counts, .. } = rollout;
+fn coverage(rollout: &RolloutView) -> (u64, u64, u64) {
+    let RolloutView { release, counts, .. } = rollout;
     match &rollout.health {
         Some(now) => {
             let version = now.versions.iter().find(|version| version.release == *release);
             version.map_or((now.total, 0, 0), |version| (now.total, version.targets, version.healthy))
         }
-        None => (rollout.total, rollout.total.saturating_sub(counts.waiting), counts.healthy),
+        None => (rollout.total.into(), u64::from(rollout.total).saturating_sub(counts.waiting), counts.healthy),
     }
 }
 
 /// Whether a person ended the last gate before the targets were healthy, and they have not all become so since.
-fn is_forced_and_unhealthy(rollout: &Rollout) -> bool {
-    let is_overridden = rollout.verdicts.last().is_some_and(|record| record.verdict.get() == Some(Verdict::Overridden));
+fn is_forced_and_unhealthy(rollout: &RolloutView) -> bool {
+    let is_overridden = rollout.verdicts.last().is_some_and(|record| record.verdict == Verdict::Overridden);
     let (_, reached, healthy) = coverage(rollout);
     is_overridden && rollout.counts.changing + rollout.counts.failed > 0 && healthy < reached
 }
 
-fn deployed_sentence(rollout: &Rollout) -> String {
-    let Rollout { release, environment, .. } = rollout;
+fn deployed_sentence(rollout: &RolloutView) -> String {
+    let RolloutView { release, environment, .. } = rollout;
     let (total, reached, healthy) = coverage(rollout);
     let targets = human::count(reached, "target");
     let missed = if reached < total { format!("; {} not reached", total - reached) } else { String::new() };

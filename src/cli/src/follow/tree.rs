@@ -8,9 +8,9 @@ use super::{lines, resource::FollowedResource};
 use crate::{
     human,
     output::{Output, Tone, harmless, tone_of},
-    traffic,
-    views::{Build, Rollout},
+    traffic, views,
 };
+use swell_api::{build::BuildView, rollout::RolloutView};
 use swell_model::rollout::WaveStatus;
 
 /// How many waves are drawn.
@@ -92,7 +92,7 @@ impl Tree {
         &self.branches[place]
     }
 
-    fn phases(&mut self, output: &Output, build: &Build, now_ms: u64) {
+    fn phases(&mut self, output: &Output, build: &BuildView, now_ms: u64) {
         let Some(attempt) = build.attempts.last() else { return };
         for (place, phase) in attempt.phases.iter().enumerate() {
             let took = human::duration(phase.ended_at.unwrap_or(now_ms).saturating_sub(phase.started_at));
@@ -102,12 +102,12 @@ impl Tree {
                 (Some(_), _, Some(code)) if code != 0 => output.paint(Tone::Bad, &format!("✗ exit {code}, {took}")),
                 (Some(_), ..) => output.paint(Tone::Good, &format!("✓ {took}")),
             };
-            self.branch(place, LINE).set_message(format!("{:9} {mark}", phase.phase));
+            self.branch(place, LINE).set_message(format!("{:9} {mark}", phase.phase.name()));
         }
     }
 
     /// Draws the share of traffic and a line for each release, once the rollout has moved traffic.
-    fn traffic(&mut self, rollout: &Rollout) {
+    fn traffic(&mut self, rollout: &RolloutView) {
         let arms = traffic::arms(rollout).into_iter().flatten().map(|arm| format!("  {}", traffic::arm(arm)));
         let lines: Vec<String> = traffic::position(rollout).into_iter().chain(arms).collect();
         for line in self.traffic.drain(lines.len().min(self.traffic.len())..) {
@@ -120,19 +120,20 @@ impl Tree {
         self.traffic.iter().zip(lines).for_each(|(bar, line)| bar.set_message(harmless(&line, false).to_string()));
     }
 
-    fn waves(&mut self, output: &Output, rollout: &Rollout) {
+    fn waves(&mut self, output: &Output, rollout: &RolloutView) {
         let many = rollout.waves.len();
         // The waves around the current one.
         let first = (rollout.wave as usize).saturating_sub(WAVES_SHOWN_MAX / 2).min(many.saturating_sub(WAVES_SHOWN_MAX));
         for (place, wave) in rollout.waves.iter().skip(first).take(WAVES_SHOWN_MAX).enumerate() {
             let region = wave.region.as_ref().map(|region| format!(" {region}")).unwrap_or_default();
-            let gate =
-                rollout.gate.as_ref().filter(|_| wave.state == WaveStatus::Active.name()).map(|gate| match gate.limit_ms {
-                    0 => format!("  {}", gate.gate),
-                    limit => format!("  {} {} of {}", gate.gate, human::duration(gate.elapsed_ms), human::duration(limit)),
-                });
+            let gate = rollout.gate.as_ref().filter(|_| wave.state == WaveStatus::Active).map(|gate| match gate.limit_ms {
+                0 => format!("  {}", views::name(gate.gate)),
+                limit => {
+                    format!("  {} {} of {}", views::name(gate.gate), human::duration(gate.elapsed_ms), human::duration(limit))
+                }
+            });
             let where_they_are = lines::counts(&wave.counts, wave.targets.count);
-            let state = output.paint(tone_of(&wave.state), &wave.state);
+            let state = output.paint(tone_of(wave.state.name()), wave.state.name());
             let message = format!("{where_they_are}  {state}{}", gate.unwrap_or_default());
             let bar = self.branch(place, BAR);
             bar.set_prefix(format!("wave {}/{many}{region}", wave.number));
@@ -152,6 +153,7 @@ mod tests {
     use crate::{
         follow::ResourceKind,
         output::{ColorChoice, Terminal},
+        tests::fixtures::complete,
     };
 
     #[test]
@@ -161,14 +163,17 @@ mod tests {
         }
         let streams = || Box::new(std::io::sink());
         let output = Output::new(false, false, Terminal::default(), ColorChoice::Never, streams(), streams());
-        let rollout = json!({
-            "id": "r7", "release": "shop@12", "environment": "production", "state": "rolling-out", "created_at": 0, "wave": 2,
-            "waits_for": "2 targets", "gate": { "gate": "bake", "elapsed_ms": 5000, "limit_ms": 60_000 },
-            "waves": [
-                { "number": 1, "state": "passed", "targets": { "count": 1 }, "counts": { "healthy": 1 } },
-                { "number": 2, "state": "active", "targets": { "count": 5 }, "counts": { "healthy": 3, "changing": 2 } },
-            ],
-        });
+        let rollout = complete(
+            "RolloutView",
+            json!({
+                "id": "r7", "release": "shop@12", "environment": "production", "state": "rolling-out", "created_at": 0, "wave": 2,
+                "waits_for": "2 targets", "gate": { "gate": "bake", "elapsed_ms": 5000, "limit_ms": 60_000 },
+                "waves": [
+                    { "number": 1, "state": "passed", "targets": { "count": 1 }, "counts": { "healthy": 1 } },
+                    { "number": 2, "state": "active", "targets": { "count": 5 }, "counts": { "healthy": 3, "changing": 2 } },
+                ],
+            }),
+        );
         let mut tree = Tree::on(ProgressDrawTarget::hidden());
         tree.show(&output, &FollowedResource::read(ResourceKind::Rollout, &rollout).unwrap(), 61_000);
         assert_eq!(tree.head.message(), "r7 shop@12 to production  rolling-out  1m01s");

@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpListener;
 
+use super::fixtures::complete_answer;
 use crate::{
     Exit, Failure, Hooks,
     args::Cli,
@@ -40,7 +41,7 @@ pub struct Seen {
     pub before: usize,
 }
 
-/// The answer to a request.
+/// The answer to a request. Successful JSON, and chunks that are a line of a log, get the required fields that they lack.
 pub enum Reply {
     Json(u16, Value),
     /// 200 from a server that could not catch up with a leader.
@@ -116,13 +117,23 @@ async fn answer(
         kept.push(seen.clone());
     }
     let mut response = Response::builder();
+    let completed = |media_type, mut value| {
+        complete_answer(&seen.method, &seen.path, media_type, &mut value);
+        value.to_string()
+    };
+    let completed_line = |chunk: String| match serde_json::from_str(&chunk) {
+        Ok(line) if chunk.ends_with('\n') => completed("application/x-ndjson", line) + "\n",
+        _ => chunk,
+    };
     let (status, chunks, open) = match script(&seen) {
         Reply::Local(value) => {
             response = response.header("swell-consistency", "local");
-            (200, vec![value.to_string()], false)
+            (200, vec![completed("application/json", value)], false)
         }
-        Reply::Json(status, value) => (status, vec![if status == 204 { String::new() } else { value.to_string() }], false),
-        Reply::Stream(chunks, open) => (200, chunks, open),
+        Reply::Json(204, _) => (204, vec![String::new()], false),
+        Reply::Json(status @ ..300, value) => (status, vec![completed("application/json", value)], false),
+        Reply::Json(status, value) => (status, vec![value.to_string()], false),
+        Reply::Stream(chunks, open) => (200, chunks.into_iter().map(completed_line).collect(), open),
         Reply::Cut => return Err(io::Error::other("cut")),
     };
     let frames = futures::stream::iter(chunks.into_iter().map(|chunk| Ok(Frame::data(Bytes::from(chunk)))));

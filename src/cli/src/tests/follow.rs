@@ -8,7 +8,7 @@ use super::fake::{Fake, Reply, Seen, typed, until};
 use crate::Exit;
 
 fn rollout(state: &str, more: Value) -> Value {
-    let ended = matches!(state, "deployed" | "rolled-back" | "failed" | "canceled" | "preempted" | "expired");
+    let ended = matches!(state, "deployed" | "rolled-back" | "failed" | "canceled" | "preempted");
     let mut rollout = json!({
         "id": "r7", "pipeline": "shop", "environment": "production", "release": "shop@12", "stable": "shop@11", "purpose": "deploy",
         "state": state, "ended": ended, "total": 3, "wave": 1, "created_at": 1_000_000, "ended_at": ended.then_some(1_095_000),
@@ -146,8 +146,6 @@ async fn end_of_resource_determines_exit_code() {
         ("failed", Exit::RollbackFailed),
         ("canceled", Exit::Failed),
         ("preempted", Exit::Failed),
-        // The state of a newer server.
-        ("expired", Exit::Failed),
     ];
     for (state, exit) in ends {
         let server = Fake::start(script(vec![rollout("deploying", json!({})), rollout(state, json!({}))])).await;
@@ -229,7 +227,8 @@ async fn interrupt_does_not_wait_for_pending_request() {
         let running = typed(&server.addr, words);
         let context = Arc::clone(&running.context);
         let end = tokio::spawn(running.run());
-        let asked = || server.seen()[before..].iter().any(|seen| seen.path.starts_with("/v1/rollouts") && seen.method == "GET");
+        let asked =
+            || server.seen()[before..].iter().any(|seen| matches!(seen.path.as_str(), "/v1/rollouts/r7" | "/v1/overview"));
         until("a request that is not answered", asked).await;
         context.interrupt.press();
         let said = end.await.unwrap();

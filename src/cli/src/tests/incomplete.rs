@@ -2,7 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::fake::{Fake, Reply, Seen, typed};
+use super::{
+    fake::{Fake, Reply, Seen, typed},
+    fixtures::{complete, overview},
+};
 use crate::Exit;
 
 /// The answer of a server without a leader. The client does not repeat the request by itself.
@@ -109,7 +112,7 @@ async fn search_for_rare_events_is_bounded_and_says_so() {
     .await;
     let said = typed(&server.addr, &["events", "--subject", "token/", "--json", "-q"]).run().await;
     assert!(server.seen().len() < 500);
-    assert_eq!(said.json(), json!({ "items": [{ "seq": "8999.0" }], "truncated": true }));
+    assert_eq!(said.json(), json!({ "items": [complete("EventView", json!({ "seq": "8999.0" }))], "truncated": true }));
     assert!(said.err.contains("warning: events up to 8680.0 were not searched"), "{}", said.err);
 }
 
@@ -133,6 +136,10 @@ fn restarting(seen: &Seen) -> Reply {
         "/v1/runners/r1/edit" | "/v1/runners/r1" => json!({ "state": if is_over { "drained" } else { "draining" } }),
         "/v1/restarts" => json!({ "restart": { "state": "restarting" } }),
         "/v1/deployments" => json!({ "items": [{ "restart": { "state": if is_over { "restarted" } else { "restarting" } } }] }),
+        "/v1/overview" => overview(
+            &json!([{ "pipeline": "shop", "restart": { "state": if is_over { "restarted" } else { "restarting" } } }]),
+            json!({}),
+        ),
         _ => json!({}),
     };
     Reply::Json(200, value)
@@ -209,15 +216,16 @@ async fn error_in_a_stream_of_json_is_a_result_on_one_line() {
 }
 
 #[tokio::test]
-async fn overview_has_all_open_rollouts() {
-    let server = Fake::start(|seen| {
-        let count = if seen.path == "/v1/rollouts" { 60 } else { 0 };
-        let items: Vec<Value> = (0..count).map(|number| json!({ "id": format!("r{number}") })).collect();
-        Reply::Json(200, json!({ "items": items }))
-    })
-    .await;
-    let said = typed(&server.addr, &["status", "--json"]).run().await;
-    assert_eq!(said.json()["rollouts"].as_array().map(Vec::len), Some(60));
+async fn answer_with_a_missing_field_or_an_unknown_state_is_not_understood() {
+    let whole = complete("RolloutView", json!({ "id": "r7" }));
+    let (mut lacking, mut unknown) = (whole.clone(), whole.clone());
+    lacking.as_object_mut().unwrap().remove("ended");
+    unknown["state"] = json!("expired");
+    for (answer, is_understood) in [(whole, true), (lacking, false), (unknown, false)] {
+        let server = Fake::start(move |_| Reply::Stream(vec![answer.to_string()], false)).await;
+        let said = typed(&server.addr, &["status", "r7"]).run().await;
+        assert_eq!((said.exit == Exit::Done, said.err.contains("not_understood")), (is_understood, !is_understood), "{said:?}");
+    }
 }
 
 #[tokio::test]

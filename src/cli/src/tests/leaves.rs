@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{
     fake::{Fake, Reply, Seen, typed, typed_with},
+    fixtures::overview,
     tree::leaves,
 };
 use crate::Exit;
@@ -66,7 +67,13 @@ pub fn fine(seen: &Seen) -> Reply {
             json!({ "items": [{ "kind": "backup.created", "data": { "manifest": manifest } }] })
         }
         ("GET", ["v1", "events"]) => json!({ "items": [event], "next": null }),
-        ("GET", ["v1", "builds", _, "log"] | ["v1", "pipelines", _, "logs"]) => {
+        ("GET", ["v1", "pipelines", _, "logs"]) => {
+            return Reply::Stream(
+                vec![json!({ "type": "log", "target": "web-1", "text": "listening" }).to_string() + "\n"],
+                false,
+            );
+        }
+        ("GET", ["v1", "builds", _, "log"]) => {
             let line =
                 |n: u64| json!({ "start": n, "end": n + 1, "phase": "build", "text": format!("line {n}\n") }).to_string() + "\n";
             return Reply::Stream(vec![line(0), line(1)], false);
@@ -81,12 +88,19 @@ pub fn fine(seen: &Seen) -> Reply {
         (_, ["v1", "plans"]) => json!({ "release": "shop@12", "stable": "shop@12", "environment": "production" }),
         (_, ["v1", "restarts"]) => json!({ "environment": "production", "restart": { "state": "restarted" } }),
         (_, ["v1", "why", _]) => json!({ "id": "r7", "summary": "r7 is deployed", "rollout": rollout(), "events": [event] }),
-        (_, ["v1", "releases", id]) => json!({ "id": id, "commit": id, "file": {} }),
+        (_, ["v1", "releases", id]) => {
+            json!({ "id": id, "pipeline": id.split('@').next(), "build": "b3", "commit": id, "file": {} })
+        }
         ("GET", ["v1", "artifacts"]) => json!({ "items": [{ "digest": DIGEST }], "next": null }),
         (_, ["v1", "artifacts", digest]) => json!({ "digest": digest }),
         (_, ["v1", "deployments"] | ["v1", "environments", _, "deployments"]) => {
             json!({ "items": [{ "environment": "production", "pipeline": "shop", "stable": "shop@12" }], "next": null })
         }
+        ("GET", ["v1", "overview"]) => {
+            let deployments = json!([{ "environment": "production", "pipeline": "shop", "stable": "shop@12" }]);
+            overview(&deployments, json!({ "rollouts": [rollout()], "builds": [build()] }))
+        }
+        ("GET", ["v1", "placements"]) => json!({ "items": [{ "environment": "production", "pipeline": "shop" }] }),
         ("GET", ["v1", "environments"]) => one("production"),
         ("GET", ["v1", "forges"]) => one("hub"),
         ("GET", ["v1", "targets" | "pipelines" | "repositories"]) => one("shop"),
@@ -122,6 +136,11 @@ const RUNS: &[&[&str]] = &[
     &["status", "b3"],
     &["status", "shop@12"],
     &["status", "shop"],
+    &["status", "--search", "sh"],
+    &["status", "--at", "02:14"],
+    &["status", "--at", "2h", "shop"],
+    &["changes", "--since", "2h"],
+    &["ui"],
     &["logs", "b3"],
     &["logs", "b3", "--errors", "-C", "2"],
     &["tests", "b3"],

@@ -2,9 +2,12 @@
 
 use std::{fs, sync::Arc};
 
+use serde_json::json;
+
 use super::{
-    fake::{Fake, typed_with},
+    fake::{Fake, typed, typed_with},
     leaves::fine,
+    unhealthy::answering,
 };
 use crate::{
     Exit, Globals,
@@ -24,4 +27,14 @@ async fn login_sends_no_token_to_server_chosen_by_project() {
     let said = login.run().await;
     assert!(server.seen().is_empty(), "{said:?}");
     assert!(said.exit == Exit::Usage && said.err.contains(&format!("--addr {}", server.addr)), "{said:?}");
+}
+
+#[tokio::test]
+async fn link_to_the_dashboard_is_alone_on_standard_output_and_names_the_server_that_answered() {
+    let server = answering(vec![("/v1/sign-in-links", json!({ "code": "c0de", "expires_at": 600_000 }))]).await;
+    let (servers, url) = (format!("http://127.0.0.1:9,{}", server.addr), format!("{}/#sign-in=c0de", server.addr));
+    let said = typed(&servers, &["ui"]).run().await;
+    assert_eq!(said.out, format!("{url}\n"));
+    assert!(said.err.contains("once, within ten minutes"), "{said:?}");
+    assert_eq!(typed(&servers, &["ui", "--json"]).run().await.json(), json!({ "url": url, "expires_at": 600_000 }));
 }

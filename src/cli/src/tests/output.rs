@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::{
     fake::{Fake, Reply, typed, typed_with},
+    fixtures::{complete, overview},
     leaves::fine,
 };
 use crate::Exit;
@@ -15,43 +16,39 @@ fn now_ms() -> u64 {
 #[tokio::test]
 async fn overview_shows_releases_open_rollouts_and_builds() {
     let ago = now_ms() - 2 * 3_600_000 - 30_000;
-    let server = Fake::start(move |seen| {
-        Reply::Json(200, match seen.path.as_str() {
-            "/v1/deployments" => json!({ "items": [
-                {
-                    "environment": "production", "pipeline": "shop", "stable": "shop@11", "rollout": "r7",
-                    "history": [{ "release": "shop@11", "rollout": "r6", "end": "deployed", "at": ago }],
-                    "quarantined": [{ "release": "shop@10" }],
-                    "health": {
-                        "state": "healthy", "healthy": 6, "total": 6,
-                        "versions": [
-                            { "release": "shop@12", "targets": 1, "healthy": 1 },
-                            { "release": "shop@11", "targets": 5, "healthy": 5 },
-                        ],
-                    },
-                },
-                {
-                    "environment": "production", "pipeline": "billing", "stable": "billing@3", "next": "r8",
-                    "health": {
-                        "state": "down", "total": 6, "restarts": 37, "summary": "0 of 6 targets healthy",
-                        "failure": { "target": "web-1", "reason": "it ended" },
-                    },
-                },
-            ] }),
-            "/v1/rollouts" => json!({ "items": [
-                { "id": "r7", "release": "shop@12", "state": "canary-check", "waits_for": "the bake: 40s of 5m" },
-            ] }),
-            _ => json!({ "items": [
-                { "id": "b9", "pipeline": "shop", "commit": "0123456789012345", "state": "queued", "waits_for": "a runner", "created_at": ago },
-            ] }),
-        })
-    })
-    .await;
+    let deployments = json!([
+        {
+            "environment": "production", "pipeline": "shop", "stable": "shop@11", "rollout": "r7",
+            "history": [{ "release": "shop@11", "rollout": "r6", "end": "deployed", "at": ago }],
+            "quarantined": [{ "release": "shop@10" }],
+            "health": {
+                "state": "healthy", "healthy": 6, "total": 6,
+                "versions": [
+                    { "release": "shop@12", "targets": 1, "healthy": 1 },
+                    { "release": "shop@11", "targets": 5, "healthy": 5 },
+                ],
+            },
+        },
+        {
+            "environment": "production", "pipeline": "billing", "stable": "billing@3", "next": "r8",
+            "health": {
+                "state": "down", "total": 6, "restarts": 37, "summary": "0 of 6 targets healthy",
+                "failure": { "target": "web-1", "reason": "it ended" },
+            },
+        },
+    ]);
+    let rest = json!({
+        "rollouts": [{ "id": "r7", "release": "shop@12", "state": "canary-check", "waits_for": "the bake: 40s of 5m" }],
+        "builds": [
+            { "id": "b9", "pipeline": "shop", "commit": "0123456789012345", "state": "queued", "waits_for": "a runner", "created_at": ago },
+        ],
+    });
+    let server = Fake::start(move |_| Reply::Json(200, overview(&deployments, rest.clone()))).await;
     let said = typed(&server.addr, &["status"]).run().await;
     insta::assert_snapshot!(said.out, @r"
     ENVIRONMENT  PIPELINE  RELEASE                   HEALTH       REQ/MIN  ERRORS  RESTARTS  IN PROGRESS                                                  LAST ROLLOUT     QUARANTINED
-    production   shop      shop@12 (1), shop@11 (5)  healthy 6/6  -        -       0         r7 canary-check to shop@12, waiting for the bake: 40s of 5m  deployed 2h ago  shop@10
     production   billing   billing@3                 down 0/6     -        -       37        r8                                                           -                -
+    production   shop      shop@12 (1), shop@11 (5)  healthy 6/6  -        -       0         r7 canary-check to shop@12, waiting for the bake: 40s of 5m  deployed 2h ago  shop@10
 
     billing in production is down: 0 of 6 targets healthy
       web-1: it ended
@@ -60,14 +57,15 @@ async fn overview_shows_releases_open_rollouts_and_builds() {
     BUILD  PIPELINE  COMMIT        STATE   WAITING FOR  REQUESTED
     b9     shop      012345678901  queued  a runner     2h ago
     ");
-    assert_eq!(server.seen_at("GET", "/v1/builds")[0].query, "state=open&limit=51", "one more than is shown");
-    assert_eq!(server.seen().len(), 4, "however many environments there are");
+    assert_eq!(server.seen().len(), 1, "however many environments there are");
 }
 
 #[tokio::test]
 async fn log_as_json_is_printed_before_it_ends() {
-    let server = Fake::start(|_| Reply::Stream(vec!["{\"text\":\"fir".into(), "st\"}\n{\"te".into()], true)).await;
-    for what in ["b3", "shop"] {
+    for (what, schema) in [("b3", "LogLine"), ("shop", "ServiceLogEntry")] {
+        let lines = format!("{}\n{{\"te", complete(schema, json!({ "text": "first" })));
+        let chunks: Vec<String> = lines.split_inclusive("fir").map(str::to_owned).collect();
+        let server = Fake::start(move |_| Reply::Stream(chunks.clone(), true)).await;
         let running = typed(&server.addr, &["logs", what, "--json"]);
         let out = running.out();
         tokio::select! {
@@ -369,7 +367,8 @@ async fn events_beyond_one_page_are_listed_once_and_up_to_the_newest() {
         [(&["events", "-n", "1100", "--json"][..], 101), (&["events", "-n", "1100", "--json", "--after", "7.0"], 8)]
     {
         let said = typed(&server.addr, words).run().await;
-        let expected: Vec<_> = (first..first + 1100).map(|index| json!({ "seq": format!("{index}.0") })).collect();
+        let expected: Vec<_> =
+            (first..first + 1100).map(|index| complete("EventView", json!({ "seq": format!("{index}.0") }))).collect();
         assert_eq!(said.json()["items"], json!(expected), "{words:?}");
     }
 }

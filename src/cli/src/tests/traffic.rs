@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{fake::typed, unhealthy::answering};
+use super::{fake::typed, fixtures::overview, unhealthy::answering};
 use crate::Exit;
 
 fn arms(mut traffic: Value) -> Value {
@@ -59,12 +59,7 @@ async fn status_shows_requests_the_canary_and_the_warm_release() {
             "health": { "state": "degraded", "summary": "it fails its users", "hint": "run `swell rollback`" },
         },
     ] });
-    let server = answering(vec![
-        ("/v1/deployments", deployments),
-        ("/v1/rollouts", json!({ "items": [baking()] })),
-        ("/v1/rollouts/r7", baking()),
-    ])
-    .await;
+    let server = answering(vec![("/v1/overview", overview(&deployments["items"], json!({ "rollouts": [baking()] })))]).await;
     let said = typed(&server.addr, &["status"]).run().await;
     for expected in ["471      52%", "blog@2 stays warm for 9m", FIGURES, "hint: run `swell rollback`"] {
         assert!(said.out.contains(expected), "{expected}: {}", said.out);

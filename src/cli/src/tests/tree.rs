@@ -95,9 +95,11 @@ fn top_level_help_matches_snapshot() {
       tests        Shows the results in a build's JUnit reports
       history      Lists builds and rollouts, newest first
       why          Explains the state of a build or rollout, or the health of a pipeline
-      diff         Compares two releases
+      diff         Compares two releases, and lists the commits between them
+      changes      Lists what changed lately and who changed it, newest first
       events       Lists events, and follows them
       audit        Lists who changed what, from where and why, and who was refused
+      ui           Prints a link that signs a browser in to the dashboard
       pipeline     Manages pipelines: repositories that are built and deployed
       forge        Manages forges, which send webhooks and get commit statuses
       trigger      Manages how a pipeline learns of pushes to a repository elsewhere

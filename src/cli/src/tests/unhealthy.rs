@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{
     fake::{Fake, Reply, typed},
+    fixtures::overview,
     leaves::fine,
 };
 use crate::Exit;
@@ -46,7 +47,8 @@ async fn failed_first_deploy_is_named_with_its_rollout() {
         "environment": "production", "pipeline": "shop", "health": { "state": "stopped", "summary": "0 of 0 targets healthy" },
         "history": [{ "release": "shop@1", "rollout": "r7", "end": "rolled-back" }],
     }] });
-    let server = answering(vec![("/v1/deployments", deployments)]).await;
+    let server =
+        answering(vec![("/v1/overview", overview(&deployments["items"], json!({}))), ("/v1/deployments", deployments)]).await;
     let expected = "shop does not run in production: its first deploy, of shop@1, did not succeed\n  details: swell why r7\n";
     for words in [&["status"][..], &["why", "shop"]] {
         let said = typed(&server.addr, words).run().await;
@@ -78,17 +80,18 @@ async fn skipped_automatic_deploy_is_shown_until_its_release_is_deployed() {
                 assert_eq!((said.exit, said.out.contains(expected)), (Exit::Done, is_shown), "{command} {id}: {said:?}");
             }
         }
-        assert!(server.seen_at("GET", "/v1/events").iter().all(|seen| seen.query.starts_with("subject=release%2Fshop%4012")));
+        let mut asked = server.seen_at("GET", "/v1/events");
+        // The first event of its build tells where the search starts.
+        asked.retain(|seen| seen.query != "subject=build%2Fb3&limit=1");
+        assert!(asked.iter().all(|seen| seen.query.starts_with("subject=release%2Fshop%4012")));
     }
 }
 
 #[tokio::test]
 async fn overview_names_the_release_that_a_rollback_leaves() {
-    let server = answering(vec![
-        ("/v1/deployments", json!({ "items": [{ "pipeline": "shop", "stable": "shop@11", "rollout": "r7" }] })),
-        ("/v1/rollouts", json!({ "items": [{ "id": "r7", "release": "shop@12", "state": "rolling-back" }] })),
-    ])
-    .await;
+    let deployments = json!([{ "pipeline": "shop", "stable": "shop@11", "rollout": "r7" }]);
+    let rest = json!({ "rollouts": [{ "id": "r7", "release": "shop@12", "state": "rolling-back" }] });
+    let server = answering(vec![("/v1/overview", overview(&deployments, rest))]).await;
     let said = typed(&server.addr, &["status"]).run().await;
     assert!(said.out.contains("r7 rolling-back from shop@12"), "{said:?}");
 }
@@ -96,7 +99,8 @@ async fn overview_names_the_release_that_a_rollback_leaves() {
 #[tokio::test]
 async fn overview_says_who_froze_an_environment_and_why() {
     let frozen = json!({ "name": "production", "frozen": { "by": "admin:ada", "why": "holidays" } });
-    let server = answering(vec![("/v1/environments", json!({ "items": [{ "name": "staging", "frozen": null }, frozen] }))]).await;
+    let server =
+        answering(vec![("/v1/overview", json!({ "environments": [{ "name": "staging", "frozen": null }, frozen] }))]).await;
     let said = typed(&server.addr, &["status"]).run().await;
     assert!(said.out.contains("production is frozen by admin:ada: holidays") && !said.out.contains("staging"), "{said:?}");
 }

@@ -1,0 +1,73 @@
+//! The commits between two releases, for `swell diff`. Their authors and subjects may be hostile.
+
+use serde_json::{Value, json};
+
+use crate::{client::Client, failure::Result, human, output::table, views};
+use swell_api::release::{CommitView, CommitsView, ReleaseView};
+
+/// The commits that the step from one release to another adds and drops.
+pub enum CommitRange {
+    Known {
+        /// Id of the release that the step leads to.
+        to: String,
+        added: CommitsView,
+        dropped: CommitsView,
+    },
+    /// They cannot be listed, for this reason.
+    Unknown(String),
+}
+
+impl CommitRange {
+    /// Asks in both directions: releases of different branches both add and drop commits.
+    pub async fn read(client: &Client, from: &ReleaseView, to: &ReleaseView) -> Result<Self> {
+        if from.pipeline != to.pipeline {
+            return Ok(Self::Unknown("the releases are of different pipelines".to_owned()));
+        }
+        match tokio::try_join!(only_in(client, to, from), only_in(client, from, to)) {
+            Ok((added, dropped)) => Ok(Self::Known { to: to.id.clone(), added, dropped }),
+            Err(failure) if failure.code() == "no_commits" => Ok(Self::Unknown(failure.detail().to_owned())),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// The result for `--json`. Both lists are empty where `unavailable` gives a reason.
+    pub fn json(&self) -> Value {
+        match self {
+            Self::Known { added, dropped, .. } => json!({
+                "added": added.commits, "more_added": added.more, "dropped": dropped.commits, "more_dropped": dropped.more,
+                "unavailable": null,
+            }),
+            Self::Unknown(why) => {
+                json!({ "added": [], "more_added": false, "dropped": [], "more_dropped": false, "unavailable": why })
+            }
+        }
+    }
+
+    /// A paragraph for each direction that has commits.
+    pub fn text(&self) -> String {
+        match self {
+            Self::Known { to, added, dropped } => paragraph(to, "adds", added) + &paragraph(to, "drops", dropped),
+            Self::Unknown(why) => format!("\ncommits are not listed: {}\n", human::one_line(why, 300)),
+        }
+    }
+}
+
+/// The commits that `release` has and `other` lacks.
+async fn only_in(client: &Client, release: &ReleaseView, other: &ReleaseView) -> Result<CommitsView> {
+    if release.commit == other.commit {
+        return Ok(CommitsView { commits: Vec::new(), more: false });
+    }
+    let query = [("from", other.id.clone()), ("to", release.id.clone())];
+    views::read(&client.get(&["v1", "pipelines", &release.pipeline, "commits"], &query).await?)
+}
+
+fn paragraph(release: &str, verb: &str, CommitsView { commits, more }: &CommitsView) -> String {
+    if commits.is_empty() {
+        return String::new();
+    }
+    let clean = |text: &str, chars_max| human::one_line(&human::printable(text), chars_max);
+    let row = |commit: &CommitView| [human::short(&commit.id).to_owned(), clean(&commit.author, 40), clean(&commit.subject, 120)];
+    let count = human::count(commits.len() as u64, "commit");
+    let count = if *more { format!("more than {count}; these are the newest") } else { count };
+    format!("\n{release} {verb} {count}:\n{}", table(["COMMIT", "AUTHOR", "SUBJECT"], commits.iter().map(row), ""))
+}
