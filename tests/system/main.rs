@@ -15,6 +15,7 @@ mod conditions;
 mod consistency;
 mod content;
 mod crash_points;
+mod dashboard;
 mod egress;
 mod failover;
 mod fault_table;

@@ -7,9 +7,10 @@ import fs from "node:fs";
 import net from "node:net";
 import os from "node:os";
 import path from "node:path";
+import { setTimeout as delay } from "node:timers/promises";
 import { promisify } from "node:util";
 
-import { final, until } from "./wait.mjs";
+import { final, TIMEOUT_MS, until } from "./wait.mjs";
 
 const run = promisify(execFile);
 
@@ -32,12 +33,24 @@ export class Cluster {
   /** Functions that `stop` calls first, the last one first. */
   cleanups = [];
   #agents = new Map();
+  #others = [];
+  #sparePorts = 0;
   #dev;
   #lock;
   #stopped;
 
-  /** Starts a server with a runner and a gateway, without targets. */
-  static async start() {
+  /** Starts a cluster, calls `body` with it, and stops it however that ends. */
+  static async run(body, options) {
+    const cluster = await Cluster.start(options);
+    try {
+      return await body(cluster);
+    } finally {
+      await cluster.stop();
+    }
+  }
+
+  /** Starts servers with a runner each and a gateway, without targets. */
+  static async start({ servers = 1 } = {}) {
     const cluster = new Cluster();
     cluster.program = process.env.SWELL_PROGRAM;
     if (!cluster.program) throw new Error("set SWELL_PROGRAM to the path of `swell`");
@@ -46,7 +59,7 @@ export class Cluster {
     fs.chmodSync(cluster.folder, 0o755);
     running.add(cluster);
     try {
-      await cluster.#start();
+      await cluster.#start(servers);
     } catch (error) {
       await cluster.stop();
       throw error;
@@ -54,16 +67,24 @@ export class Cluster {
     return cluster;
   }
 
-  async #start() {
+  async #start(servers) {
     ({ lock: this.#lock, first: this.port } = await reservePorts());
     this.url = `http://127.0.0.1:${this.port}`;
-    this.gatewayPort = this.port + 2;
+    this.gatewayPort = this.port + 20;
+    this.servers = Array.from({ length: servers }, (_, place) => `127.0.0.1:${this.port + 2 * place}`);
     this.data = path.join(this.folder, "data");
     const runner = path.join(this.folder, "runner.toml");
     fs.writeFileSync(runner, "cpu = 4\n");
-    this.#dev = this.#spawn("dev", [
+    this.#dev = this.#spawn("dev", this.program, [
       ...["dev", "--agents", "0", "--data", this.data, "--runner-config", runner, "--listen", `127.0.0.1:${this.port}`],
-      ...["--gateway", `127.0.0.1:${this.gatewayPort}`, "--gateway-admin", `127.0.0.1:${this.port + 3}`],
+      ...[
+        "--gateway",
+        `127.0.0.1:${this.gatewayPort}`,
+        "--gateway-admin",
+        `127.0.0.1:${this.port + 21}`,
+        "--servers",
+        String(servers),
+      ],
     ]);
     await until("`swell dev` is running", () => {
       if (this.#dev.exitCode !== null) throw final(`\`swell dev\` ended:\n${this.log()}`);
@@ -72,18 +93,30 @@ export class Cluster {
     this.tokens.admin = fs.readFileSync(path.join(this.data, "server/tokens/admin"), "utf8").trim();
   }
 
-  #spawn(name, args, env = {}) {
+  #spawn(name, program, args, env = {}) {
     const log = fs.openSync(path.join(this.folder, `${name}.log`), "a");
     // In a group of its own, Ctrl-C reaches it only through `stop`, which keeps the order.
-    const child = spawn(this.program, args, { stdio: ["ignore", log, log], env: { ...process.env, ...env }, detached: true });
-    child.on("error", (error) => console.error(`failed to start ${this.program}: ${error.message}`));
+    const child = spawn(program, args, { stdio: ["ignore", log, log], env: { ...process.env, ...env }, detached: true });
+    child.on("error", (error) => console.error(`failed to start ${program}: ${error.message}`));
     fs.closeSync(log);
     return child;
   }
 
-  /** What `swell dev` and its children have printed. */
-  log() {
-    return fs.readFileSync(path.join(this.folder, "dev.log"), "utf8");
+  /** Starts another program, which ends with the cluster. */
+  addProcess(name, program, args, env) {
+    const child = this.#spawn(name, program, args, env);
+    this.#others.push(child);
+    return child;
+  }
+
+  /** A port that nothing else uses. */
+  sparePort() {
+    return this.port + 30 + this.#sparePorts++;
+  }
+
+  /** What a process has printed. That of `swell dev` includes its children. */
+  log(name = "dev") {
+    return fs.readFileSync(path.join(this.folder, `${name}.log`), "utf8");
   }
 
   /** Runs `swell --json` as a person, and returns the object that it printed. */
@@ -95,11 +128,23 @@ export class Cluster {
   }
 
   /** Reads from the API as the administrator. */
-  async get(route) {
-    const headers = { authorization: `Bearer ${this.tokens.admin}` };
-    const response = await fetch(this.url + route, { headers, signal: AbortSignal.timeout(30_000) });
-    if (!response.ok) throw new Error(`GET ${route}: ${response.status} ${await response.text()}`);
-    return response.json();
+  get(route) {
+    return this.#request("GET", route, undefined, "admin");
+  }
+
+  post(route, body, { as = "admin" } = {}) {
+    return this.#request("POST", route, JSON.stringify(body), as);
+  }
+
+  async #request(method, route, body, as) {
+    const headers = { authorization: `Bearer ${this.tokens[as]}`, ...(body && { "content-type": "application/json" }) };
+    for (let tries = 1; ; tries++) {
+      const response = await fetch(this.url + route, { method, headers, body, signal: AbortSignal.timeout(TIMEOUT_MS) });
+      const text = await response.text();
+      if (response.ok) return text && JSON.parse(text);
+      if (response.status !== 429 || tries === 60) throw new Error(`${method} ${route}: ${response.status} ${text}`);
+      await delay(1000);
+    }
   }
 
   /** Creates a token, which `tokens[name]` then holds. */
@@ -125,7 +170,7 @@ export class Cluster {
       ...["--data", path.join(this.data, "agents", name), "--service-data", path.join(this.data, "services", name)],
       ...["--id-claims", path.join(this.data, "ids"), "--ports", `${first}-${first + PORTS_PER_TARGET - 1}`],
     ];
-    this.#agents.set(name, this.#spawn(name, args, { SWELL_TOKEN: token }));
+    this.#agents.set(name, this.#spawn(name, this.program, args, { SWELL_TOKEN: token }));
     await until(`${name} is connected`, async () => (await this.get(`/v1/targets/${name}`)).state === "connected");
   }
 
@@ -144,7 +189,7 @@ export class Cluster {
 
   /** Asks every process to end, without waiting. */
   signalAll() {
-    for (const child of [...this.#agents.values(), this.#dev]) child?.kill("SIGTERM");
+    for (const child of [...this.#others, ...this.#agents.values(), this.#dev]) child?.kill("SIGTERM");
     this.#dev?.kill("SIGCONT");
   }
 
@@ -156,7 +201,7 @@ export class Cluster {
   async #stop() {
     for (const cleanup of this.cleanups.reverse()) await Promise.resolve().then(cleanup).catch(console.error);
     // Agents go first, since they would start their instances again.
-    await Promise.all([...this.#agents.values()].map(end));
+    await Promise.all([...this.#others, ...this.#agents.values()].map(end));
     await end(this.#dev);
     this.#lock?.stdin.end();
     running.delete(this);
@@ -169,7 +214,7 @@ export class Cluster {
 }
 
 /** Ends a child process and waits for it. */
-export async function end(child) {
+async function end(child) {
   if (!child?.pid || child.exitCode !== null || child.signalCode !== null) return;
   const ended = once(child, "exit");
   const timer = setTimeout(() => child.kill("SIGKILL"), 90_000);

@@ -137,3 +137,15 @@ ${service}
 
 ${deploys.join("\n")}`;
 }
+
+/** The smallest installation that can roll out in waves: the pipeline `shop`, not yet pushed, and two targets in `production`. */
+export async function openShop(cluster, settings) {
+  await Promise.all([cluster.addTarget("web-1"), cluster.addTarget("web-2", { zone: "b" })]);
+  await cluster.swell(["env", "create", "production"]);
+  return Pipeline.create(cluster, "shop", settings);
+}
+
+/** Settings of a commit that goes to one target of `openShop` and then to both. `more` are further lines. */
+export function inTwoWaves(bake, more = 'auto = ["main"]') {
+  return { deploy: { production: `waves = [1, "100%"]\ntraffic = ["30%", "50%"]\nbake = "${bake}"\n${more}` } };
+}

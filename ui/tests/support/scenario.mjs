@@ -1,6 +1,6 @@
 // A day at a small company, played on a real cluster: the data for screenshots, and for work on the dashboard.
 
-import { addPeople, isOnTrial, isRolledBack, Pipeline } from "./pipeline.mjs";
+import { isOnTrial, isRolledBack, Pipeline } from "./pipeline.mjs";
 import { sendTraffic } from "./traffic.mjs";
 import { until } from "./wait.mjs";
 
@@ -14,10 +14,9 @@ const canary = (bake) => ({
   production: `${AUTO}waves = [2, "50%", "100%"]\ntraffic = ["20%", "35%", "50%"]\nbake = "${bake}"`,
 });
 
-/** Plays the day, and returns what is worth looking at. The canary bakes for `bake`; traffic goes on until the cluster stops. */
+/** Plays the day on a cluster that has its people, and returns what is worth looking at. Traffic goes on until the cluster stops. */
 export async function playScenario(cluster, { bake = "10m", say = () => {} } = {}) {
-  say("people, targets and secrets");
-  await addPeople(cluster);
+  say("targets and secrets");
   await addFleet(cluster);
   const create = (name, settings) => Pipeline.create(cluster, name, { deploy: EVERYWHERE, ...settings });
   const [storefront, checkout, search, billing, mailer] = await Promise.all([

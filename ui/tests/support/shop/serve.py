@@ -1,4 +1,4 @@
-"""The service that the dashboard's tests deploy. Its environment says how well it serves; its health check passes until `/break`."""
+"""The service that the dashboard's tests deploy. Its environment says how well it serves; after `/break` it fails half of its requests."""
 
 import os
 import random
@@ -6,19 +6,19 @@ import socket
 import threading
 import time
 
-FAILING = float(os.environ["FAILING"])
+failing = float(os.environ["FAILING"])
 LATENCY = float(os.environ["LATENCY_MS"]) / 1000
-broken = False
 
 
 def status_of(path):
-    global broken
-    broken = broken or path == "/break"
-    if path == "/healthz":
-        return 503 if broken else 200
+    global failing
+    if path == "/break":
+        failing = 0.5
+    if path in ("/healthz", "/break"):
+        return 200
     seconds = LATENCY * random.lognormvariate(0, 0.45)
     time.sleep(seconds)
-    if random.random() < FAILING:
+    if random.random() < failing:
         print(f"\033[31mERROR\033[0m GET {path} 500 {seconds * 1000:.0f}ms no tax rate for the customer's region")
         return 500
     if random.random() < 0.05:

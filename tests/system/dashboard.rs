@@ -1,0 +1,64 @@
+//! The dashboard in Chromium. Each test runs one file of `ui/tests/`, which starts a cluster of its own.
+
+use std::{env, path::Path, process::Command};
+
+use crate::harness::{SWELL, isolation_is_here};
+
+/// Whether Chromium and the npm packages are installed. In CI they must be.
+fn browser_is_here(ui: &Path) -> bool {
+    let chromium = env::var_os("CHROMIUM").unwrap_or_else(|| "chromium".into());
+    let is_here = ui.join("node_modules/playwright-core").is_dir() && Command::new(chromium).arg("--version").output().is_ok();
+    assert!(is_here || env::var_os("CI").is_none(), "Chromium or ui/node_modules is missing: run `cargo xtask setup`");
+    if !is_here {
+        eprintln!("SKIPPED: this test needs Chromium and ui/node_modules, which `cargo xtask setup` installs");
+    }
+    is_here
+}
+
+fn run(name: &str) {
+    let ui = Path::new(&env::var("CARGO_MANIFEST_DIR").unwrap()).join("ui");
+    if isolation_is_here() && browser_is_here(&ui) {
+        let mut node = Command::new("node");
+        node.arg("--test").arg(format!("tests/{name}.test.mjs")).current_dir(ui).env("SWELL_PROGRAM", SWELL);
+        assert!(node.status().unwrap().success(), "ui/tests/{name}.test.mjs failed");
+    }
+}
+
+#[test]
+fn page_follows_a_push_and_a_bad_canary_without_a_reload() {
+    run("story");
+}
+
+#[test]
+fn only_a_whole_session_from_the_own_origin_changes_something() {
+    run("sign-in");
+}
+
+mod full {
+    use super::run;
+
+    #[test]
+    fn every_action_works_by_keyboard() {
+        run("actions");
+    }
+
+    #[test]
+    fn page_without_its_server_is_stale_and_catches_up() {
+        run("connection");
+    }
+
+    #[test]
+    fn every_page_has_a_state_for_empty_loading_failed_and_forbidden() {
+        run("states");
+    }
+
+    #[test]
+    fn hostile_text_stays_text() {
+        run("hostile-text");
+    }
+
+    #[test]
+    fn axe_finds_nothing_serious_and_a_phone_is_enough() {
+        run("accessibility");
+    }
+}
