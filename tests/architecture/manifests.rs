@@ -35,6 +35,7 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
         &[
             "model",
             "analysis",
+            "api",
             "backup",
             "integrations",
             "peers",
@@ -47,7 +48,8 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
             "dashboard",
         ],
     ),
-    ("cli", &["model", "analysis", "security", "system"]),
+    ("api", &["model", "analysis", "system"]),
+    ("cli", &["model", "api", "analysis", "security", "system"]),
 ];
 
 /// Crates outside `src/` that import nothing of ours. The binary, benchmarks and the load generator wire everything.
@@ -63,7 +65,7 @@ const HOMES: &[(&str, &str)] = &[
     ("axum", "http"),
     ("tokio-tungstenite", "session"),
     ("tungstenite", "http"),
-    ("utoipa", "http"),
+    ("utoipa-axum", "http"),
     ("aws-sdk-s3", "artifacts"),
     ("oci-client", "artifacts"),
 ];

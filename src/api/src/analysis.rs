@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    judgment::Compared,
+    judgment::{Compared, millis},
     traffic::{ArmView, FindingView, percent},
 };
 use swell_analysis::Limits;
@@ -90,7 +90,7 @@ impl PointView {
             watched_ms: *watched_ms,
             error_limit: (old.requests > 0)
                 .then(|| 100.0 * limits.error_share_max(old.errors as f64 / old.requests as f64).min(1.0)),
-            p99_limit_ms: assessment.old.p99_us.map(|old_us| limits.slow_us(old_us as f64) / 1000.0),
+            p99_limit_ms: assessment.old.p99_us.map(|old_us| millis(limits.slow_us(old_us as f64) as u64)),
             evidence: f64::from(assessment.evidence) / 10.0,
             new,
             old,

@@ -29,7 +29,7 @@ pub struct BuildView {
     pub cause: BuildCause,
     /// Sentence that says whether the artifact of an earlier build was reproduced, once a build with the cause `verify` has made its own.
     pub verification: Option<String>,
-    /// Present state.
+    /// State of the build.
     pub state: BuildState,
     /// Whether the state is final.
     pub ended: bool,

@@ -31,6 +31,7 @@ pub fn wait(wait: &BuildWait) -> String {
         BuildWait::Busy { ahead } => {
             format!("a free runner: every one that is large enough is busy, and {ahead} builds come before it")
         }
+        BuildWait::Concurrency { running: 1 } => "the build of its pipeline that is running: its concurrency is 1".to_owned(),
         BuildWait::Concurrency { running } => {
             format!("its pipeline: {running} of its builds are running, as many as its concurrency allows")
         }

@@ -10,7 +10,7 @@ pub mod cache;
 pub mod cluster;
 pub mod egress;
 pub mod event;
-pub mod facts;
+pub mod evidence;
 pub mod failure;
 pub mod fleet;
 pub mod health;

@@ -31,7 +31,7 @@ pub struct MemberView {
     pub id: u64,
     /// Name of the server.
     pub name: String,
-    /// Its part in elections.
+    /// Role of the server in elections.
     pub state: ServerState,
     /// Address at which clients reach it.
     pub api_address: String,

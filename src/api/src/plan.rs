@@ -8,7 +8,7 @@ use swell_model::{
     pipeline_file::Strategy,
     release::{Release, release_key},
     rollout::{
-        Deployment, Purpose, deployment_key,
+        Deployment, Purpose, deployment_key, irreversible_since,
         plan::{Timing, least_duration, least_rollback_duration, wave_deadline},
         planning::PlannedRollout,
     },
@@ -56,6 +56,8 @@ pub struct PlanView {
     pub waves: Vec<PlannedWaveView>,
     /// Gates that run during every bake, as text.
     pub checks: Vec<String>,
+    /// Sentence that warns of a newer release that ran here and is marked irreversible.
+    pub warning: Option<String>,
     /// Sentence that says which services run twice, where and for how long; null where traffic is not split.
     pub capacity: Option<String>,
     /// Sentence that says why traffic would not be judged; null if it would, and for a rollback.
@@ -129,9 +131,14 @@ impl PlanView {
         }
         let stable: Option<Release> = planned.stable.as_ref().map(|id| tables.get(&release_key(id))).transpose()?.flatten();
         let deployment: Option<Deployment> = tables.get(&deployment_key(environment, &release.id.pipeline))?;
+        let irreversible =
+            deployment.as_ref().map(|deployment| irreversible_since(tables, deployment, &release.id)).transpose()?;
         let traffic = deployment.map(|deployment| recent.of(&deployment).figures()).unwrap_or_default();
         let unjudged = judgment::unjudged_because(settings);
         Ok(Self {
+            warning: irreversible.flatten().map(|newer| {
+                format!("{newer} is marked irreversible, so {} may not work with the data that it has written", release.id)
+            }),
             checks: plan_traffic::checks(planned, &deploy, release, environment),
             capacity: stable.and_then(|stable| plan_traffic::capacity(planned, &deploy, release, &stable)),
             not_judged: unjudged.map(|why| format!("{} will not be judged by its traffic, because {why}", release.id)),

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 
 use super::{
     build::millis,
-    facts::Facts,
+    evidence::EvidenceView,
     failure::FailedTargetView,
     health::HealthView,
     judgment::{self, Compared},
@@ -50,7 +50,7 @@ pub struct RolloutView {
     pub stable: Option<String>,
     /// Whether it is a deploy or a rollback.
     pub purpose: Purpose,
-    /// Present state.
+    /// State of the rollout.
     pub state: RolloutState,
     /// Whether the state is final.
     pub ended: bool,
@@ -241,12 +241,12 @@ pub struct VerdictView {
     pub step: u32,
     /// Kind of the gate.
     pub gate: GateKind,
-    /// The verdict.
+    /// Outcome of the gate.
     pub verdict: Verdict,
     /// Evidence for the verdict, as text.
     pub evidence: String,
     /// The numbers and names behind `evidence`.
-    pub facts: Facts,
+    pub details: EvidenceView,
     /// Figures of both releases, if the evidence is users' requests.
     pub traffic: Option<TrafficEvidenceView>,
     /// Principal that recorded it.
@@ -422,7 +422,7 @@ fn verdict(kept: &VerdictRecord, compared: &Compared) -> VerdictView {
         gate: kept.gate.into(),
         verdict: kept.verdict,
         evidence: reason::evidence(&kept.evidence, compared),
-        facts: Facts::of(&kept.evidence),
+        details: EvidenceView::of(&kept.evidence),
         traffic: match &kept.evidence {
             Evidence::Traffic(traffic) => Some(TrafficEvidenceView::of(traffic, compared)),
             _ => None,

@@ -11,9 +11,11 @@ pub fn summary(event: &Event) -> String {
     let rollout = |verb: &str| format!("The rollout of {release} to {environment} {verb}");
     let build = |verb: &str| format!("Build {name} of {pipeline} {verb}");
     let branch = data(DataKey::Ref).trim_start_matches("refs/heads/");
+    let commit = event.to.as_deref().and_then(|commit| commit.get(..8)).unwrap_or_default();
+    let targets = format!("{} target{}", data(DataKey::Targets), if data(DataKey::Targets) == "1" { "" } else { "s" });
     match event.kind {
-        EventKind::RepositoryRefMoved if event.to.is_none() => format!("{branch} was deleted from {name}"),
-        EventKind::RepositoryRefMoved => format!("{branch} of {name} got a push"),
+        EventKind::RepositoryRefMoved if commit.is_empty() => format!("A push deleted {branch} of {name}"),
+        EventKind::RepositoryRefMoved => format!("A push moved {branch} of {name} to {commit}"),
         EventKind::BuildQueued => build("was queued"),
         EventKind::BuildFailed => build("failed"),
         EventKind::BuildTimedOut => build("ran out of time"),
@@ -26,6 +28,13 @@ pub fn summary(event: &Event) -> String {
             format!("A rollback of {environment} to {release} was requested")
         }
         EventKind::RolloutCreated => rollout("was requested"),
+        EventKind::RolloutStarted => rollout("began"),
+        EventKind::RolloutCanaryCheckStarted => format!("The canary of {release} is being checked"),
+        EventKind::RolloutExpanded => rollout("went on to further targets"),
+        EventKind::RolloutWaveStarted => format!("Wave {} of {} began", data(DataKey::Wave), data(DataKey::Waves)),
+        EventKind::RolloutTargetsAssigned => format!("{targets} of wave {} got the new release", data(DataKey::Wave)),
+        EventKind::RolloutTargetsReverted => format!("{targets} began to go back"),
+        EventKind::RolloutTrafficShifted => format!("The share of {release} became {}", data(DataKey::Traffic)),
         EventKind::RolloutPaused => rollout("was paused"),
         EventKind::RolloutResumed => rollout("was resumed"),
         EventKind::RolloutAbortRequested => rollout("was aborted"),

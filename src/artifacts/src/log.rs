@@ -345,6 +345,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn lines_are_whole_and_numbered_across_blocks_and_the_first_error_is_recorded() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
+        let line = |number| {
+            if [7000, 8000].contains(&number) { "\u{1b}[31merror\u{1b}[0m: no\n".into() } else { format!("line {number}\n") }
+        };
+        let (text, mut encoder): (String, _) = ((1..=9000).map(line).collect(), LogEncoder::new(Vec::new()).unwrap());
+        // A program writes whenever it likes, also in the middle of a line.
+        for (place, piece) in text.as_bytes().chunks(7).enumerate() {
+            encoder.push(&chunk(7 * place as u64, str::from_utf8(piece).unwrap())).unwrap();
+        }
+        let digest = store.put(stream_of(encoder.finish().unwrap()), None).await.unwrap().digest;
+        let LogLines { line_count, first_error, chunks } = read_lines(store, digest, 6998).await.unwrap();
+        assert_eq!((line_count, first_error), (9000, Some(7000)));
+        let texts: Vec<String> = chunks.map_ok(|chunk| chunk.text).try_collect().await.unwrap();
+        assert_eq!(texts, (6999..=9000).map(line).collect::<Vec<_>>());
+    }
+
+    #[tokio::test]
     async fn invalid_log_is_refused_and_replaced_characters_are_not_cut() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());

@@ -71,7 +71,7 @@ pub fn documented() -> Vec<Documented> {
         of(Needs::OneOf(&Role::WITH_TOKEN), routes!(cluster::whoami)),
         of(READ, routes!(sign_in::create_link)),
         // Its body holds the credential.
-        on(RequestClass::Dashboard, Needs::Nothing, routes!(sign_in::create_session)),
+        on(RequestClass::Hook, Needs::Nothing, routes!(sign_in::create_session)),
         on(RequestClass::Dashboard, Needs::Nothing, routes!(sign_in::delete_session)),
         of(ADMIN, routes!(tokens::list)),
         of(ADMIN, routes!(tokens::create)),

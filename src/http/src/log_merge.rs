@@ -5,7 +5,6 @@ use std::{collections::VecDeque, time::Duration};
 
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep_until};
-use utoipa::ToSchema;
 
 use super::log_relay::{LogReader, NoPage};
 use swell_api::log::ServiceLogEntry;

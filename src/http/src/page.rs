@@ -2,7 +2,7 @@
 //! Knows nothing of what is listed.
 
 use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 use super::problem::Problem;
 pub use swell_api::page::Page;

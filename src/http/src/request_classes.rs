@@ -47,11 +47,11 @@ pub enum RequestClass {
     Secrets,
     /// Joins and renewals, which a whole fleet may ask for at once after an outage.
     Certificates,
-    /// Deliveries of forges, whose senders are known only once the body is read.
+    /// Deliveries of forges and sign-ins, whose senders are known only once the body is read.
     Hook,
     /// Output of failed instances, which all targets of a wave may send at once.
     Output,
-    /// Files of the dashboard and its sign-in, which anybody may ask for.
+    /// Files of the dashboard, which anybody may ask for.
     Dashboard,
 }
 
@@ -121,7 +121,7 @@ impl RequestClass {
             RequestClass::Layers => "downloads of layers",
             RequestClass::Secrets => "requests for secrets",
             RequestClass::Certificates => "joins and renewals",
-            RequestClass::Hook => "deliveries of forges",
+            RequestClass::Hook => "deliveries of forges and sign-ins",
             RequestClass::Output => "uploads of output",
             RequestClass::Dashboard => "requests for the dashboard",
         }
@@ -187,7 +187,7 @@ const CACHES: usize = 64;
 const LAYERS: usize = 32;
 const SECRETS: usize = 64;
 
-/// Requests for files of the dashboard, which are answered from memory, and sign-ins.
+/// Requests for files of the dashboard, which are answered from memory.
 const DASHBOARD_FILES: usize = 256;
 
 /// Half of a fleet of 50,000: what a server has when one of three is lost, and some more.

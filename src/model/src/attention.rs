@@ -63,3 +63,49 @@ pub fn failed_build<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Resul
     }
     Ok(None)
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::{
+        apply::testing::{FILE, World, name},
+        build::BuildState,
+        rollout::Purpose,
+    };
+
+    #[test]
+    fn failed_build_counts_until_the_default_branch_has_a_newer_one() {
+        let (mut world, _) = World::with_fleet(1, FILE);
+        let mut add = |commit, is_of_default_branch, state| {
+            let id = world.request(commit);
+            let build = Build { is_of_default_branch, state, ..world.get(key(id.0)) };
+            world.put(&build);
+            world.put(&BuildByPipeline { pipeline: build.pipeline, build: id, state });
+            (id, failed_build(&world.tables, &name("shop")).unwrap().map(|build| build.id))
+        };
+        assert_eq!(add(1, false, BuildState::TestFailed).1, None);
+        let (broken, found) = add(2, true, BuildState::TestFailed);
+        assert_eq!(found, Some(broken));
+        assert_eq!(add(3, false, BuildState::Passed).1, Some(broken));
+        assert_eq!(add(4, true, BuildState::Building).1, None);
+    }
+
+    #[test]
+    fn rollback_counts_for_a_day_or_until_the_next_rollout() {
+        let (mut world, file) = World::with_fleet(1, FILE);
+        world.deployed(1, &file);
+        let mut deployment = world.deployment();
+        assert_eq!(bad_end(&deployment), None);
+        deployment.history[0].end = RolloutState::RolledBack;
+        world.put(&deployment);
+        assert_eq!(bad_end(&deployment), Some((AttentionKind::RolledBack, &deployment.history[0])));
+        let release = world.release(2, &file);
+        world.start(&release, Purpose::Deploy).unwrap();
+        assert_eq!(bad_end(&world.deployment()), None);
+
+        let is_current = |kind: AttentionKind, now| kind.is_current(Some(Timestamp(0)), Timestamp(now));
+        assert!(is_current(AttentionKind::RolledBack, LISTED_FOR.0 - 1) && !is_current(AttentionKind::RolledBack, LISTED_FOR.0));
+        assert!(is_current(AttentionKind::NeedsDecision, LISTED_FOR.0));
+    }
+}

@@ -23,7 +23,7 @@ use swell_model::{
 /// Time between two readings. Half the time between a gateway's reports, so that none waits for long.
 pub(super) const READ_EVERY: Duration = Duration::from_millis(500);
 
-/// The most points of a series, with which it stays below the 64 KiB of a blob.
+/// The most points of a series, which is enough for a chart.
 const POINTS_MAX: u64 = 180;
 
 /// The readings of one stage of a rollout. Dropping it ends the requests of its gates.
@@ -79,12 +79,13 @@ impl Checks {
             return Ok(None);
         };
         let traffic = context.sessions.trial_traffic(key.clone()).await;
-        let spacing_ms = (rollout.settings.bake.0 / POINTS_MAX).max(1000);
+        // Points begin a second apart, since a bad release fails early.
+        let spacing_ms = (traffic.watched.0 / POINTS_MAX).max(1000);
         for TrafficEvidence { service, region, assessment, watched, .. } in assess(rollout, &split, &traffic) {
             let mut series = self.series.points();
             let points = series.entry((service, region)).or_default();
             if points.len() as u64 >= POINTS_MAX {
-                // Overtime or a pause goes on: every other point stays.
+                // Every other point stays.
                 let mut places = 0..;
                 points.retain(|_| places.next().is_some_and(|place| place % 2 == 0));
             }

@@ -23,9 +23,9 @@ fn rollout_view_counts_targets_and_says_what_it_waits_for() {
         RolloutView::full(tables, &rollout, waits_for(tables, &rollout).unwrap()).unwrap()
     };
     let view = shown(&world);
-    assert_eq!((view.state.as_str(), view.total, view.waves.len()), ("deploying", 6, 3));
+    assert_eq!((view.state, view.total, view.waves.len()), (RolloutState::Deploying, 6, 3));
     assert_eq!((view.counts.changing, view.counts.waiting), (1, 5));
-    assert_eq!(view.waves[0].state, "active");
+    assert_eq!(view.waves[0].state, WaveStatus::Active);
     let name = &view.waves[0].targets.names[0];
     assert_eq!((view.wait_code.as_deref(), view.needs_person), (Some("convergence"), false));
     let waits_for = view.waits_for.unwrap();

@@ -50,6 +50,9 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
         .filter(|stable| **stable != plan.release)
         .map(|stable| format!(" from {stable}"))
         .unwrap_or_default();
+    if let Some(warning) = &plan.warning {
+        context.output.warn(warning);
+    }
     context.output.progress(format!("rolling back {environment}{from} to {}", plan.release));
     let request = body([
         ("pipeline", Some(json!(pipeline))),

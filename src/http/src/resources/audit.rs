@@ -2,7 +2,7 @@
 
 use axum::{Json, extract::State};
 use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 use crate::{app::App, archive, event_reads::read_events, input::Params, problem::Problem};
 use swell_api::cluster::ChainView;

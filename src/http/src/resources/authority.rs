@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, time::Duration};
 use axum::{Json, extract::State};
 use hyper::StatusCode;
 use tokio::time::{Instant, sleep};
-use utoipa::ToSchema;
 
 use crate::{
     app::App,

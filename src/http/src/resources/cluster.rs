@@ -1,7 +1,6 @@
 //! `/v1/cluster` and `/v1/whoami`: the state of the cluster, and the identity of the caller.
 
 use axum::{Json, extract::State};
-use utoipa::ToSchema;
 
 use crate::{app::App, authentication::token_of, caller::Caller, problem::Problem};
 use swell_api::{cluster::ClusterView, token::WhoamiView};

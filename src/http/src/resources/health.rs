@@ -3,7 +3,7 @@
 use axum::{Json, extract::State, response::IntoResponse};
 use hyper::{StatusCode, header::CONTENT_TYPE};
 use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 use crate::{app::App, input::Params, metrics, problem::Problem};
 use swell_api::cluster::{CheckView, ReadyView};

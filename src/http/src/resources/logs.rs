@@ -14,7 +14,7 @@ use futures::{
 };
 use hyper::{StatusCode, header::CONTENT_TYPE};
 use serde::Deserialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 use super::builds;
 use crate::{

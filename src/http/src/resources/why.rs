@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::{Json, extract::State};
-use utoipa::ToSchema;
 
 use super::{builds, events, rollouts};
 use crate::{app::App, input::At, problem::Problem, waits::Waits};

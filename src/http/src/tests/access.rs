@@ -22,13 +22,14 @@ fn concrete(path: &str) -> String {
         .replace("{digest}", &digest)
         .replace("{id}", id)
         .replace("{release}", "shop@9");
-    path.replace("{name}", "shop").replace("{repository}", "shop").replace("{*rest}", "info/refs")
+    path.replace("{name}", "shop").replace("{repository}", "shop").replace("{*rest}", "info/refs").replace("{*path}", "fleet")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn request_without_valid_token_is_refused_except_for_health_and_document() {
-    let server = Server::start().await;
-    for rule in rules() {
+async fn request_without_valid_token_is_refused_except_for_health_document_and_page() {
+    let server = browsers::with_page().await;
+    // The sign-in has its credential in the body, and tests of its own.
+    for rule in rules().into_iter().filter(|rule| rule.path != "/v1/browser-sessions") {
         let method = rule.method.clone();
         for token in [None, Some("swell_admin_0000"), Some("")] {
             let request = server.client.request(method.clone(), format!("{}{}", server.base, concrete(&rule.path)));
@@ -53,7 +54,8 @@ async fn role_is_refused_what_it_may_not_do() {
     let server = Server::start().await;
     let before = *server.node.last_event().borrow();
     for rule in rules().iter().filter(|rule| {
-        rule.method != Method::GET && rule.path != "/v1/plans" && !matches!(rule.needs, Needs::Git | Needs::Signature)
+        let changes_nothing = ["/v1/plans", "/v1/sign-in-links", "/v1/browser-sessions"].contains(&rule.path.as_str());
+        rule.method != Method::GET && !changes_nothing && !matches!(rule.needs, Needs::Git | Needs::Signature)
     }) {
         let method = rule.method.clone();
         let (status, body) = answer(server.request(method, &concrete(&rule.path), Role::Viewer)).await;
@@ -148,7 +150,7 @@ async fn every_documented_endpoint_has_one_rule_and_every_rule_an_endpoint() {
             assert_eq!(rules().iter().filter(is_this).count(), 1, "rules of {method} {path}");
         }
     }
-    let server = Server::start().await;
+    let server = browsers::with_page().await;
     for rule in rules() {
         let request = server.request(rule.method.clone(), &concrete(&rule.path), Role::Admin);
         let request = if rule.path == "/v1/events" { request.header("accept", "application/json") } else { request };

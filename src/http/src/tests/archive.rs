@@ -285,3 +285,31 @@ async fn archived_releases_are_listed_between_those_in_state_at_every_limit() {
         assert_eq!(listed_by(&server, "/v1/releases?pipeline=shop", limit).await, releases, "limit {limit}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn newest_events_go_on_into_the_archive_without_a_gap_or_a_repeat() {
+    let server = Server::start().await;
+    canceled(&server, "shop", 3).await;
+    seal_events(&server).await;
+    canceled(&server, "site", 3).await;
+    seal_events(&server).await;
+    canceled(&server, "wiki", 2).await;
+    let events = async |query: &str| {
+        let (mut events, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let page = server.get(&format!("/v1/events?limit=3&{query}{cursor}")).await.1;
+            events.extend(page["items"].as_array().unwrap().clone());
+            let Some(next) = page["next"].as_str() else { return events };
+            cursor = format!("&cursor={next}");
+        }
+    };
+    let all = events("").await;
+    let middle = all.iter().find(|event| event["pipeline"] == "site").unwrap()["at"].as_u64().unwrap();
+    for filter in ["", "pipeline=shop", "only=audit", "subject=build/b1", &format!("until={middle}"), &format!("since={middle}")]
+    {
+        let mut oldest_first = events(filter).await;
+        assert!(!oldest_first.is_empty(), "{filter}");
+        oldest_first.reverse();
+        assert_eq!(events(&format!("order=newest&{filter}")).await, oldest_first, "{filter}");
+    }
+}

@@ -6,7 +6,8 @@ use super::{
     rollouts::{carry_out, fleet_with, healthy, next_origin, push, release, start_or_reject},
     *,
 };
-use crate::waits::{RolloutWait, Waits};
+use crate::waits::Waits;
+use swell_api::wait::RolloutWait;
 use swell_model::{
     apply::testing::{FILE, evidence, info, lost, name},
     build::{ATTEMPTS_MAX, AttemptEnd, Build, LossReason, Resources},

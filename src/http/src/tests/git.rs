@@ -58,3 +58,32 @@ async fn pushed_commit_is_in_state_and_can_be_cloned_and_built() {
     assert_eq!(body["detail"], "there is no `nowhere` in repository shop");
     assert_eq!(status, StatusCode::NOT_FOUND);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_are_described_by_id_and_between_releases() {
+    let server = Server::start().await;
+    server.done("/v1/repositories", json!({ "name": "shop" })).await;
+    server.done("/v1/pipelines", json!({ "name": "shop", "source": { "hosted": "shop" } })).await;
+    let (work, mut commits) = (server.dir.path().join("work"), Vec::new());
+    ok(server.dir.path(), &["init", "-q", "work"]).await;
+    for subject in ["Open the shop", "Add <b>coupons</b>\n\nWith a body", &"long ".repeat(1000)] {
+        ok(&work, &["commit", "-q", "--allow-empty", "-m", subject]).await;
+        commits.push(ok(&work, &["rev-parse", "HEAD"]).await);
+    }
+    let url = server.base.replace("http://", &format!("http://ada:{}@", server.token(Role::Developer))) + "/git/shop.git";
+    ok(&work, &["push", "-q", &url, "HEAD:main"]).await;
+    for commit in [&commits[0], &commits[2]] {
+        let file = swell_model::apply::testing::FILE;
+        let body = [file.as_bytes(), &packed(server.dir.path(), commit)].concat();
+        let path = format!("/v1/pipelines/shop/artifacts?commit={commit}&file_bytes={}", file.len());
+        assert_eq!(answer(server.request(Method::POST, &path, Role::Developer).body(body)).await.0, StatusCode::CREATED);
+    }
+    let listed = async |query: &str| server.get(&format!("/v1/pipelines/shop/commits?{query}")).await.1;
+    let between = listed("from=shop@1&to=shop@2").await["commits"].clone();
+    assert_eq!(between[0]["subject"].as_str().map(str::len), Some(200));
+    assert_eq!([&between[1]["author"], &between[1]["subject"], &between[1]["id"]], ["ada", "Add <b>coupons</b>", &commits[1]]);
+    assert_eq!(between[2], Value::Null);
+    assert_eq!(listed(&format!("ids={:040x},{}", 1, commits[1])).await["commits"], json!([between[1]]));
+    assert_eq!(listed(&format!("ids={:040x}", 1)).await["commits"], json!([]), "git must not fall back to HEAD");
+    assert_eq!(listed("ids=--all").await["status"], 422);
+}

@@ -4,6 +4,8 @@
 mod abuse;
 mod access;
 mod archive;
+mod browsers;
+mod dashboard;
 mod explanations;
 mod git;
 mod openapi;

@@ -370,6 +370,9 @@ async fn log_is_readable_during_and_after_attempt() {
     assert_eq!(lines("?start=10").await, ["two"]);
     assert_eq!(lines("?tail=1").await, ["two"]);
 
+    let (status, running) = server.get("/v1/builds/b1/log/lines").await;
+    assert_problem(status, &running, "no_log");
+
     let mut kept = swell_artifacts::log::LogEncoder::new(Vec::new()).unwrap();
     kept.push(&chunk(0, "one")).unwrap();
     kept.push(&chunk(10, "three")).unwrap();
@@ -380,6 +383,9 @@ async fn log_is_readable_during_and_after_attempt() {
     assert_eq!(lines("").await, ["one", "three"]);
     assert_eq!(lines("?start=10").await, ["three"]);
     assert_eq!(lines("?tail=1").await, ["three"]);
+    let second = json!({ "number": 2, "at": 1, "phase": "build", "stderr": false, "text": "three" });
+    let numbered = server.get("/v1/builds/b1/log/lines?from=2").await.1;
+    assert_eq!(numbered, json!({ "line_count": 2, "first_error": null, "lines": [second] }));
     let (_, runners) = server.get("/v1/runners").await;
     assert_eq!(runners["items"][0]["builds"], json!([]));
 }
@@ -442,4 +448,23 @@ async fn reason_of_a_canceled_build_is_shown_by_why() {
     assert_eq!(why["events"].as_array().unwrap().last().unwrap()["why"], "wrong commit", "{why}");
     let (status, body) = server.get("/v1/builds/b1/log").await;
     assert_eq!((status, &body["retryable"]), (StatusCode::CONFLICT, &json!(false)), "it will never have a log");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plan_warns_when_it_goes_back_across_an_irreversible_release() {
+    let server = fleet(1).await;
+    let irreversible = FILE.replace("[deploy.production]", "[deploy.production]\nirreversible = true");
+    for (number, file) in [(1, FILE), (2, &irreversible), (3, FILE)] {
+        push(&server, number, file, packed(server.dir.path(), &format!("release {number}"))).await;
+        server.done("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" })).await;
+        carry_out(&server, &format!("r{number}")).await;
+    }
+    let warning = async |to| {
+        server.done("/v1/plans", json!({ "pipeline": "shop", "rollback": true, "release": to })).await["warning"].clone()
+    };
+    assert_eq!(warning("shop@2").await, Value::Null);
+    assert_eq!(
+        warning("shop@1").await,
+        "shop@2 is marked irreversible, so shop@1 may not work with the data that it has written"
+    );
 }

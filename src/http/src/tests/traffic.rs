@@ -6,16 +6,19 @@ use super::{
     rollouts::{carry_out, fleet_with, pass_step, release, start_or_reject},
     *,
 };
-use swell_analysis::{Limits, Outcome, Recorder, Shares, Totals, User, Weight};
+use swell_analysis::{Assessment, Finding, Limits, Outcome, Recorder, Shares, Symptom, Totals, User, Weight};
+use swell_artifacts::store::stream_of;
 use swell_model::{
     apply::testing::name,
     command::EnvironmentAction,
     health::FailingRequests,
+    rollout::{Evidence, Gate, Rollout, TrafficEvidence, Verdict},
     routing::{table::ServiceKey, traffic::RecentTraffic},
+    units::Millis,
 };
 
 /// A server with two targets on `shop@1`, and the rollout `r2` of `shop@2`, which has not started.
-async fn second_release() -> Server {
+pub async fn second_release() -> Server {
     let server = fleet_with(Options::default(), 2).await;
     let wanted = json!({ "pipeline": "shop", "environment": "production" });
     release(&server, 1).await;
@@ -48,9 +51,43 @@ async fn baking_rollout_shows_its_share_and_live_figures() {
     let traffic = &shown["traffic"];
     assert_eq!((&traffic["share"], &traffic["phase"]), (&json!(5.0), &json!("trial")));
     assert_eq!((&traffic["new"]["errors"], &traffic["old"]["release"]), (&json!(11), &json!("shop@1")), "{traffic}");
+    assert_eq!(shown["next_step"], "If the bake passes, shop@2 bakes for 10s with 25% of the traffic.");
+    assert_eq!(server.get("/v1/overview").await.1["rollouts"][0]["traffic"], *traffic);
 
     let rollback = server.done("/v1/rollbacks", json!({ "pipeline": "shop" })).await;
     assert_eq!((&rollback["traffic_returned"], &rollback["traffic"]), (&json!(true), &Value::Null));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn analysis_has_the_running_bake_with_its_limits_and_keeps_it_after_the_verdict() {
+    let server = second_release().await;
+    start_or_reject(&server, "r2").await;
+    let rounds = async || server.get("/v1/rollouts/r2/analysis").await.1["rounds"].clone();
+    assert_eq!(rounds().await, json!([]));
+    pass_step(&server, "r2").await;
+    let (new, old) = (totals(100, 9).figures(), totals(1000, 10).figures());
+    let assessment = Assessment { finding: Finding::Leaning, new, old, has_control: true, failed_users: (9, 1), evidence: 455 };
+    let earlier = SeriesPoint { watched_ms: 1000, assessment };
+    *server.sessions.series.lock().unwrap() = vec![earlier];
+    server.sessions.trial.lock().unwrap().watched = Millis(2000);
+    let running = rounds().await[0].clone();
+    let first = &running["points"][0];
+    assert_eq!((&running["verdict"], &running["points"][1]["watched_ms"]), (&Value::Null, &json!(2000)));
+    assert_eq!((&first["new"]["errors"], &first["error_limit"], &first["evidence"]), (&json!(9), &json!(2.0), &json!(45.5)));
+    assert_eq!(first["p99_limit_ms"].as_f64().map(f64::round), first["old"]["p99_ms"].as_f64().map(|old| (old + 25.0).round()));
+
+    let stored = stream_of(serde_json::to_vec(&[earlier]).unwrap());
+    let series = Some(server.content.put(stored, None).await.unwrap().digest);
+    let assessment = Assessment { finding: Finding::Worse(Symptom::Errors), evidence: 1100, ..assessment };
+    let (service, weight) = (name("web"), Weight(50_000));
+    let last = TrafficEvidence { service, region: None, weight, assessment, watched: Millis(3000), is_shadow: false, series };
+    let rollout = Rollout::load(&server.node.view(), "r2".parse().unwrap()).unwrap().unwrap();
+    server.apply(rollout.verdict_of(Gate::Analysis, Verdict::Fail, Evidence::Traffic(Box::new(last)))).await;
+    let judged = rounds().await;
+    assert_eq!((&judged[0]["verdict"], &judged[0]["finding"], &judged[1]), (&json!("fail"), &json!("more-errors"), &Value::Null));
+    assert_eq!((&judged[0]["points"][0], &judged[0]["points"][1]["evidence"]), (first, &json!(110.0)));
+    let verdict = server.get("/v1/rollouts/r2").await.1["verdicts"][1].clone();
+    assert_eq!(verdict["details"], json!({ "kind": "traffic", "watched_ms": 3000, "shadow": false }));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -125,6 +125,25 @@ pub fn default_goal<T: ReadTables>(tables: &T, deployment: &Deployment) -> Resul
     Ok(deployment.former(deployed.as_ref().or(deployment.stable.as_ref())).cloned())
 }
 
+/// The newest release after `goal` that is marked irreversible and was tried in this deployment. Going to `goal` does not undo its effects.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn irreversible_since<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    goal: &ReleaseId,
+) -> Result<Option<ReleaseId>, TablesError> {
+    let ended = deployment.history.iter().filter(|past| past.release > *goal).map(|past| past.rollout);
+    for id in deployment.rollout.into_iter().chain(ended) {
+        let head: Option<RolloutHead> = tables.get(&key(id.0))?;
+        if let Some(head) = head.filter(|head| head.settings.irreversible && head.has_tried_release() && head.release > *goal) {
+            return Ok(Some(head.release));
+        }
+    }
+    Ok(None)
+}
+
 /// Number of former releases that a deployment can go back to, whose artifacts are therefore kept.
 pub const FORMER_RELEASES_KEPT: usize = 3;
 

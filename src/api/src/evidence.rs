@@ -9,7 +9,7 @@ use swell_model::rollout::{Evidence, QueryResult};
 /// Evidence for a verdict. Numbers count targets, unless their names say otherwise.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Facts {
+pub enum EvidenceView {
     /// The targets of the wave became healthy. Those in `down_before` were down already, and those `left_out` follow later.
     Converged { healthy: u64, failed: u64, down_before: u64, left_out: u64 },
     /// The changed targets were watched for the bake time.
@@ -32,8 +32,8 @@ pub enum Facts {
     Query { query: String, value: Option<String>, old_value: Option<String> },
 }
 
-impl Facts {
-    /// The facts of `evidence`.
+impl EvidenceView {
+    /// The numbers and names of `evidence`.
     pub fn of(evidence: &Evidence) -> Self {
         match evidence.clone() {
             Evidence::Converged { healthy, failed, down_before, left_out } => {
