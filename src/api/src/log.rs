@@ -36,7 +36,7 @@ pub struct LogLinesView {
     pub line_count: u64,
     /// Number of the first line that looks like an error or a failed test.
     pub first_error: Option<u64>,
-    /// The lines that were asked for; fewer at the end of the log, or once they have 1 MiB.
+    /// The lines that were asked for; fewer only at the end of the log.
     pub lines: Vec<NumberedLineView>,
 }
 
@@ -51,7 +51,7 @@ pub struct NumberedLineView {
     pub phase: String,
     /// Whether it was written to standard error.
     pub stderr: bool,
-    /// The line with its colors and control characters, without its line break.
+    /// The line with its colors and control characters, without its line break. Beyond 4,000 bytes its middle is left out.
     pub text: String,
 }
 

@@ -1,9 +1,13 @@
 //! From what people call a commit to the commit: a ref of a hosted repository as state has it, or of another as git reads it there.
 //! Knows nothing of who asks.
 
-use std::sync::Arc;
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use tokio::sync::Semaphore;
+use tokio::sync::Mutex;
 
 use swell_git::{CommitFiles, GitError, Mirrors};
 use swell_model::{
@@ -14,6 +18,9 @@ use swell_model::{
     tables::{ReadTables as _, TablesError, key},
 };
 use swell_raft::Node;
+
+/// Least time between two fetches of one repository for people who only read, so that made-up commits do not flood a forge.
+const FETCH_PAUSE: Duration = Duration::from_secs(30);
 
 /// A commit, and the ref that led to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,14 +78,14 @@ impl ResolveError {
 pub struct Commits {
     node: Node,
     mirrors: Option<Mirrors>,
-    /// Allows one fetch at a time for people who only read.
-    fetching: Arc<Semaphore>,
+    /// The ends of the last fetches for readers, by address. Locked during such a fetch, so that there is one at a time.
+    fetched: Arc<Mutex<HashMap<String, Instant>>>,
 }
 
 impl Commits {
     /// Without `mirrors`, refs of remote repositories cannot be resolved.
     pub fn new(node: Node, mirrors: Option<Mirrors>) -> Self {
-        Self { node, mirrors, fetching: Arc::new(Semaphore::new(1)) }
+        Self { node, mirrors, fetched: Arc::default() }
     }
 
     /// Checks a source before it is proposed: the log keeps what the rules refuse, too, and an address may hold a password.
@@ -115,10 +122,16 @@ impl Commits {
         let files = mirror.commit_files();
         let found = files.describe(wanted).await.unwrap_or_default();
         if wanted.iter().any(|id| found.iter().all(|commit| commit.id != *id)) {
-            let turn = Arc::clone(&self.fetching).acquire_owned().await;
-            let fetched = tokio::spawn(async move { (mirror.fetch().await, turn).0 }).await;
-            if let Ok(Err(error)) = fetched {
-                tracing::debug!(pipeline = %pipeline.name, %error, "failed to fetch commits for a reader");
+            let (mut fetched, url) = (Arc::clone(&self.fetched).lock_owned().await, url.to_owned());
+            fetched.retain(|_, at| at.elapsed() < FETCH_PAUSE);
+            if !fetched.contains_key(&url) {
+                let fetch = tokio::spawn(async move {
+                    if let Err(error) = mirror.fetch().await {
+                        tracing::debug!(%error, "failed to fetch commits for a reader");
+                    }
+                    fetched.insert(url, Instant::now());
+                });
+                fetch.await.map_err(|error| ResolveError::Internal(error.to_string()))?;
             }
         }
         Ok(files)

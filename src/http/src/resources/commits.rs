@@ -31,8 +31,9 @@ const BETWEEN_MAX: usize = 100;
 /// Time for reading commits, which may include a fetch.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
-/// Requests that run git at the same time. The others wait in turn.
-static READING: Semaphore = Semaphore::const_new(8);
+/// Requests that run git at the same time; the others wait in turn. A slow forge does not hold up hosted repositories.
+static READING_HOSTED: Semaphore = Semaphore::const_new(8);
+static READING_REMOTE: Semaphore = Semaphore::const_new(8);
 
 /// Commits to describe: either `ids`, or `from` and `to`.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -104,7 +105,8 @@ async fn read<F: Future<Output = Option<Vec<CommitSummary>>>>(
     read: impl FnOnce(CommitFiles) -> F,
 ) -> Option<Vec<CommitSummary>> {
     let reading = async {
-        let _turn = READING.acquire().await.ok()?;
+        let turns = if matches!(pipeline.source, Source::Hosted(_)) { &READING_HOSTED } else { &READING_REMOTE };
+        let _turn = turns.acquire().await.ok()?;
         let files = match &pipeline.source {
             Source::Hosted(repository) => app.git.as_ref()?.commit_files(repository).await.map_err(ResolveError::from),
             Source::Remote(url) => app.commits.mirrored(pipeline, url, wanted).await,

@@ -16,13 +16,16 @@ use crate::{
 };
 use swell_api::log::{LogLinesView, NumberedLineView};
 use swell_artifacts::log::{LogLines, read_lines};
-use swell_model::ids::BuildId;
+use swell_model::{event::cut, ids::BuildId};
 
 const COUNT_DEFAULT: usize = 200;
 const COUNT_MAX: usize = 1000;
 
-/// No further line is added to an answer with so much text.
-const TEXT_BYTES_MAX: usize = 1 << 20;
+/// A longer line loses its middle. Its end stays, since that is what a progress bar shows last.
+const LINE_BYTES_MAX: usize = 4000;
+
+/// The longest name of a phase. A runner may send anything as a log.
+const PHASE_BYTES_MAX: usize = 32;
 
 /// Lines of a log to return.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -64,22 +67,41 @@ pub async fn get(
     })?;
     let LogLines { line_count, first_error, mut chunks } =
         read_lines(Arc::clone(&app.content), digest, from - 1).await.map_err(logs::unreadable)?;
-    let (mut lines, mut bytes) = (Vec::new(), 0);
+    let mut lines = Vec::new();
     'read: while let Some(chunk) = chunks.try_next().await.map_err(logs::unreadable)? {
         for text in chunk.text.lines() {
             let number = from + lines.len() as u64;
             lines.push(NumberedLineView {
                 number,
                 at: chunk.at.0,
-                phase: chunk.phase.clone(),
+                phase: cut(&chunk.phase, PHASE_BYTES_MAX),
                 stderr: chunk.stderr,
-                text: text.to_owned(),
+                text: shortened(text),
             });
-            bytes += text.len() + chunk.phase.len();
-            if lines.len() == count || bytes >= TEXT_BYTES_MAX {
+            if lines.len() == count {
                 break 'read;
             }
         }
     }
     Ok(Json(LogLinesView { line_count, first_error, lines }))
+}
+
+fn shortened(line: &str) -> String {
+    if line.len() <= LINE_BYTES_MAX {
+        return line.to_owned();
+    }
+    cut(line, LINE_BYTES_MAX / 2) + &line[line.ceil_char_boundary(line.len() - LINE_BYTES_MAX / 2)..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_line_keeps_its_beginning_and_its_end() {
+        let short = shortened(&format!("cc {} failed", "é".repeat(8000)));
+        assert!(
+            short.len() <= LINE_BYTES_MAX && short.starts_with("cc é") && short.contains("é…é") && short.ends_with("é failed")
+        );
+    }
 }
