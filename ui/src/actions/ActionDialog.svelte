@@ -1,6 +1,7 @@
 <!-- Shows what an action will do and the command that does the same, and then carries it out. -->
 <script lang="ts">
   import { Problem } from "../api/client";
+  import { live } from "../api/live.svelte";
   import type { Plan } from "../api/types";
   import Command from "../components/Command.svelte";
   import Dialog from "../components/Dialog.svelte";
@@ -41,6 +42,7 @@
     try {
       const outcome = await action.run(input, { "Idempotency-Key": unanswered.key });
       actions.confirm(outcome.done);
+      live.announce();
       revealed = outcome.revealed;
       if (outcome.go) router.go(outcome.go);
       if (revealed === undefined) close();

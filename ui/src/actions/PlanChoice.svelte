@@ -6,7 +6,7 @@
   import type { Plan } from "../api/types";
   import Loaded from "../components/Loaded.svelte";
   import Notice from "../components/Notice.svelte";
-  import { shortRef } from "../text/format";
+  import { shortHash, shortRef } from "../text/format";
   import type { PlanRequest } from "./action.svelte";
   import PlanSummary from "./PlanSummary.svelte";
 
@@ -16,22 +16,33 @@
   const environments = query(() => (rollback ? undefined : api.GET("/v1/environments", { params: { query: { limit: 500 } } })));
   const releases = query(() => (rollback ? undefined : api.GET("/v1/releases", { params: { query: { pipeline, limit: 30 } } })));
   const deployments = query(() =>
-    request.environment ? undefined : api.GET("/v1/deployments", { params: { query: { pipeline, limit: 1 } } }),
+    rollback ? undefined : api.GET("/v1/deployments", { params: { query: { pipeline, limit: 500 } } }),
   );
 
   let environment = $derived(
     request.environment ??
       (deployments.pending ? undefined : (deployments.data?.items[0]?.environment ?? environments.data?.items[0]?.name)),
   );
-  let release = $derived(request.release);
+  const quarantines = $derived(deployments.data?.items.find((one) => one.environment === environment)?.quarantined ?? []);
+  const quarantineOf = (id?: string) => quarantines.find((one) => one.release === id);
+  let chosen = $derived(request.release);
+  // The server refuses to plan a quarantined release, so the dialog explains the quarantine without asking.
+  const quarantine = $derived(quarantineOf(chosen ?? releases.data?.items[0]?.id));
+  const release = $derived(chosen ?? quarantine?.release);
+  const plannable = $derived(environment && !quarantine && (rollback || (!deployments.pending && !releases.pending)));
 
   // The plan is not refreshed by events: what the person has read is what the server is asked to do.
   const plan = query(() =>
-    environment ? api.POST("/v1/plans", { body: { pipeline, environment, release, rollback } }) : undefined,
+    plannable ? api.POST("/v1/plans", { body: { pipeline, environment, release, rollback } }) : undefined,
   );
   const planned = $derived(release ?? plan.data?.release);
 
   $effect(() => onplan(plan.pending || plan.problem ? undefined : plan.data));
+
+  function describe({ id, git_ref, commit }: { id: string; git_ref: string; commit: string }) {
+    const subject = commitOf(pipeline, commit)?.subject.slice(0, 50) ?? shortHash(commit);
+    return `${id}${quarantineOf(id) ? " (quarantined)" : ""} · ${shortRef(git_ref).slice(0, 30)} · ${subject}`;
+  }
 
   export function refresh() {
     plan.refetch();
@@ -47,12 +58,10 @@
         <div class="row">
           <label class="field grow">
             Release
-            <select value={planned} onchange={({ currentTarget }) => (release = currentTarget.value)}>
+            <select value={planned} onchange={({ currentTarget }) => (chosen = currentTarget.value)}>
               {#if planned && !releases.data?.items.some(({ id }) => id === planned)}<option>{planned}</option>{/if}
-              {#each releases.data?.items ?? [] as { id, commit, git_ref } (id)}
-                <option value={id}>
-                  {id} · {shortRef(git_ref).slice(0, 30)} · {commitOf(pipeline, commit)?.subject.slice(0, 50)}
-                </option>
+              {#each releases.data?.items ?? [] as listed (listed.id)}
+                <option value={listed.id}>{describe(listed)}</option>
               {/each}
             </select>
           </label>
@@ -67,7 +76,12 @@
     {/snippet}
   </Loaded>
 {/if}
-{#if environment}
+{#if quarantine}
+  <Notice
+    text="{quarantine.release} is quarantined in {environment}: {quarantine.why}"
+    hint="Choose another release, push a fix, or have an admin clear the quarantine on the Environments page."
+  />
+{:else if environment}
   <Loaded query={plan}>
     {#snippet children(shown)}<PlanSummary plan={shown} />{/snippet}
   </Loaded>

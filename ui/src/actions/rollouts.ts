@@ -13,9 +13,23 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
   operation: "post /v1/rollouts",
   reason: "optional",
   plan: { pipeline, environment, release },
-  command: ({ plan }) => ["deploy", pipeline, ...flag("--env", plan?.environment), ...flag("--release", plan?.release)],
-  async run({ plan, why }, headers) {
-    const request = { pipeline, environment: plan!.environment, release: plan!.release, if_plan: plan!.digest, why };
+  option: { label: "If the environment is frozen, wait for the end of the freeze" },
+  command: ({ plan, checked }) => [
+    "deploy",
+    pipeline,
+    ...flag("--env", plan?.environment),
+    ...flag("--release", plan?.release),
+    ...(checked ? ["--queue"] : []),
+  ],
+  async run({ plan, why, checked }, headers) {
+    const request = {
+      pipeline,
+      queue: checked,
+      environment: plan!.environment,
+      release: plan!.release,
+      if_plan: plan!.digest,
+      why,
+    };
     return { go: to.rollout((await body(api.POST("/v1/rollouts", { body: request, headers }))).id) };
   },
 });

@@ -35,7 +35,9 @@ function flush() {
 
 /** The commit, once it has been fetched. */
 export function commitOf(pipeline: string, id: string): Commit | undefined {
-  if (live.connected && !asked.has(id)) {
+  // Reading the state of the connection makes the caller ask again after a break.
+  void live.connected;
+  if (!asked.has(id)) {
     asked.add(id);
     if (waiting.size === 0) setTimeout(flush);
     waiting.set(pipeline, [...(waiting.get(pipeline) ?? []), id]);

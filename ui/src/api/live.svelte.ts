@@ -8,7 +8,7 @@ const longestDelay = 5_000;
 /** The server refuses a cursor that is too old. Every page refetches after a break, so an old cursor is not worth the risk. */
 const cursorLifetime = 60_000;
 
-/** Called with each event, and without one after a connection is made, when anything may have changed. */
+/** Called with each event, and without one when anything may have changed, as after a break. */
 type Listener = (event?: ServerEvent) => void;
 
 export const backoff = (failures: number) => Math.min(longestDelay, 400 * 2 ** failures) * (0.5 + Math.random() / 2);
@@ -64,7 +64,12 @@ class Live {
     this.#cursor = undefined;
     this.#socket = new WebSocket(address, ["swell", `swell.session.${sessionKey.get()}`]);
     this.#socket.onmessage = ({ data }) => this.#receive(JSON.parse(data));
-    this.#socket.onclose = () => this.#lose(this.connected ? Date.now() : this.#heardAt);
+    this.#socket.onclose = () => {
+      // The plain request before this attempt was answered. Behind a proxy that blocks WebSockets, each attempt serves as a poll.
+      const blocked = this.#failures > 0;
+      this.#lose(this.connected ? Date.now() : this.#heardAt);
+      if (blocked) this.announce();
+    };
   }
 
   #receive(frame: { event?: ServerEvent; cursor?: string; problem?: unknown }) {
@@ -77,17 +82,23 @@ class Live {
     this.connected = true;
     this.staleSince = undefined;
     this.#failures = 0;
+    this.announce(event);
+  }
+
+  announce(event?: ServerEvent) {
     for (const listener of this.#listeners) listener(event);
   }
 
   #expectFrame() {
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#lose(this.#heardAt), silenceLimit);
+    this.#timer = setTimeout(() => {
+      abandonReads();
+      this.#lose(this.#heardAt);
+    }, silenceLimit);
   }
 
   #lose(since: number) {
     this.#close();
-    abandonReads();
     this.staleSince ??= since;
     this.#timer = setTimeout(() => this.reconnect(), backoff(this.#failures++));
   }

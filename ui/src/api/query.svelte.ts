@@ -95,7 +95,8 @@ function keepCurrent<Data>(
 
   const changes = options.on || options.every;
   const unsubscribe = live.subscribe((event) => {
-    if (event ? options.on?.(event) : changes || wanted || busy || state.problem) refetch();
+    const outdated = state.problem ? state.problem.retryable : changes || wanted;
+    if (event ? options.on?.(event) : outdated) refetch();
   });
   state.refetch = refetch;
   void settle(first);

@@ -22,7 +22,7 @@
   }
   header {
     min-height: 47px;
-    padding: 6px 16px;
+    padding: 7px 16px;
     border-bottom: 1px solid var(--line);
   }
   .note {

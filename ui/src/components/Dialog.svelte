@@ -39,7 +39,7 @@
     width: 580px;
     max-width: calc(100vw - 24px);
     max-height: 88dvh;
-    margin: 8dvh auto auto;
+    margin: 6dvh auto auto;
     padding: 0;
     border-radius: 12px;
     box-shadow: var(--shadow-raised);
@@ -50,6 +50,10 @@
     background: #080c1080;
   }
   .top {
+    position: sticky;
+    z-index: 1;
+    top: 0;
+    background: var(--surface);
     padding: 12px 12px 12px 20px;
     border-bottom: 1px solid var(--line);
   }

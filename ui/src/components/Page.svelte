@@ -32,7 +32,7 @@
       </div>
       {#if subtitle}<div class="subtitle muted">{@render subtitle()}</div>{/if}
     </div>
-    {#if actions}<div class="row wrap">{@render actions()}</div>{/if}
+    {#if actions}<div class="actions row wrap">{@render actions()}</div>{/if}
   </header>
   {@render children()}
 </div>
@@ -70,6 +70,11 @@
   @media (max-width: 800px) {
     .page {
       padding: 16px 16px 40px;
+    }
+  }
+  @media (max-width: 620px) {
+    .actions {
+      flex: 1 1 100%;
     }
   }
 </style>

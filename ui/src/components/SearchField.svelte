@@ -67,4 +67,12 @@
   input:is(:focus, :not(:placeholder-shown)) + kbd {
     display: none;
   }
+  @media (max-width: 620px) {
+    div {
+      flex: 1 1 170px;
+    }
+    kbd {
+      display: none;
+    }
+  }
 </style>

@@ -1,17 +1,19 @@
 <!-- Shows a rollout's waves as segments, where the list form of a rollout tells only which wave is current. -->
 <script lang="ts">
   import type { Rollout } from "../api/types";
-  import { lookOf, stateOf } from "./states";
+  import { lookOf, placeOf, stateOf } from "./states";
 
   let { rollout }: { rollout: Rollout } = $props();
 
   const most = 24;
-  const count = $derived(Math.min(most, rollout.wave_count));
-  const current = $derived(rollout.state === "blocked" ? 0 : Math.ceil((rollout.wave * count) / rollout.wave_count));
+  const count = $derived(Math.max(1, Math.min(most, rollout.wave_count)));
+  const current = $derived(
+    rollout.wave_count === 0 || rollout.state === "blocked" ? 0 : Math.ceil((rollout.wave * count) / rollout.wave_count),
+  );
   const tone = $derived(lookOf(stateOf(rollout)).tone);
 </script>
 
-<span class="bar" role="img" aria-label="Wave {rollout.wave} of {rollout.wave_count}">
+<span class="bar" role="img" aria-label={placeOf(rollout)}>
   {#each { length: count }, place}
     {const passed = $derived(place + 1 < current || rollout.state === "deployed")}
     <i class={{ reached: passed || place < current }} data-tone={passed && tone !== "warn" ? "good" : passed ? "idle" : tone}></i>

@@ -29,12 +29,12 @@ const looks: [Tone, IconNode, string][] = [
   ["good", CircleCheck, "healthy deployed ready-to-deploy passed pass succeeded connected serving ready restarted hit reached"],
   ["busy", HalfFull, "building testing packaging uploading deploying canary-check rolling-out active running"],
   ["busy", HalfFull, "starting fetching restarting"],
-  ["bad", OctagonAlert, "broken down degraded unhealthy"],
+  ["bad", OctagonAlert, "broken down degraded unhealthy unknown"],
   ["warn", CircleX, "build-failed test-failed timed-out exhausted failed fail"],
   ["warn", Undo2, "rolling-back rolled-back"],
   ["warn", CirclePause, "paused needs-decision"],
   ["warn", TriangleAlert, "suspect low-water high-water"],
-  ["warn", Unplug, "unreachable disconnected lost unavailable unknown"],
+  ["warn", Unplug, "unreachable disconnected lost unavailable"],
   ["warn", Ban, "quarantined not-listed other-host private-address protected-address proxy-failed"],
   ["busy", Snowflake, "frozen"],
   ["idle", Ban, "cordoned"],
@@ -50,3 +50,6 @@ export function lookOf(state: string): { tone: Tone; icon: IconNode; label: stri
 
 /** A pause is no state of its own in the API, but it is what a person must see first. */
 export const stateOf = (rollout: Rollout) => (rollout.paused && !rollout.ended ? "paused" : rollout.state);
+
+/** A rollout has no waves until it starts. */
+export const placeOf = ({ wave, wave_count }: Rollout) => (wave_count > 0 ? `wave ${wave} of ${wave_count}` : "not started");

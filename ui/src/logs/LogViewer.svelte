@@ -67,7 +67,8 @@
 
 <Card {title} note={log.ready ? `${log.first > 0 ? "the last " : ""}${plural(log.end - log.first, "line")}` : undefined}>
   {#snippet tools()}
-    {#if matches.data}
+    {#if matches.pending}<span class="muted small" role="status">Searching…</span>
+    {:else if matches.data}
       {const { indexes, total } = $derived(matches.data)}
       <span class="muted small figures" role="status">
         {total > 0 ? `${number(place + 1)} of ${number(total)}` : "No matches"}

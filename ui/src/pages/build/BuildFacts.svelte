@@ -39,7 +39,9 @@
     {#if attempt?.tests}
       <dt>Tests</dt>
       <dd>
-        {number(attempt.tests.passed)} passed, {number(attempt.tests.failed)} failed, {number(attempt.tests.skipped)} skipped
+        {number(attempt.tests.passed)} passed, {number(attempt.tests.failed)} failed{attempt.tests.skipped > 0
+          ? `, ${number(attempt.tests.skipped)} skipped`
+          : ""}
       </dd>
     {/if}
     {#if build.unchanged_since}

@@ -41,7 +41,7 @@
 <style>
   ol {
     display: grid;
-    grid-template-columns: repeat(auto-fit, minmax(130px, 1fr));
+    grid-template-columns: repeat(auto-fit, minmax(100px, 1fr));
     gap: 12px 6px;
     padding: 16px 16px 12px;
   }

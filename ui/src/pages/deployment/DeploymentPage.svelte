@@ -72,7 +72,7 @@
   {/snippet}
   {#snippet actions()}
     {#if deployment}
-      {const broken = $derived(lookOf(deployment.health.state).tone === "bad" && deployment.former != null)}
+      {const broken = $derived(["down", "degraded"].includes(deployment.health.state) && deployment.former != null)}
       {#if deployment.stable}<ActionButton action={restart(pipeline, environment)} />{/if}
       {#if deployment.former}<ActionButton action={rollBack(pipeline, environment)} primary={broken} />{/if}
       <ActionButton action={deploy(pipeline, environment)} primary={!broken} />

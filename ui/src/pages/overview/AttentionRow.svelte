@@ -1,15 +1,24 @@
 <!-- One thing that needs a person, with a link to its page and the action that usually answers it. -->
 <script lang="ts">
   import { ChevronRight } from "lucide";
+  import ActionButton from "../../actions/ActionButton.svelte";
   import RolloutActions from "../../actions/RolloutActions.svelte";
-  import type { Attention, Rollout } from "../../api/types";
+  import { rollBack } from "../../actions/rollouts";
+  import type { Attention, Overview } from "../../api/types";
   import Icon from "../../components/Icon.svelte";
   import Sentence from "../../components/Sentence.svelte";
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
   import { to } from "../../shell/router.svelte";
 
-  let { item, rollout }: { item: Attention; rollout?: Rollout } = $props();
+  let { item, overview }: { item: Attention; overview: Overview } = $props();
+
+  const rollout = $derived(overview.rollouts.find(({ id }) => id === item.rollout));
+  const deployment = $derived(
+    overview.pipelines
+      .find(({ name }) => name === item.pipeline)
+      ?.deployments.find(({ environment }) => environment === item.environment),
+  );
 
   const href = $derived.by(() => {
     if (item.kind === "broken" && item.environment) return to.deployment(item.pipeline, item.environment);
@@ -26,6 +35,10 @@
   </div>
   <div class="row">
     {#if item.kind === "needs-decision" && rollout}<RolloutActions {rollout} small />{/if}
+    {#if item.kind === "broken" && deployment?.former && deployment.health.state !== "unknown"}<ActionButton
+        action={rollBack(item.pipeline, deployment.environment)}
+        small
+      />{/if}
     {#if item.at}<span class="muted small"><Time at={item.at} /></span>{/if}
     <span class="row muted"><Icon icon={ChevronRight} size={14} /></span>
   </div>

@@ -66,6 +66,8 @@
 
 <style>
   section {
+    width: min(100%, 920px);
+    margin: 16px auto 0;
     padding: clamp(16px, 4vw, 40px);
   }
   h2 {
@@ -73,7 +75,6 @@
     letter-spacing: -0.02em;
   }
   ol {
-    max-width: 860px;
     margin-top: 24px;
   }
   li {

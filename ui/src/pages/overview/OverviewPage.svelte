@@ -37,7 +37,7 @@
 
 <Page title="Overview">
   {#snippet status()}
-    {#if overview.data}<a class="fleet muted" href="/ui/fleet">
+    {#if overview.data?.targets}<a class="fleet muted" href="/ui/fleet">
         {number(overview.data.targets_connected)} of {plural(overview.data.targets, "target")} connected
       </a>{/if}
   {/snippet}
@@ -55,7 +55,7 @@
               {#snippet children(items)}
                 <ul class="rows">
                   {#each items as item, place (place)}
-                    <AttentionRow {item} rollout={data.rollouts.find(({ id }) => id === item.rollout)} />
+                    <AttentionRow {item} overview={data} />
                   {/each}
                 </ul>
               {/snippet}

@@ -31,7 +31,7 @@
     <span class={["detail small", { toned: tone !== "good", muted: tone === "good" }]}>
       {#if tone !== "good"}{lookOf(health.state).label} ·{/if}
       {number(health.healthy)}/{number(health.total)} healthy
-      {#if traffic?.requests}· {orDash(errorShare(traffic), percent)} errors{/if}
+      {#if traffic?.requests}<span class="errors nowrap">{orDash(errorShare(traffic), percent)} errors</span>{/if}
     </span>
   </a>
 {/snippet}
@@ -126,6 +126,9 @@
   .detail {
     padding-left: 23px;
   }
+  .errors::before {
+    content: "· ";
+  }
   .incoming {
     color: var(--accent);
     font-weight: 580;
@@ -154,6 +157,12 @@
     th,
     .build {
       grid-column: 1 / -1;
+    }
+    .errors {
+      display: block;
+    }
+    .errors::before {
+      content: none;
     }
     [data-environment]::before {
       display: block;

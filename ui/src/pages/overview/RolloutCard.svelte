@@ -16,7 +16,8 @@
   let { rollout }: { rollout: Rollout } = $props();
 
   const title = $derived(`${rollout.release} to ${rollout.environment}`);
-  const next = $derived(rollout.next_step ?? (rollout.waits_for && `Waiting for: ${rollout.waits_for}`));
+  const blocked = $derived(rollout.state === "blocked");
+  const next = $derived(rollout.paused ? "It continues when a person resumes it." : rollout.next_step);
 </script>
 
 <article class="surface" aria-label={title}>
@@ -29,32 +30,33 @@
       </div>
       <ReleaseCommit release={rollout.release} />
     </div>
-    <div class="figures">
-      <div class="bars stack">
-        <div class="stack tight">
-          <p class="row">
-            <strong class="grow">Wave {rollout.wave} of {rollout.wave_count}</strong>
-            <span class="muted">{number(rollout.counts.healthy)} of {plural(rollout.total, "target")}</span>
-          </p>
-          <WaveBar {rollout} />
+    {#if blocked}<p class="clamp"><Sentence text={rollout.waits_for ?? ""} begins /></p>{:else}
+      <div class="figures">
+        <div class="bars stack">
+          <div class="stack tight">
+            <p class="row">
+              <strong class="grow">Wave {rollout.wave} of {rollout.wave_count}</strong>
+              <span class="muted">{number(rollout.counts.healthy)} of {plural(rollout.total, "target")}</span>
+            </p>
+            <WaveBar {rollout} />
+          </div>
+          {#if rollout.traffic}<TrafficSplit split={rollout.traffic} />{/if}
         </div>
-        {#if rollout.traffic}<TrafficSplit split={rollout.traffic} />{/if}
-      </div>
-      {#if rollout.traffic?.new && rollout.traffic.old}
-        <table aria-label="New against old">
-          <thead><tr><th scope="col">Release</th><th scope="col">Errors</th><th scope="col">p99</th></tr></thead>
-          <tbody>
-            {#each [rollout.traffic.new, rollout.traffic.old] as arm, place (place)}
-              <tr>
-                <th scope="row"><span class="swatch" data-tone={place ? "idle" : "busy"}></span> {place ? "Old" : "New"}</th>
-                <td>{orDash(errorShare(arm), percent)}</td>
-                <td>{orDash(arm.p99_ms, latency)}</td>
-              </tr>
-            {/each}
-          </tbody>
-        </table>
-      {/if}
-    </div>
+        {#if rollout.traffic?.new && rollout.traffic.old}
+          <table aria-label="New against old">
+            <thead><tr><th scope="col">Release</th><th scope="col">Errors</th><th scope="col">p99</th></tr></thead>
+            <tbody>
+              {#each [rollout.traffic.new, rollout.traffic.old] as arm, place (place)}
+                <tr>
+                  <th scope="row"><span class="swatch" data-tone={place ? "idle" : "busy"}></span> {place ? "Old" : "New"}</th>
+                  <td>{orDash(errorShare(arm), percent)}</td>
+                  <td>{orDash(arm.p99_ms, latency)}</td>
+                </tr>
+              {/each}
+            </tbody>
+          </table>
+        {/if}
+      </div>{/if}
   </div>
   {#if next}
     <p class="next muted small">
@@ -114,5 +116,10 @@
   }
   .next > :global(svg) {
     margin-top: 2px;
+  }
+  @media (max-width: 520px) {
+    .end {
+      display: none;
+    }
   }
 </style>

@@ -11,7 +11,7 @@
   import Few from "../../components/Few.svelte";
   import Loaded from "../../components/Loaded.svelte";
   import ReleaseCommit from "../../components/ReleaseCommit.svelte";
-  import { stateOf } from "../../components/states";
+  import { placeOf, stateOf } from "../../components/states";
   import Status from "../../components/Status.svelte";
   import { to } from "../../shell/router.svelte";
   import { errorShare, numberOf, orDash, percent } from "../../text/format";
@@ -58,7 +58,7 @@
                   <a class="release" href={to.deployment(pipeline, environment)}>{stable ?? "No release yet"}</a>
                   {#if open}
                     <a class="row" href={to.rollout(open.id)}>
-                      <Status state={stateOf(open)} label="{open.release} is in wave {open.wave} of {open.wave_count}" />
+                      <Status state={stateOf(open)} label="{open.release}: {placeOf(open)}" />
                     </a>
                   {/if}
                 </p>

@@ -2,7 +2,7 @@
 <script lang="ts">
   import { commitOf } from "../../api/commits.svelte";
   import type { Build, Rollout } from "../../api/types";
-  import { lookOf, stateOf } from "../../components/states";
+  import { lookOf, placeOf, stateOf } from "../../components/states";
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
   import WaveBar from "../../components/WaveBar.svelte";
@@ -54,9 +54,7 @@
           <WaveBar {rollout} />
           <span class="muted small truncate figures">
             {rollout.purpose === "rollback" && state === "deployed" ? "Restored" : lookOf(state).label} ·
-            {rollout.ended_at
-              ? duration(rollout.ended_at - (rollout.started_at ?? rollout.created_at))
-              : `wave ${rollout.wave} of ${rollout.wave_count}`}
+            {rollout.ended_at ? duration(rollout.ended_at - (rollout.started_at ?? rollout.created_at)) : placeOf(rollout)}
           </span>
         </a>
       </li>

@@ -6,7 +6,7 @@
   import Sentence from "../../components/Sentence.svelte";
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
-  import { percent, who } from "../../text/format";
+  import { percent } from "../../text/format";
 
   let { verdicts }: { verdicts: Rollout["verdicts"] } = $props();
 </script>
@@ -15,14 +15,13 @@
   <Few items={verdicts.toReversed()} most={6} noun="verdict">
     {#snippet children(shown)}
       <ul class="rows">
-        {#each shown as { verdict, wave, gate, traffic, evidence, at, by }, place (place)}
+        {#each shown as { verdict, wave, gate, traffic, evidence, at }, place (place)}
           <li>
             <span class="verdict"><Status state={verdict} /></span>
             <div class="text">
               <p class="clamp"><Sentence text={evidence} begins /></p>
               <p class="muted small">
                 Wave {wave} · {gate}{traffic ? ` at ${percent(traffic.share)} of the traffic` : ""}
-                {verdict === "overridden" ? `· by ${who(by)}` : ""}
               </p>
             </div>
             <span class="muted small nowrap"><Time {at} exact /></span>

@@ -1,11 +1,12 @@
 // Puts the state that the server reports for a rollout into the words of a headline.
 import type { Rollout } from "../../api/types";
+import { placeOf } from "../../components/states";
 import { percent, plural } from "../../text/format";
 
 export function headlineOf(rollout: Rollout): string {
-  const { release, environment, stable, traffic, wave, wave_count } = rollout;
-  const where = `wave ${wave} of ${wave_count}`;
-  if (rollout.paused && !rollout.ended) return `${release} is paused in ${where}`;
+  const { release, environment, stable, traffic } = rollout;
+  const where = placeOf(rollout);
+  if (rollout.paused && !rollout.ended) return `${release} is paused${rollout.started_at ? ` in ${where}` : ""}`;
   switch (rollout.state) {
     case "blocked":
       return `${release} is waiting to start`;
