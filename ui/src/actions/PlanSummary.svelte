@@ -1,8 +1,6 @@
 <!-- Shows a plan: the change of release, its waves, the commits that come or go, and all warnings. -->
 <script lang="ts">
   import { ArrowRight } from "lucide";
-  import { api } from "../api/client";
-  import { query } from "../api/query.svelte";
   import type { Plan } from "../api/types";
   import CommitsBetween from "../components/CommitsBetween.svelte";
   import Few from "../components/Few.svelte";
@@ -13,25 +11,13 @@
 
   let { plan }: { plan: Plan } = $props();
 
-  const { pipeline, environment, release, stable } = $derived(plan);
+  const { release, stable } = $derived(plan);
   const backward = $derived(stable != null && numberOf(release) < numberOf(stable));
-  const earlier = query(() =>
-    backward || plan.purpose === "rollback"
-      ? api.GET("/v1/rollouts", { params: { query: { pipeline, environment, limit: 100 } } })
-      : undefined,
-  );
-  const irreversible = $derived(
-    earlier.data?.items.find((past) => past.irreversible && past.started_at && numberOf(past.release) > numberOf(release)),
-  );
   const remarks = $derived([plan.not_judged, plan.sensitivity, plan.capacity].filter((remark) => remark != null));
 </script>
 
 {#if plan.blocked}<Notice text="This cannot start now." hint={plan.blocked} />{/if}
-{#if irreversible}
-  <Notice
-    text="{irreversible.release} is marked irreversible."
-    hint="{release} may not work with the data that {irreversible.release} has written. Going back does not undo migrations."
-  />
+{#if plan.warning}<Notice text={plan.warning} hint="Going back does not undo migrations." />
 {:else if plan.settings.irreversible && plan.purpose === "deploy"}
   <Notice text="{release} is marked irreversible." hint="If a gate fails, the rollout pauses instead of rolling back." />
 {/if}

@@ -46,27 +46,19 @@ export class StoredLog implements Log {
     return { indexes: lines.filter(({ matches }) => matches).map(({ number }) => number - 1), total: match_count };
   }
 
-  /** The server limits the size of an answer, so a page of long lines takes several requests. */
-  #isComplete(page: number) {
-    const held = this.#pages.get(page);
-    return held !== undefined && held.length >= Math.min(pageSize, this.end - page * pageSize);
-  }
-
   /** Fetches one page at a time, so that dragging the scroll bar skips the pages on its way. */
   async #load() {
-    const page = this.#wanted.find((wanted) => !this.#isComplete(wanted));
+    const page = this.#wanted.find((wanted) => !this.#pages.has(wanted));
     if (this.#busy || this.problem || page === undefined) return;
     this.#busy = true;
     try {
-      const held = this.#pages.get(page) ?? [];
-      const params = {
-        path: { id: this.id },
-        query: { attempt: this.attempt, from: page * pageSize + held.length + 1, count: pageSize - held.length },
-      };
+      const params = { path: { id: this.id }, query: { attempt: this.attempt, from: page * pageSize + 1, count: pageSize } };
       const answer = await body(api.GET("/v1/builds/{id}/log/lines", { params }));
-      if (answer.lines.length === 0 && answer.line_count > 0) throw new Problem(0, "A part of the log is missing.", "Try again.");
-      this.#pages.set(page, [...held, ...answer.lines.map(({ text, at, phase }) => ({ text, at, origin: phase }))]);
-      const spare = [...this.#pages.keys()].filter((other) => !this.#wanted.includes(other));
+      this.#pages.set(
+        page,
+        answer.lines.map(({ text, at, phase }) => ({ text, at, origin: phase })),
+      );
+      const spare = [...this.#pages.keys()].filter((held) => !this.#wanted.includes(held));
       if (this.#pages.size > mostPages) this.#pages.delete(spare[0]);
       this.end = answer.line_count;
       this.firstError = answer.first_error == null ? undefined : answer.first_error - 1;

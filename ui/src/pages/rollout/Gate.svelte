@@ -6,20 +6,24 @@
 
   let { rollout, gate }: { rollout: Rollout; gate: NonNullable<Rollout["gate"]> } = $props();
 
+  const name = $derived(gate.gate === "bake" ? "Baking" : gate.gate === "convergence" ? "Becoming healthy" : "Checking");
   const wave = $derived(rollout.waves[rollout.wave - 1]);
   const progress = $derived(gate.gate === "bake" ? gate.elapsed_ms / gate.limit_ms : wave?.counts.healthy / wave?.targets.count);
 </script>
 
 <div class="stack tight" role="group" aria-label="Gate">
   <p class="row wrap">
-    <span class="reason"><strong>Waiting for</strong> <Sentence text={rollout.waits_for ?? `the ${gate.gate}`} /></span>
-    {#if rollout.checks.length > 0}<span class="muted">Gates: {rollout.checks.join(", ")}</span>{/if}
+    <span class="name">
+      <strong>{name}</strong>
+      {#if rollout.checks.length > 0}<span class="muted">judged by {rollout.checks.join(", ")}</span>{/if}
+    </span>
+    {#if rollout.waits_for}<span class="muted">Waiting for <Sentence text={rollout.waits_for} /></span>{/if}
   </p>
   <Meter label="Progress of the gate" value={progress} />
 </div>
 
 <style>
-  .reason {
+  .name {
     flex: 1 1 auto;
   }
   div :global([role="progressbar"]) {
