@@ -31,6 +31,14 @@
     every: slowPoll,
   });
   const deployment = $derived(all.data?.items.find((one) => one.environment === environment));
+  // Without a deployment, the pipeline or the environment may not exist at all.
+  const absent = $derived(all.data !== undefined && !deployment);
+  const pipelineFound = query(() =>
+    absent ? api.GET("/v1/pipelines/{name}", { params: { path: { name: pipeline } } }) : undefined,
+  );
+  const environmentFound = query(() =>
+    absent ? api.GET("/v1/environments/{name}", { params: { path: { name: environment } } }) : undefined,
+  );
 
   function statsOf({ stable, former, health, traffic }: Deployment) {
     const lastMinute = traffic ? "in the last minute" : "No gateway has reported any";
@@ -116,11 +124,15 @@
       {#if health.total > 0}<ServiceLogs {pipeline} {environment} />{/if}
     {:else}
       <div class="surface">
-        <Empty
-          icon={Rocket}
-          title="{pipeline} does not run in {environment}"
-          command="swell deploy {pipeline} --env {environment}"
-        />
+        <Loaded query={pipelineFound}>
+          <Loaded query={environmentFound}>
+            <Empty
+              icon={Rocket}
+              title="{pipeline} does not run in {environment}"
+              command="swell deploy {pipeline} --env {environment}"
+            />
+          </Loaded>
+        </Loaded>
       </div>
     {/if}
   </Loaded>
