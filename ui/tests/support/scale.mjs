@@ -20,18 +20,18 @@ const SIMULATED_SERVICE = `[service.web]
 command = ["web"]
 ports = { http = "auto" }
 health = { http = "/" }
-env = { SIMULATED_START_MS = "500" }
-${["staging", "production"]
-  .map(
-    (name) => `[deploy.${name}]
+env = { SIMULATED_START_MS = "1000" }
+
+[deploy.staging]
 strategy = "rolling"
-waves = ["10%", "50%", "100%"]
 max_unavailable = "100%"
 spread = "none"
-bake = "0s"
-deadline = "1h"`,
-  )
-  .join("\n")}
+
+[deploy.production]
+strategy = "rolling"
+max_unavailable = "10%"
+spread = "none"
+deadline = "1h"
 `;
 
 /** Fills the cluster. The pipeline `api` runs on all targets of `production`. */
