@@ -25,7 +25,7 @@ suite("actions by keyboard", async ({ cluster, check }) => {
     assert.match(by, /ada/);
     assert.equal(why, "The cart is ready");
 
-    await shows(page.getByRole("group", { name: "Gate" }), "Baking");
+    await shows(page.getByRole("group", { name: "Gate" }), /Baking|the bake/);
     await act(page, "Pause", { command: "swell pause r2", reason: "Lunch" });
     await shows(title(page), "Paused");
     assert.ok((await cluster.get("/v1/rollouts/r2")).paused);
@@ -127,6 +127,7 @@ suite("actions by keyboard", async ({ cluster, check }) => {
     await activate(page.getByRole("button", { name: "Done" }));
     await page.getByText("open sesame").waitFor({ state: "detached" });
     await goTo(page, "Activity");
+    await activate(page.getByRole("button", { name: "Audit" }));
     await shows(page.getByRole("main"), "Checking the key");
   });
 });

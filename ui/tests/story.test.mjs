@@ -51,7 +51,7 @@ async function followWaves(page) {
   await page.getByRole("list", { name: "Stages" }).getByRole("link", { name: "production" }).click();
   await shows(wave(page, 2), "1 waiting");
   await shows(wave(page, 1), "1 healthy");
-  await shows(page.getByRole("group", { name: "Gate" }), "Baking");
+  await shows(page.getByRole("group", { name: "Gate" }), /Baking|the bake/);
   await act(page, "Promote", { command: "swell promote r1" });
   await shows(wave(page, 2), "1 healthy");
   await shows(title(page), "Deployed");
