@@ -19,9 +19,10 @@
     rollback ? undefined : api.GET("/v1/deployments", { params: { query: { pipeline, limit: 500 } } }),
   );
 
+  /** The dialog begins with the environment in which a mistake does the least harm. */
+  const smallest = $derived(deployments.data?.items.toSorted((a, b) => a.health.total - b.health.total)[0]);
   let environment = $derived(
-    request.environment ??
-      (deployments.pending ? undefined : (deployments.data?.items[0]?.environment ?? environments.data?.items[0]?.name)),
+    request.environment ?? (deployments.pending ? undefined : (smallest?.environment ?? environments.data?.items[0]?.name)),
   );
   const quarantines = $derived(deployments.data?.items.find((one) => one.environment === environment)?.quarantined ?? []);
   const quarantineOf = (id?: string) => quarantines.find((one) => one.release === id);

@@ -9,7 +9,7 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
   label: "Deploy",
   icon: Rocket,
   title: `Deploy ${pipeline}`,
-  effect: "This starts a rollout with the plan below.",
+  effect: "This starts a rollout of the chosen release.",
   operation: "post /v1/rollouts",
   reason: "optional",
   plan: { pipeline, environment, release },

@@ -128,6 +128,7 @@
     cursor: default;
   }
   .pointing {
+    outline: none;
     cursor: pointer;
   }
   canvas {

@@ -20,7 +20,8 @@ const signs: Record<Health, string> = {
   Unreachable: "?",
   Cordoned: "–",
 };
-const releaseColors = ["#0e93b0", "#8b6fdc", "#d473b0", "#5b8def", "#86a83c", "#b98a5a"];
+const smallestWithSign = 14;
+const releaseColors = ["#0e93b0", "#8f9bd0", "#d473b0", "#5b8def", "#86a83c", "#b98a5a"];
 
 /** The look of each of the 256 values of a cell. With `releases` the map is colored by release, and else by health. */
 export function looksOf(releases?: string[]): Look[] {
@@ -84,28 +85,47 @@ export function draw(canvas: HTMLCanvasElement, geometry: Geometry, cells: Cells
     write(label, x + 44, y + 35, width - 50, "12px", colors.muted);
   }
 
+  /** Paints neighbors of one color as one stripe and then erases the gaps, which takes far fewer calls than a square for each. */
+  function mosaic(panel: number) {
+    const { zone, x: left, y: top, columns } = panels[panel];
+    const shown = zone.targets.map((index) => looks[cells.at(index)]);
+    const rows = Math.ceil(shown.length / columns);
+    for (let start = 0, end = 1; start < shown.length; end++) {
+      if (end % columns !== 0 && shown[end]?.color === shown[start].color) continue;
+      const { x, y } = cornerOf(geometry, [panel, start]);
+      context.fillStyle = shown[start].color;
+      context.fillRect(x, y, (end - start) * stepX, height);
+      start = end;
+    }
+    for (let column = 0; column < columns; column++) context.clearRect(left + column * stepX + width, top, gap, rows * stepY);
+    // A tiny cell has no room for its sign, so trouble is drawn larger: unhealthy as a dot, and unreachable as a square.
+    for (const [place, { sign, color }] of shown.entries()) {
+      if (sign !== signs.Unhealthy && sign !== signs.Unreachable) continue;
+      const { x, y } = cornerOf(geometry, [panel, place]);
+      if (sign === signs.Unhealthy) box(x - 2, y - 2, width + 4, height + 4, stepX, color);
+      else box(x - 1, y - 1, width + 2, height + 2, 0, color);
+    }
+  }
+
   for (const [panel, { zone, x: left, y: top }] of panels.entries()) {
     const line = top - labelHeight / 2 - 2;
     write(`${zone.region} / ${zone.zone}`, left, line, panelWidth - 90, "580 12.5px", colors.text);
     const after = left + Math.min(panelWidth - 90, context.measureText(`${zone.region} / ${zone.zone}`).width) + 8;
     write(plural(zone.targets.length, "target"), after, line, 90, "12px", colors.muted);
 
-    let color = "";
+    if (stepX < smallestWithSign) {
+      mosaic(panel);
+      continue;
+    }
     for (const [place, index] of zone.targets.entries()) {
       const look = looks[cells.at(index)];
       const { x, y } = cornerOf(geometry, [panel, place]);
       if (named) {
         tile(x, y, look, names.get(index) ?? "");
-      } else if (stepX >= 14) {
-        box(x, y, width, height, stepX / 6, look.color);
-        if (look.sign && look.sign !== signs.Healthy)
-          write(look.sign, x + width / 2, y + height / 2, 20, "700 11px", colors.surface, "center");
-      } else {
-        // Setting the color is what takes time with 50,000 cells, and most neighbors share theirs.
-        if (color !== look.color) context.fillStyle = color = look.color;
-        const grown = look.sign === signs.Unhealthy ? gap : 0;
-        context.fillRect(x - grown, y - grown, width + 2 * grown, height + 2 * grown);
+        continue;
       }
+      box(x, y, width, height, stepX / 6, look.color);
+      if (look.sign !== signs.Healthy) write(look.sign, x + width / 2, y + height / 2, 20, "700 11px", colors.surface, "center");
     }
   }
 }
