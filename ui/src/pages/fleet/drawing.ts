@@ -90,6 +90,8 @@ export function draw(canvas: HTMLCanvasElement, geometry: Geometry, cells: Cells
     const { zone, x: left, y: top, columns } = panels[panel];
     const shown = zone.targets.map((index) => looks[cells.at(index)]);
     const rows = Math.ceil(shown.length / columns);
+    // Cells without gaps form one area, which is paler so that trouble stands out.
+    context.globalAlpha = gap > 0 ? 1 : 0.55;
     for (let start = 0, end = 1; start < shown.length; end++) {
       if (end % columns !== 0 && shown[end]?.color === shown[start].color) continue;
       const { x, y } = cornerOf(geometry, [panel, start]);
@@ -97,6 +99,7 @@ export function draw(canvas: HTMLCanvasElement, geometry: Geometry, cells: Cells
       context.fillRect(x, y, (end - start) * stepX, height);
       start = end;
     }
+    context.globalAlpha = 1;
     for (let column = 0; column < columns; column++) context.clearRect(left + column * stepX + width, top, gap, rows * stepY);
     // A tiny cell has no room for its sign, so trouble is drawn larger: unhealthy as a dot, and unreachable as a square.
     for (const [place, { sign, color }] of shown.entries()) {

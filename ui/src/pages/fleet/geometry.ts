@@ -51,7 +51,11 @@ export function arrange(zones: Zone[], width: number): Geometry {
   }
   const steps = [28, 22, 18, 14, 11, 9, 7, 6, 5, 4, 3];
   const step = steps.find((size) => place(zones, across, panelWidth, size, size).height <= wantedHeight) ?? 3;
-  return { ...place(zones, across, panelWidth, step, step), gap: step >= 18 ? 3 : step >= 9 ? 2 : 1, named: false };
+  return {
+    ...place(zones, across, panelWidth, step, step),
+    gap: step >= 18 ? 3 : step >= 9 ? 2 : step >= 5 ? 1 : 0,
+    named: false,
+  };
 }
 
 /** A cell, as the place of its panel and its place in that panel. */
