@@ -19,12 +19,12 @@ function roles() {
 export function options({ development }) {
   return {
     absWorkingDir: root,
-    entryPoints: { dashboard: "src/main.ts", icon: "src/icon.svg" },
+    entryPoints: { dashboard: "src/main.ts", icon: "src/wave.icon.svg" },
     outdir: "build/site",
     entryNames: "[name]-[hash]",
     assetNames: "[name]-[hash]",
     publicPath: assetPath,
-    loader: { ".svg": "copy", ".woff2": "file" },
+    loader: { ".icon.svg": "copy", ".svg": "dataurl", ".woff2": "file" },
     bundle: true,
     format: "esm",
     target: ["chrome123", "firefox124", "safari17.5"],

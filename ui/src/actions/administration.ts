@@ -7,7 +7,7 @@ export const freeze = (name: string): Action => ({
   label: "Freeze",
   icon: Snowflake,
   title: `Freeze ${name}`,
-  effect: `This forbids deploys to ${name} until it is unfrozen. Rollbacks stay possible. Everyone who tries to deploy sees your reason.`,
+  effect: `This forbids deploys to ${name} until it is unfrozen. Rollbacks stay possible. Whoever tries to deploy sees why.`,
   operation: "post /v1/environments/{name}/freeze",
   reason: "required",
   command: () => ["env", "freeze", name],

@@ -26,7 +26,7 @@ export const retry = ({ id, pipeline, commit }: Build): Action => ({
   label: "Retry build",
   icon: RotateCw,
   title: `Retry build ${id}`,
-  effect: `This queues commit \`${shortHash(commit)}\` of ${pipeline} again. If the build passes, it may be deployed like any other.`,
+  effect: `This queues commit \`${shortHash(commit)}\` of ${pipeline} again. If it passes, it may be deployed like any other.`,
   operation: "post /v1/builds/{id}/retry",
   command: () => ["retry", id],
   async run(_, headers) {

@@ -95,7 +95,7 @@ export const promote = ({ id, release, wave }: Rollout): Action => ({
   label: "Promote",
   icon: FastForward,
   title: `Promote rollout ${id}`,
-  effect: `This skips the rest of the current gate in wave ${wave}, so ${release} goes on without its verdict. Later gates still apply.`,
+  effect: `This skips the current gate of wave ${wave}, so ${release} goes on without its verdict. Later gates still apply.`,
   operation: "post /v1/rollouts/{id}/promote",
   reason: "optional",
   option: { label: "Go on even if targets are not healthy", needsReason: true },

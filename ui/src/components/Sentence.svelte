@@ -5,7 +5,7 @@
   /** With `begins`, a first word that is plainly not a name, such as "the", gets a capital. */
   let { text, begins = false }: { text: string; begins?: boolean } = $props();
 
-  const opener = /^(the|an?|no|all|it|its|if|this|there|only|every|wave|waiting|promoted) /;
+  const opener = /^(the|an?|no|all|it|its|if|this|there|only|every|service|wave|waiting|promoted) /;
   const parts = $derived((begins && opener.test(text) ? capitalize(text) : text).split(/`([^`]+)`/));
 </script>
 

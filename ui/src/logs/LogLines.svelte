@@ -87,7 +87,7 @@
   }
 </script>
 
-<!-- svelte-ignore a11y_no_noninteractive_tabindex, a11y_no_noninteractive_element_interactions (The keyboard scrolls the log.) -->
+<!-- svelte-ignore a11y_no_noninteractive_tabindex, a11y_no_noninteractive_element_interactions (Keys scroll the log.) -->
 <div
   class="scroller"
   role="log"

@@ -36,6 +36,7 @@
       ...(targets.data?.items ?? []).map(({ name }) => ({ label: name, kind: "Target", href: to.target(name), icon: Box })),
     ].filter(({ label }) => label.toLowerCase().includes(text)),
   );
+  const failure = $derived(pipelines.problem?.detail ?? "Nothing has this name.");
   const searching = $derived(pipelines.pending || targets.pending);
 
   /** Whether Enter was pressed. A fast typist presses it before the choices have arrived. */
@@ -86,7 +87,7 @@
     {/each}
   </div>
   {#if choices.length === 0}
-    <p class="padded muted" role="status">{searching ? "Searching…" : (pipelines.problem?.detail ?? "Nothing has this name.")}</p>
+    <p class="padded muted" role="status">{searching ? "Searching…" : failure}</p>
   {/if}
 </Dialog>
 

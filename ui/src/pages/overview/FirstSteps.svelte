@@ -35,7 +35,7 @@
     },
     {
       title: "Push your code",
-      text: "Run `swell init` in your repository, commit the `swell.toml` that it writes, and push. The build appears here at once.",
+      text: "Run `swell init` in your repository, commit the `swell.toml` that it writes, and push. The build appears here.",
       commands: pushCommands(name ?? "hello", pipeline.data?.source ?? { hosted: "hello" }),
       done: false,
     },

@@ -40,7 +40,10 @@
   $effect(() => {
     const colors = theme.colors("accent-fill", "old-fill", "warn-fill", "line", "muted");
     const axis = { stroke: colors.muted, font: "11px Inter, system-ui, sans-serif", ticks: { show: false } };
-    const points = { show: (chart: uPlot) => chart.data[0].length === 1 };
+    // A single reading makes no line, so it is drawn as a dot.
+    const points = {
+      show: (chart: uPlot, series: number) => Array.from(chart.data[series]).filter((one) => one != null).length === 1,
+    };
     const fade = ({ ctx, bbox }: uPlot) => {
       const gradient = ctx.createLinearGradient(0, bbox.top, 0, bbox.top + bbox.height);
       gradient.addColorStop(0, colors["accent-fill"].replace(")", ", 0.25)"));
