@@ -34,9 +34,10 @@ async function followBuild(page, shop) {
   };
   const build = await shop.push("Open the shop", { by: "mei", ...phases, ...inTwoWaves("1h") });
   const running = page.getByRole("article", { name: "Builds in progress" });
-  for (const text of ["Open the shop", "Mei Tanaka", "Building"]) await shows(running, text);
+  for (const text of ["Open the shop", "Building"]) await shows(running, text);
 
   await running.getByRole("link", { name: build.id }).click();
+  await shows(title(page), "Mei Tanaka");
   await shows(page.getByRole("log"), "first line");
   await inBuild.release();
   await shows(page.getByRole("log"), "second line");
