@@ -25,7 +25,7 @@
               <Status state={build.state} form="pill" />
               <span class="elapsed muted small figures nowrap">{duration(now() - build.queued_at)}</span>
             </div>
-            <CommitLine pipeline={build.pipeline} id={build.commit} author={false} />
+            <CommitLine pipeline={build.pipeline} id={build.commit} />
             {#if build.waits_for}<p class="muted small clamp">Waiting for <Sentence text={build.waits_for} /></p>{/if}
           </li>
         {/each}
