@@ -30,7 +30,7 @@ async function followBuild(page, shop) {
   const [inBuild, inTest] = [hold(1), hold(2)];
   const phases = {
     build: `echo first line; ${inBuild.command}; echo second line`,
-    test: `${inTest.command}; python3 ci.py test`,
+    test: `${inTest.command}; make test`,
   };
   const build = await shop.push("Open the shop", { by: "mei", ...phases, ...inTwoWaves("1h") });
   const running = page.getByRole("article", { name: "Builds in progress" });

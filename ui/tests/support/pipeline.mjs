@@ -27,8 +27,8 @@ export function addPeople(cluster) {
 /** What a commit does, unless `Pipeline.commit` is told otherwise. */
 const DEFAULTS = {
   /** Shell commands of the phases. */
-  build: "python3 ci.py build",
-  test: "python3 ci.py test",
+  build: "make build",
+  test: "make test",
   /** Share of the requests that get status 500, and the median latency. */
   failing: 0,
   latencyMs: 20,

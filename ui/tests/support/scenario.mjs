@@ -44,13 +44,12 @@ export async function playScenario(cluster, { bake = "10m", say = () => {} } = {
   await checkout.commit("Move tax rates into their own table", { by: "ada" });
   const bad = await checkout.push("Look up tax rates by region", {
     by: "jonas",
-    failing: 0.05,
+    failing: 0.04,
     latencyMs: 68,
-    deploy: canary("10m"),
+    // A short bake has a short warm-up, so latencies are measured before the rollback.
+    deploy: canary("1m"),
   });
-  const failedBuild = await billing.built(
-    await billing.push("Round tax once per invoice", { by: "ada", test: "python3 ci.py test fail" }),
-  );
+  const failedBuild = await billing.built(await billing.push("Round tax once per invoice", { by: "ada", files: { BROKEN: "" } }));
   await search.commit("Index product synonyms", { by: "mei" });
   const staged = await search.push("Tolerate one typo in a query", { by: "jonas", deploy: STAGING_FIRST });
   await search.rollout(staged, undefined, "staging");
@@ -61,10 +60,15 @@ export async function playScenario(cluster, { bake = "10m", say = () => {} } = {
 
   say("a canary in progress, a running and a queued build, a freeze and a cordon");
   await storefront.commit("Resize product images on upload", { by: "jonas" });
-  const good = await storefront.push("Serve product images as AVIF", { by: "mei", latencyMs: 33, deploy: canary(bake) });
+  const good = await storefront.push("Serve product images as AVIF", {
+    by: "mei",
+    failing: 0.001,
+    latencyMs: 33,
+    deploy: canary(bake),
+  });
   await storefront.rollout(good, undefined, "staging");
   const onTrial = await storefront.rollout(good, isOnTrial);
-  const runningBuild = await mailer.push("Render templates ahead of time", { by: "priya", build: "python3 ci.py build 20000" });
+  const runningBuild = await mailer.push("Render templates ahead of time", { by: "priya", files: { SLOW: "" } });
   await until("the long build runs", async () => (await cluster.get(`/v1/builds/${runningBuild.id}`)).attempt_count > 0);
   const queuedBuild = await mailer.push("Add a one-click unsubscribe header", { by: "jonas", branch: "unsubscribe" });
   await cluster.swell(["env", "freeze", "staging", "--why", "Load test until 18:00"], { as: "priya" });
@@ -92,8 +96,7 @@ export function pagesOf({ onTrial, rolledBack, failedBuild, runningBuild }) {
 }
 
 async function addFleet(cluster) {
-  const add = (name, region, number, tier) =>
-    cluster.addTarget(name, { region, zone: region + "ab"[(number - 1) % 2], labels: { tier } });
+  const add = (name, region, number, tier) => cluster.addTarget(name, { region, zone: "ab"[(number - 1) % 2], labels: { tier } });
   await Promise.all([
     ...[1, 2].map((number) => add(`stage-${number}`, "eu-west-1", number, "staging")),
     ...[1, 2, 3, 4].map((number) => add(`web-eu-${number}`, "eu-west-1", number, "production")),

@@ -1,6 +1,6 @@
 """Prints what a real build prints: colors, a progress bar and a JUnit report.
 
-`ci.py build [SECONDS]` takes about that long. `ci.py test [fail]` has two failed tests with `fail`.
+`ci.py build` takes hours if the file SLOW exists. `ci.py test` has two failed tests if the file BROKEN exists.
 """
 
 import os
@@ -27,19 +27,20 @@ def say(text="", end="\n"):
     print(text, end=end, flush=True)
 
 
-def build(seconds="0.4"):
+def build():
+    steps, seconds_each = (10_000, 2) if os.path.exists("SLOW") else (len(MODULES), 0.05)
     say(f"{BOLD}> {PROJECT} build{END}")
     for done in range(0, 21):
         say(f"\r{CYAN}fetching{END} [{'#' * done:<20}] {done * 21}/420 packages", end="")
     say(f"\n{YELLOW}warning{END}: date-utils 2.4.1 is deprecated")
-    for step in range(max(len(MODULES), int(float(seconds) / 2))):
-        time.sleep(min(float(seconds) / len(MODULES), 2))
+    for step in range(steps):
+        time.sleep(seconds_each)
         say(f"{GREEN}compiled{END} src/{MODULES[step % len(MODULES)]}.ts {DIM}{random.uniform(2, 40):.1f} kB{END}")
     say(f"{GREEN}{BOLD}✓{END} built dist/server.js")
 
 
-def test(outcome="pass"):
-    failures = FAILURES if outcome == "fail" else {}
+def test():
+    failures = FAILURES if os.path.exists("BROKEN") else {}
     cases = []
     for suite, names in SUITES.items():
         say(f"{BOLD}tests/{suite}.test.ts{END}")
@@ -58,4 +59,4 @@ def test(outcome="pass"):
     sys.exit(1 if failures else 0)
 
 
-{"build": build, "test": test}[sys.argv[1]](*sys.argv[2:])
+{"build": build, "test": test}[sys.argv[1]]()
