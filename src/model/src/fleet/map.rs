@@ -72,8 +72,7 @@ impl FleetMap {
             let mut add = |observed: ObservedTargets| {
                 let running = (observed.releases.targets() - observed.releases.with(&None)) & all;
                 for (health, targets) in TargetHealth::split(&observed, running, connected) {
-                    let known = by_health.entry(health).or_default();
-                    *known = *known | targets;
+                    *by_health.entry(health).or_default() |= targets;
                 }
                 let releases = observed.releases.iter().filter(|_| pipeline.is_some());
                 reached.extend(releases.filter_map(|(release, targets)| Some((release.clone()?, chunk, *targets & all))));
