@@ -56,6 +56,8 @@ suite("hostile text", async ({ cluster, check }) => {
     ({ state }) => state === "canary-check",
   );
   const running = await shop.push(subject, { ...hostile, branch: "running", build: "cat output.txt; sleep 3000" });
+  // Two branches that look alike once their invisible characters are replaced.
+  await shop.pushWithoutFile(["twin\u200e", "twin\u200f"]);
   // The server may refuse control characters in a reason; markup it must take.
   const reason = (place) => `${markup(place)} \u202egpj.exe`;
   await cluster.post(`/v1/rollouts/${rollout.id}/pause`, { why: reason("pause") });
@@ -64,7 +66,7 @@ suite("hostile text", async ({ cluster, check }) => {
 
   const pages = {
     "/": [markup("pause")],
-    "/ui/pipelines/shop": [markup("commit"), BRANCH],
+    "/ui/pipelines/shop": [markup("commit"), BRANCH, "twin\ufffd"],
     [`/ui/builds/${failed.id}`]: [markup("log"), markup("commit"), markup("test"), markup("failure"), BRANCH],
     [`/ui/builds/${running.id}`]: [markup("log")],
     [`/ui/rollouts/${rollout.id}`]: [markup("commit"), markup("pause")],

@@ -34,6 +34,18 @@ suite("signing in", async ({ cluster, browser, check }) => {
     assert.equal(await keyOf(second), null);
   });
 
+  await check("a stranger's link replaces an open session only when the person agrees", async (open) => {
+    const { hash } = new URL((await cluster.swell(["ui"], { as: "sam" })).url);
+    const page = await open("/", { as: "ada" });
+    const key = await keyOf(page);
+    await page.evaluate((hash) => (location.hash = hash), hash);
+    const dialog = page.getByRole("dialog", { name: "Use this sign-in link?" });
+    await dialog.getByText("ada").first().waitFor();
+    assert.equal(await keyOf(page), key);
+    await dialog.getByRole("button", { name: "Use the link" }).click();
+    await page.getByText("sam", { exact: true }).waitFor();
+  });
+
   await check("a token signs in and is not stored; signing out removes both halves", async (open) => {
     const page = await open("/ui/environments", { as: null, expected: REFUSED });
     const enter = async (token) => {

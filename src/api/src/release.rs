@@ -145,4 +145,6 @@ pub struct CommitsView {
     pub commits: Vec<CommitView>,
     /// Whether older commits were left out.
     pub more: bool,
+    /// Reason why the commits between two releases cannot be listed, if they cannot.
+    pub unavailable: Option<String>,
 }

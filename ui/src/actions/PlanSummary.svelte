@@ -61,7 +61,7 @@
 {/if}
 {#if remarks.length > 0}
   <ul class="muted small">
-    {#each remarks as text (text)}<li><Sentence {text} begins /></li>{/each}
+    {#each remarks as text}<li><Sentence {text} begins /></li>{/each}
   </ul>
 {/if}
 

@@ -11,15 +11,16 @@ class Session {
   person = $state.raw<Whoami>();
   state = $state<"checking" | "signed-in" | "signed-out" | "unreachable">("checking");
   problem = $state.raw<Problem>();
+  /** The code of a link that was opened during a session. Any other site can send a browser to a link of its own. */
+  offeredCode = $state<string>();
 
-  /** Uses the one-time link in the address if there is one, and else the stored key. */
+  /** Uses the stored key if it is valid, and else the one-time link in the address. */
   async start() {
     const code = location.hash.match(/^#sign-in=(.+)$/)?.[1];
-    if (code) {
-      history.replaceState(null, "", location.pathname + location.search);
-      await this.signIn({ code });
-    }
-    if (this.state !== "signed-in") await this.identify();
+    if (code) history.replaceState(null, "", location.pathname + location.search);
+    if (sessionKey.get() || !code) await this.identify();
+    if (code && sessionKey.get()) this.offeredCode = code;
+    else if (code) await this.signIn({ code });
   }
 
   async signIn(credential: { token: string } | { code: string }) {
@@ -29,6 +30,7 @@ class Session {
       await this.identify();
     } catch (error) {
       this.problem = Problem.from(error);
+      if (this.state === "checking") this.state = "signed-out";
     }
   }
 

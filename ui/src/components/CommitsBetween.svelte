@@ -2,7 +2,7 @@
 <script lang="ts">
   import { api } from "../api/client";
   import { query } from "../api/query.svelte";
-  import { pipelineOf, shortHash } from "../text/format";
+  import { asSentence, pipelineOf, shortHash } from "../text/format";
   import Few from "./Few.svelte";
   import Loaded from "./Loaded.svelte";
 
@@ -16,7 +16,7 @@
 </script>
 
 <Loaded query={between}>
-  {#snippet children({ commits, more })}
+  {#snippet children({ commits, more, unavailable })}
     <Few items={commits} most={5} noun="commit" total={more ? Infinity : commits.length}>
       {#snippet children(shown)}
         <ul class="rows">
@@ -27,7 +27,7 @@
               <bdi class="author muted small truncate">{commit.author}</bdi>
             </li>
           {:else}
-            <li class="muted">No commits were found that {to} has and {from} lacks.</li>
+            <li class="muted">{unavailable ? asSentence(unavailable) : `${to} has no commit that ${from} lacks.`}</li>
           {/each}
         </ul>
       {/snippet}

@@ -4,7 +4,7 @@
 </script>
 
 <span class="row wrap">
-  {#each Object.entries(labels) as [name, value] (name)}
+  {#each Object.entries(labels) as [name, value]}
     <span class="tag">{name}={value}</span>
   {:else}
     <span class="muted">{none}</span>

@@ -2,6 +2,7 @@
 <script lang="ts" generics="Data">
   import { Lock, SearchX } from "lucide";
   import type { Snippet } from "svelte";
+  import { Problem } from "../api/client";
   import { live } from "../api/live.svelte";
   import type { Query } from "../api/query.svelte";
   import Empty from "./Empty.svelte";
@@ -10,6 +11,7 @@
   let { query, children }: { query: Query<Data>; children: Snippet<[Data]> } = $props();
 
   const { data, problem } = $derived(query);
+  const undrawable = new Problem(0, "This part of the page cannot be shown.", "The `swell` command shows the same data.");
 </script>
 
 {#if problem?.status === 403}
@@ -22,7 +24,12 @@
     <div class="problem"><ProblemNotice {problem} retry={() => query.refetch()} /></div>
   {/if}
   {#if data !== undefined}
-    {@render children(data)}
+    <svelte:boundary onerror={(error) => console.error(error)}>
+      {@render children(data)}
+      {#snippet failed(_, retry)}
+        <div class="problem"><ProblemNotice problem={undrawable} {retry} /></div>
+      {/snippet}
+    </svelte:boundary>
   {:else if !problem}
     <div class="loading stack padded" role="status" aria-label="Loading" aria-busy="true"><i></i><i></i><i></i></div>
   {/if}

@@ -21,7 +21,7 @@
   </div>
   {#if regions.length > 0}
     <p class="row wrap">
-      {#each regions as [region, share] (region)}<span class="tag">{region} {percent(share)}</span>{/each}
+      {#each regions as [region, share]}<span class="tag">{region} {percent(share)}</span>{/each}
     </p>
   {/if}
 </div>

@@ -5,9 +5,11 @@
   import ActionDialog from "../actions/ActionDialog.svelte";
   import { actions } from "../actions/action.svelte";
   import { live } from "../api/live.svelte";
+  import { session } from "../api/session.svelte";
   import Icon from "../components/Icon.svelte";
   import { timeOfDay } from "../text/format";
   import Help from "./Help.svelte";
+  import OfferedLink from "./OfferedLink.svelte";
   import Palette from "./Palette.svelte";
   import { router } from "./router.svelte";
   import { routeOf } from "./routes";
@@ -73,6 +75,7 @@
 {#if overlay === "palette"}<Palette close={() => (overlay = undefined)} />{/if}
 {#if overlay === "help"}<Help close={() => (overlay = undefined)} />{/if}
 {#if actions.open}<ActionDialog action={actions.open} close={() => (actions.open = undefined)} />{/if}
+{#if session.offeredCode}<OfferedLink code={session.offeredCode} />{/if}
 <div role="status">
   {#if actions.done}<p class="done">{actions.done}</p>{/if}
 </div>

@@ -70,13 +70,25 @@ export class Pipeline {
   async push(subject, { branch = "main", ...settings } = {}) {
     const { by = "ada" } = settings;
     const commit = await this.commit(subject, settings);
-    const remote = `http://${by}:${this.cluster.tokens[by]}@127.0.0.1:${this.cluster.port}/git/${this.name}`;
-    await this.#git(by, "push", "--quiet", remote, `HEAD:refs/heads/${branch}`);
+    await this.#pushTo(by, branch);
     if (branch !== "main") await this.#git(by, "reset", "--quiet", "--hard", "HEAD~");
     return until(`"${subject}" has a build`, async () => {
       const { items } = await this.cluster.get(`/v1/builds?pipeline=${this.name}&limit=10`);
       return items.find((build) => build.commit === commit);
     });
+  }
+
+  /** Pushes a commit without a pipeline file, which leads to no build, to each of `branches`. */
+  async pushWithoutFile(branches) {
+    await this.#git("ada", "rm", "--quiet", "swell.toml");
+    await this.#git("ada", "commit", "--quiet", "--message", "Remove the pipeline file");
+    for (const branch of branches) await this.#pushTo("ada", branch);
+    await this.#git("ada", "reset", "--quiet", "--hard", "HEAD~");
+  }
+
+  #pushTo(by, branch) {
+    const remote = `http://${by}:${this.cluster.tokens[by]}@127.0.0.1:${this.cluster.port}/git/${this.name}`;
+    return this.#git(by, "push", "--quiet", remote, `HEAD:refs/heads/${branch}`);
   }
 
   /** Returns the build once it has ended. */

@@ -23,11 +23,11 @@ impl CommitRange {
         if from.pipeline != to.pipeline {
             return Ok(Self::Unknown("the releases are of different pipelines".to_owned()));
         }
-        match tokio::try_join!(only_in(client, to, from), only_in(client, from, to)) {
-            Ok((added, dropped)) => Ok(Self::Known { to: to.id.clone(), added, dropped }),
-            Err(failure) if failure.code() == "no_commits" => Ok(Self::Unknown(failure.detail().to_owned())),
-            Err(failure) => Err(failure),
-        }
+        let (added, dropped) = tokio::try_join!(only_in(client, to, from), only_in(client, from, to))?;
+        Ok(match added.unavailable.clone().or_else(|| dropped.unavailable.clone()) {
+            Some(why) => Self::Unknown(why),
+            None => Self::Known { to: to.id.clone(), added, dropped },
+        })
     }
 
     /// The result for `--json`. Both lists are empty where `unavailable` gives a reason.
@@ -55,13 +55,13 @@ impl CommitRange {
 /// The commits that `release` has and `other` lacks.
 async fn only_in(client: &Client, release: &ReleaseView, other: &ReleaseView) -> Result<CommitsView> {
     if release.commit == other.commit {
-        return Ok(CommitsView { commits: Vec::new(), more: false });
+        return Ok(CommitsView { commits: Vec::new(), more: false, unavailable: None });
     }
     let query = [("from", other.id.clone()), ("to", release.id.clone())];
     views::read(&client.get(&["v1", "pipelines", &release.pipeline, "commits"], &query).await?)
 }
 
-fn paragraph(release: &str, verb: &str, CommitsView { commits, more }: &CommitsView) -> String {
+fn paragraph(release: &str, verb: &str, CommitsView { commits, more, .. }: &CommitsView) -> String {
     if commits.is_empty() {
         return String::new();
     }

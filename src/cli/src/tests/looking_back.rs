@@ -93,7 +93,7 @@ async fn diff_lists_added_and_dropped_commits_without_control_characters() {
 #[tokio::test]
 async fn diff_without_commits_says_why_and_shows_the_rest() {
     let server = Fake::start(|seen| match seen.path.ends_with("/commits") {
-        true => Reply::Json(409, json!({ "code": "no_commits", "detail": "the repository is gone" })),
+        true => Reply::Json(200, json!({ "commits": [], "more": false, "unavailable": "the repository is gone" })),
         false => fine(seen),
     })
     .await;

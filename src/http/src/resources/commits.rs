@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::{Json, extract::State};
-use hyper::StatusCode;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use utoipa::IntoParams;
@@ -73,11 +72,11 @@ pub async fn list(
         CommitQuery { ids: None, from: Some(from), to: Some(to) } if from.pipeline == name && to.pipeline == name => {
             let ends = [releases::live_or_archived(&app, from).await?.commit, releases::live_or_archived(&app, to).await?.commit];
             let between = async |files: CommitFiles| files.between(&ends[0], &ends[1], BETWEEN_MAX + 1).await.ok();
-            read(&app, &pipeline, &ends, READ_WITHIN, between).await.ok_or_else(|| {
-                let detail = format!("the commits of these releases cannot be read from the repository of {name}");
-                let hint = "retry if the repository is being fetched; an imported artifact may name a commit that it lacks";
-                Problem::new(StatusCode::CONFLICT, "no_commits", detail, hint)
-            })?
+            let Some(commits) = read(&app, &pipeline, &ends, READ_WITHIN, between).await else {
+                let why = format!("the repository of {name} lacks a commit of these releases, or cannot be read now");
+                return Ok(Json(CommitsView { commits: Vec::new(), more: false, unavailable: Some(why) }));
+            };
+            commits
         }
         _ => {
             return Err(Problem::unprocessable(
@@ -89,7 +88,7 @@ pub async fn list(
     let more = commits.len() > BETWEEN_MAX;
     commits.truncate(BETWEEN_MAX);
     let view = |CommitSummary { id, at, author, subject }| CommitView { id: id.to_string(), author, subject, at: at.0 };
-    Ok(Json(CommitsView { commits: commits.into_iter().map(view).collect(), more }))
+    Ok(Json(CommitsView { commits: commits.into_iter().map(view).collect(), more, unavailable: None }))
 }
 
 /// Those of `ids` that can be read in time.

@@ -72,7 +72,7 @@ async fn commits_are_described_by_id_and_between_releases() {
     }
     let url = server.base.replace("http://", &format!("http://ada:{}@", server.token(Role::Developer))) + "/git/shop.git";
     ok(&work, &["push", "-q", &url, "HEAD:main"]).await;
-    for commit in [&commits[0], &commits[2]] {
+    for commit in [&commits[0], &commits[2], &"1".repeat(40)] {
         let file = swell_model::apply::testing::FILE;
         let body = [file.as_bytes(), &packed(server.dir.path(), commit)].concat();
         let path = format!("/v1/pipelines/shop/artifacts?commit={commit}&file_bytes={}", file.len());
@@ -85,5 +85,6 @@ async fn commits_are_described_by_id_and_between_releases() {
     assert_eq!(between[2], Value::Null);
     assert_eq!(listed(&format!("ids={:040x},{}", 1, commits[1])).await["commits"], json!([between[1]]));
     assert_eq!(listed(&format!("ids={:040x}", 1)).await["commits"], json!([]), "git must not fall back to HEAD");
+    assert!(listed("from=shop@1&to=shop@3").await["unavailable"].as_str().unwrap().contains("lacks a commit"));
     assert_eq!(listed("ids=--all").await["status"], 422);
 }

@@ -93,7 +93,7 @@
         {#snippet children({ items, next })}
           {#if items.length > 0}
             <ul class="rows">
-              {#each items as { name, connected, serves } (name)}
+              {#each items as { name, connected, serves }}
                 <li class="row">
                   <div class="grow">
                     <p><strong>{name}</strong></p>

@@ -42,7 +42,7 @@
     onchange={(event) => router.setParams({ [parameter]: event.currentTarget.value })}
   >
     <option value="">{all}</option>
-    {#each options as option (option)}<option>{option}</option>{/each}
+    {#each options as option}<option>{option}</option>{/each}
   </select>
 {/snippet}
 

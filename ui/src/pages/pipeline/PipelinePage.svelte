@@ -56,7 +56,7 @@
   <Loaded query={pipeline}>
     {#snippet children({ failure, skipped_pushes, source })}
       {#if failure}<Notice text={failure} />{/if}
-      {#each skipped_pushes as push (push.git_ref)}
+      {#each skipped_pushes as push}
         <Notice tone="idle" text="The last push to {shortRef(push.git_ref)} was not built." hint={push.why} />
       {/each}
       <Deployments pipeline={name} rollouts={rollouts.data?.items ?? []} />

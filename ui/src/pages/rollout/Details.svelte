@@ -49,7 +49,7 @@
       <dt>Irreversible</dt>
       <dd>A failing gate pauses this rollout instead of rolling back.</dd>
     {/if}
-    {#each rollout.replaced_secrets as text (text)}
+    {#each rollout.replaced_secrets as text}
       <dt>Secret</dt>
       <dd><Sentence {text} begins /></dd>
     {/each}

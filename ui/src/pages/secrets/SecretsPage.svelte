@@ -47,8 +47,8 @@
                     <td>
                       <span class="row wrap">
                         {#each uses.filter((use) => scope[use]) as use (use)}<span class="tag">{use}</span>{/each}
-                        {#each scope.hosts ?? [] as host (host)}<span class="tag">login at {host}</span>{/each}
-                        {#each scope.branches ?? [] as branch (branch)}<span class="tag">branch {branch}</span>{/each}
+                        {#each scope.hosts ?? [] as host}<span class="tag">login at {host}</span>{/each}
+                        {#each scope.branches ?? [] as branch}<span class="tag">branch {branch}</span>{/each}
                       </span>
                     </td>
                     <td class="nowrap">
