@@ -122,9 +122,10 @@ impl Commits {
         let files = mirror.commit_files();
         let found = files.describe(wanted).await.unwrap_or_default();
         if wanted.iter().any(|id| found.iter().all(|commit| commit.id != *id)) {
-            let (mut fetched, url) = (Arc::clone(&self.fetched).lock_owned().await, url.to_owned());
+            let mut fetched = Arc::clone(&self.fetched).lock_owned().await;
             fetched.retain(|_, at| at.elapsed() < FETCH_PAUSE);
-            if !fetched.contains_key(&url) {
+            if !fetched.contains_key(url) {
+                let url = url.to_owned();
                 let fetch = tokio::spawn(async move {
                     if let Err(error) = mirror.fetch().await {
                         tracing::debug!(%error, "failed to fetch commits for a reader");
