@@ -168,7 +168,7 @@ impl DeploymentView {
         Ok(Self {
             health: HealthView::of(tables, &deployment, connected)?,
             traffic: RecentTrafficView::of(&deployment, recent),
-            split: deployment.split.as_ref().map(SplitView::of),
+            split: SplitView::present(&deployment),
             restart: deployment.restart.as_ref().map(|restart| RestartView::of(tables, restart)).transpose()?,
             former: default_goal(tables, &deployment)?.map(|release| release.to_string()),
             environment: deployment.environment.to_string(),

@@ -1,5 +1,7 @@
 //! The API's view of everything at once: the things that need a person, the work in progress, and a page of pipelines.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -9,12 +11,13 @@ use super::{
     health::HealthView,
     reason,
     rollout::RolloutView,
+    targets::TargetSet,
 };
 use swell_model::{
     attention::AttentionKind,
     build::Build,
     health::HealthState,
-    rollout::{Deployment, RolloutHead},
+    rollout::{Deployment, RolloutHead, SAMPLE_NAMES_MAX},
 };
 
 /// The present state of all pipelines that match a filter.
@@ -72,6 +75,8 @@ pub struct AttentionView {
     pub rollout: Option<String>,
     /// Id of the build that it is about.
     pub build: Option<String>,
+    /// Targets whose agents are away, if nothing else is wrong. All deployments with only this trouble are one item, under the first of them.
+    pub unreachable: Option<TargetSet>,
     /// The matter in a sentence.
     pub summary: String,
     /// Its cause or its figures.
@@ -84,16 +89,41 @@ impl AttentionView {
     /// For a deployment that is not healthy.
     pub fn broken(Deployment { pipeline, environment, .. }: &Deployment, health: HealthView) -> Self {
         let state = if health.state == HealthState::Unknown { "unreachable" } else { health.state.name() };
+        let only_unreachable = health.state == HealthState::Degraded && health.unhealthy.count == 0 && health.hint.is_none();
         Self {
             kind: AttentionKind::Broken,
             pipeline: pipeline.to_string(),
             environment: Some(environment.to_string()),
             rollout: None,
             build: None,
+            unreachable: only_unreachable.then_some(health.unreachable),
             summary: format!("{pipeline} is {state} in {environment}"),
             detail: Some(health.summary),
             at: health.failure.map(|failure| failure.at),
         }
+    }
+
+    /// Makes one item of those about unreachable targets, since one machine that is down concerns every pipeline on it.
+    pub fn merge_unreachable(items: impl Iterator<Item = Self>) -> Vec<Self> {
+        let (away, mut items): (Vec<_>, Vec<_>) = items.partition(|item| item.unreachable.is_some());
+        let sets = || away.iter().filter_map(|item| item.unreachable.as_ref());
+        let (Some(first), Some(most)) = (away.first(), sets().map(|set| set.count).max()) else { return items };
+        let names: BTreeSet<&String> = sets().flat_map(|set| &set.names).collect();
+        let count = most.max(names.len() as u64);
+        let names: Vec<String> = names.into_iter().take(SAMPLE_NAMES_MAX).cloned().collect();
+        let summary = match names.as_slice() {
+            [name] if count == 1 => format!("{name} is unreachable"),
+            _ if names.len() as u64 == count => format!("{} are unreachable", names.join(", ")),
+            _ => format!("At least {count} targets are unreachable"),
+        };
+        let degraded = match away.len() {
+            1 => format!("{} in {} is", first.pipeline, first.environment.as_deref().unwrap_or_default()),
+            several => format!("{several} deployments are"),
+        };
+        let detail = Some(format!("{degraded} degraded for this reason alone. Check the machines and their agents."));
+        let merged = Self { summary, detail, unreachable: Some(TargetSet { count, names }), ..first.clone() };
+        items.insert(items.partition_point(|item| item.kind == AttentionKind::Broken), merged);
+        items
     }
 
     /// For a rollout that needs a decision, or went back. `waits_for` is that of its view.
@@ -105,6 +135,7 @@ impl AttentionView {
             environment: Some(environment.to_string()),
             rollout: Some(rollout.id.to_string()),
             build: None,
+            unreachable: None,
             summary: match kind {
                 AttentionKind::RolledBack => format!("{release} was rolled back in {environment}"),
                 _ => format!("The rollout of {release} to {environment} needs a decision"),
@@ -124,6 +155,7 @@ impl AttentionView {
             environment: None,
             rollout: None,
             build: Some(id),
+            unreachable: None,
             detail: failure,
             at: ended_at,
         }

@@ -285,6 +285,9 @@ fn event_sentence(event: &Event) -> Option<String> {
         EventKind::ReleaseDeploySkipped if data(DataKey::Reason) == SkipReason::RefDeleted.name() => {
             format!("{} was deleted, or the source changed: deploy the release by hand if it is meant", data(DataKey::Ref))
         }
+        EventKind::RolloutRolledBack if data(DataKey::Reason) == "restored" => {
+            end(&EndReason::Restored { unreachable: data(DataKey::Unreachable).parse().ok()? }, &Compared::default())
+        }
         EventKind::PipelinePushSkipped => super::skipped_push::why(SkipReason::named(data(DataKey::Reason))?).to_owned(),
         _ => loss(&LossReason::named(data(DataKey::Reason))?, "the runner"),
     })

@@ -285,9 +285,11 @@ impl RolloutView {
 
     /// Adds where the traffic of `deployment` goes, as far as that is the doing of `rollout`.
     pub fn add_split(&mut self, rollout: &RolloutHead, deployment: Option<&Deployment>) {
-        let Some(split) = deployment.and_then(|deployment| deployment.split.as_ref()) else { return };
-        self.traffic =
-            (split.rollout == rollout.id).then(|| RolloutTrafficView { split: SplitView::of(split), new: None, old: None });
+        let Some((deployment, split)) = deployment.and_then(|deployment| Some((deployment, deployment.split.as_ref()?))) else {
+            return;
+        };
+        let shown = SplitView::present(deployment).filter(|_| split.rollout == rollout.id);
+        self.traffic = shown.map(|split| RolloutTrafficView { split, new: None, old: None });
         self.traffic_returned = rollout.purpose == Purpose::Rollback
             && rollout.id > split.rollout
             && (&split.phase, &split.old) == (&SplitPhase::Withdrawn, &rollout.release);

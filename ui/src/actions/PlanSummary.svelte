@@ -24,8 +24,14 @@
 
 <section class="surface" aria-label="Plan">
   <h3 class="row wrap">
-    {#if stable}<span class="muted">{stable}</span><Icon icon={ArrowRight} size={14} /><span class="unseen">to</span>{/if}
-    <span class="grow">{release}</span>
+    {#if stable && stable !== release}<span class="muted nowrap">{stable}</span><Icon icon={ArrowRight} size={14} /><span
+        class="unseen"
+      >
+        to
+      </span>{/if}
+    <span class="goal">
+      {stable === release && plan.purpose === "rollback" ? `Stop the rollout, and return to ${release}` : release}
+    </span>
     <span class="scope muted small">{plural(plan.total, "target")} · at least {duration(plan.timing.min_duration_ms)}</span>
   </h3>
   <Few items={plan.waves} most={4} noun="wave">
@@ -74,6 +80,10 @@
     padding: 8px 16px;
     border-bottom: 1px solid var(--line);
     background: var(--page);
+  }
+  .goal {
+    flex: 1 0 auto;
+    max-width: 100%;
   }
   .scope {
     font-weight: 400;

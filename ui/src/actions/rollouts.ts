@@ -34,11 +34,13 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
   },
 });
 
+const quarantine = "The release that is taken back is quarantined until an admin clears it.";
+
 export const rollBack = (pipeline: string, environment: string, release?: string): Action => ({
   label: "Roll back",
   icon: Undo2,
   title: `Roll back ${pipeline} in ${environment}`,
-  effect: "A rollback skips the bakes, ignores a freeze, and replaces a deploy that is in progress.",
+  effect: "A rollback skips the bakes, ignores a freeze, and replaces a deploy that is in progress. " + quarantine,
   operation: "post /v1/rollbacks",
   danger: true,
   reason: "optional",
@@ -113,6 +115,7 @@ export const abort = ({ id, release, environment, stable, irreversible }: Rollou
   effect:
     `This stops the rollout of ${release} to ${environment}. ` +
     (stable ? `Traffic and all changed targets return to ${stable}.` : "No earlier release ran there, so its instances stop.") +
+    ` ${quarantine}` +
     (irreversible
       ? ` ${release} is marked irreversible: the earlier release may not work with the data that it has written.`
       : ""),

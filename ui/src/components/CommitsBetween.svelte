@@ -21,9 +21,9 @@
       {#snippet children(shown)}
         <ul class="rows">
           {#each shown as commit (commit.id)}
-            <li class="row">
+            <li class="commit">
               <span class="mono muted nowrap">{shortHash(commit.id)}</span>
-              <bdi class="grow truncate" title="{commit.subject} ({commit.author})">{commit.subject}</bdi>
+              <bdi class="truncate" title="{commit.subject} ({commit.author})">{commit.subject}</bdi>
               <bdi class="author muted small truncate">{commit.author}</bdi>
             </li>
           {:else}
@@ -39,15 +39,13 @@
   li {
     padding-block: 8px;
   }
-  ul {
-    container-type: inline-size;
-  }
-  @container (max-width: 440px) {
-    .author {
-      display: none;
-    }
+  .commit {
+    display: grid;
+    grid-template-columns: auto minmax(0, 1fr);
+    align-items: baseline;
+    column-gap: 8px;
   }
   .author {
-    max-width: 30%;
+    grid-column: 2;
   }
 </style>

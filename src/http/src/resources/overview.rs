@@ -88,7 +88,7 @@ fn read(
     let (names, next) = page_of_names(view, query, &all.names)?;
     let is_listed =
         |item: &&AttentionView| query.matches(&item.pipeline) && item.kind.is_current(item.at.map(Timestamp), app.node.now());
-    let attention: Vec<_> = all.attention.iter().filter(is_listed).collect();
+    let attention = AttentionView::merge_unreachable(all.attention.iter().filter(is_listed).cloned());
 
     let (mut open_rollouts, mut open_builds) = (Vec::new(), Vec::new());
     view.for_each(Scan::all(), |open: OpenRollout| {
@@ -118,7 +118,7 @@ fn read(
     let environments = view.scan::<Environment>(&Scan::all(), page::LIMIT_MAX)?.into_iter();
     let overview = OverviewView {
         attention_count: attention.len(),
-        attention: attention.into_iter().take(LISTED_MAX).cloned().collect(),
+        attention: attention.into_iter().take(LISTED_MAX).collect(),
         rollout_count: open_rollouts.len(),
         rollouts: rollouts.collect::<Result<_, _>>()?,
         build_count: open_builds.len(),

@@ -45,8 +45,10 @@ async fn overview_lists_what_needs_a_person_now_and_forgets_what_was_mended() {
     pass_step(&server, "r2").await;
     attention_becomes(&server, json!([])).await;
     server.done("/v1/rollouts/r2/pause", json!({ "why": "lunch" })).await;
-    server.apply(away([0, 1])).await;
     let paused = "The rollout of shop@2 to production needs a decision";
+    server.apply(away([1])).await;
+    attention_becomes(&server, json!(["web-1 is unreachable", paused])).await;
+    server.apply(away([0])).await;
     attention_becomes(&server, json!(["shop is unreachable in production", paused])).await;
     assert_eq!(server.get("/v1/overview").await.1["rollouts"][0]["next_step"], Value::Null);
     server.apply(FleetAction::RecordPresence { server: 1, connected: [0, 1].into(), disconnected: Default::default() }).await;

@@ -138,3 +138,16 @@ async fn environment_can_demand_a_pause_for_too_few_requests() {
     server.done("/v1/environments/production/edit", json!({ "pause_inconclusive": false })).await;
     assert_eq!(server.get("/v1/environments/production").await.1["pause_inconclusive"], false);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn split_of_an_aborted_canary_is_not_shown_after_a_rollback_to_an_older_release() {
+    let server = second_release().await;
+    carry_out(&server, "r2").await;
+    release(&server, 3).await;
+    server.done("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" })).await;
+    start_or_reject(&server, "r3").await;
+    server.done("/v1/rollbacks", json!({ "pipeline": "shop", "to": "shop@1" })).await;
+    carry_out(&server, "r4").await;
+    let deployment = server.get("/v1/deployments").await.1["items"][0].clone();
+    assert_eq!((&deployment["stable"], &deployment["split"]), (&json!("shop@1"), &Value::Null));
+}

@@ -18,6 +18,7 @@
   import { day, timeOfDay, who } from "../../text/format";
   import { nameParam, timeParam } from "./filters";
   import NameField from "./NameField.svelte";
+  import RecentTimes from "./RecentTimes.svelte";
   import TimeField from "./TimeField.svelte";
 
   const icons: Record<string, IconNode | undefined> = {
@@ -54,6 +55,7 @@
   <NameField label="Pipeline" parameter="pipeline" />
   <NameField label="Person" parameter="by" />
   <TimeField label="Since" parameter="since" />
+  <RecentTimes parameter="since" />
   <TimeField label="Until" parameter="until" />
   <span class="grow"></span>
   <Segments

@@ -14,6 +14,7 @@
   import { fullTime } from "../../text/format";
   import { nameParam, timeParam } from "./filters";
   import NameField from "./NameField.svelte";
+  import RecentTimes from "./RecentTimes.svelte";
   import TimeField from "./TimeField.svelte";
 
   const filter = $derived({ at: timeParam("at") ?? Date.now(), pipeline: nameParam("pipeline") });
@@ -24,6 +25,7 @@
 <div class="row wrap">
   <NameField label="Pipeline" parameter="pipeline" />
   <TimeField label="At" parameter="at" required />
+  <RecentTimes parameter="at" />
 </div>
 
 <Card title="What ran where" note={fullTime(filter.at)}>

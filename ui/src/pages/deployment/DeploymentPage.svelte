@@ -80,7 +80,9 @@
   {/snippet}
   {#snippet actions()}
     {#if deployment}
-      {const broken = $derived(["down", "degraded"].includes(deployment.health.state) && deployment.former != null)}
+      {const broken = $derived(
+        (deployment.health.unhealthy.count > 0 || deployment.health.hint != null) && deployment.former != null,
+      )}
       {#if deployment.stable}<ActionButton action={restart(pipeline, environment)} />{/if}
       {#if deployment.former}<ActionButton action={rollBack(pipeline, environment)} primary={broken} />{/if}
       <ActionButton action={deploy(pipeline, environment)} primary={!broken} />

@@ -40,10 +40,14 @@
 
   <Loaded query={found}>
     {#snippet children(target)}
-      {#if target.lost_at}
+      {const tone = $derived(target.state === "connected" ? undefined : "idle")}
+      {#if target.state !== "connected"}
         <Notice
-          text="{name} was declared lost on {fullTime(target.lost_at)}."
-          hint="Its last reports are below, and may be out of date."
+          tone="bad"
+          text={target.lost_at
+            ? `${name} was declared lost on ${fullTime(target.lost_at)}.`
+            : `The agent of ${name} is not connected.`}
+          hint={`Run \`systemctl status swell-agent\` on ${target.address}. The reports below may no longer hold.`}
         />
       {/if}
       {#if target.cordoned != null}<Notice text="{name} is excluded from rollouts and traffic." hint={target.cordoned} />{/if}
@@ -60,12 +64,12 @@
                       <div class="report">
                         <div>
                           <h3><a href={to.pipeline(pipeline)}>{release ?? pipeline}</a></h3>
-                          <Status state={progress} tone={progress === "failed" ? "bad" : undefined} />
+                          <Status state={progress} tone={progress === "failed" ? "bad" : tone} />
                         </div>
                         <div class="stack tight">
                           {#each instances as instance, place (place)}
                             <div class="instance small">
-                              <Status state={instance.state} />
+                              <Status state={instance.state} {tone} />
                               <span>{instance.service} <span class="muted">of {instance.release}</span></span>
                               <span class="muted">
                                 {Object.entries(instance.ports)

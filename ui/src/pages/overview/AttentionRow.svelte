@@ -21,6 +21,7 @@
   );
 
   const href = $derived.by(() => {
+    if (item.unreachable) return item.unreachable.count === 1 ? to.target(item.unreachable.names[0]) : "/ui/fleet";
     if (item.kind === "broken" && item.environment) return to.deployment(item.pipeline, item.environment);
     if (item.rollout) return to.rollout(item.rollout);
     return item.build ? to.build(item.build) : to.pipeline(item.pipeline);
@@ -35,7 +36,7 @@
   </div>
   <div class="row">
     {#if item.kind === "needs-decision" && rollout}<RolloutActions {rollout} small />{/if}
-    {#if item.kind === "broken" && deployment?.former && deployment.health.state !== "unknown"}<ActionButton
+    {#if item.kind === "broken" && !item.unreachable && deployment?.former && deployment.health.state !== "unknown"}<ActionButton
         action={rollBack(item.pipeline, deployment.environment)}
         small
       />{/if}

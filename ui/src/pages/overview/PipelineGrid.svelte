@@ -7,7 +7,7 @@
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
   import { to } from "../../shell/router.svelte";
-  import { errorShare, number, orDash, percent } from "../../text/format";
+  import { errorShare, number, numberOf, orDash, percent } from "../../text/format";
 
   let { overview }: { overview: Overview } = $props();
 
@@ -19,7 +19,8 @@
   const hasOthers = $derived(used.size > environments.length);
 </script>
 
-{#snippet cell({ pipeline, environment, stable, health, traffic, rollout }: Deployment)}
+{#snippet cell({ pipeline, environment, stable, health, traffic, rollout, quarantined }: Deployment)}
+  {const withdrawn = $derived(quarantined.find(({ release }) => stable && numberOf(release) > numberOf(stable)))}
   {const incoming = $derived(overview.rollouts.find(({ id }) => id === rollout)?.release)}
   {const tone = $derived(lookOf(health.state).tone)}
   <a class="cell" href={to.deployment(pipeline, environment)} data-tone={tone}>
@@ -27,6 +28,7 @@
       <Status state={health.state} form="icon" />
       {#if stable || !incoming}<strong class="truncate">{stable ?? "No release"}</strong>{/if}
       {#if incoming}<span class="incoming nowrap">{stable ? `→ @${incoming.split("@")[1]}` : `→ ${incoming}`}</span>{/if}
+      {#if withdrawn && !incoming}<span class="muted small nowrap">@{numberOf(withdrawn.release)} quarantined</span>{/if}
     </span>
     <span class={["detail small", { toned: tone !== "good", muted: tone === "good" }]}>
       {#if tone !== "good"}{lookOf(health.state).label} ·{/if}

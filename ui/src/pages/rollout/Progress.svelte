@@ -4,6 +4,7 @@
   import Sentence from "../../components/Sentence.svelte";
   import { lookOf, stateOf } from "../../components/states";
   import TrafficSplit from "../../components/TrafficSplit.svelte";
+  import { to } from "../../shell/router.svelte";
   import { asSentence } from "../../text/format";
   import Gate from "./Gate.svelte";
   import { headlineOf, reasonOf } from "./headline";
@@ -22,7 +23,12 @@
     <p class="state">{headlineOf(rollout)}</p>
     {#if reason && !atGate}<p><Sentence text={reason} begins /></p>{/if}
     {#if rollout.next_step && !rollout.paused}<p class="muted"><Sentence text={rollout.next_step} begins /></p>{/if}
-    {#if hint}<p class="muted"><Sentence text={asSentence(hint)} /></p>{/if}
+    {#if hint}
+      <p class="muted">
+        <Sentence text={asSentence(hint)} />
+        <a class="link" href={to.deployment(rollout.pipeline, rollout.environment)}>Open the instances and their logs</a>
+      </p>
+    {/if}
   </div>
   {#if rollout.waves.length > 0}<Waves {rollout} />{/if}
   {#if rollout.traffic || atGate}

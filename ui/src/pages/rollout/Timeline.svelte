@@ -5,6 +5,7 @@
   import Few from "../../components/Few.svelte";
   import Sentence from "../../components/Sentence.svelte";
   import Time from "../../components/Time.svelte";
+  import { who } from "../../text/format";
 
   let { events }: { events: ServerEvent[] } = $props();
 
@@ -19,7 +20,8 @@
           {#each shown as event (event.seq)}
             <li>
               <span class="muted nowrap"><Time at={event.at} exact /></span>
-              <p class="clamp"><Sentence text={event.summary} begins /></p>
+              <p class="clamp grow"><Sentence text={event.summary} begins /></p>
+              {#if who(event.by) !== "Groundswell"}<span class="muted small">by {who(event.by)}</span>{/if}
             </li>
           {/each}
         </ol>
