@@ -45,7 +45,6 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
             "repositories",
             "security",
             "system",
-            "dashboard",
         ],
     ),
     ("api", &["model", "analysis", "system"]),

@@ -71,15 +71,18 @@ mod tests {
     use crate::{
         apply::testing::{FILE, World, name},
         build::BuildState,
+        ids::BuildId,
         rollout::Purpose,
     };
 
     #[test]
     fn failed_build_counts_until_the_default_branch_has_a_newer_one() {
         let (mut world, _) = World::with_fleet(1, FILE);
-        let mut add = |commit, is_of_default_branch, state| {
-            let id = world.request(commit);
-            let build = Build { is_of_default_branch, state, ..world.get(key(id.0)) };
+        let first = world.request(1);
+        let requested: Build = world.get(key(first.0));
+        let mut add = |number, is_of_default_branch, state| {
+            let id = BuildId(number);
+            let build = Build { id, is_of_default_branch, state, ..requested.clone() };
             world.put(&build);
             world.put(&BuildByPipeline { pipeline: build.pipeline, build: id, state });
             (id, failed_build(&world.tables, &name("shop")).unwrap().map(|build| build.id))
