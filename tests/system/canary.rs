@@ -16,8 +16,8 @@ fn release_that_fails_half_of_its_requests_goes_back_and_a_good_one_can_be_rolle
     shop.assert_rolled_back(&dev, &users, FAILS_HALF, CANARY, "failed");
     let why = dev.ok(&["why", "r2"]);
     assert!(why.contains("requests") && why.contains("5%"), "{why}");
-    let series = dev.get("/v1/rollouts/r2")["verdicts"][1]["traffic"]["series"].as_str().unwrap().to_owned();
-    assert!(dev.get(&format!("/v1/blobs/{series}")).as_array().is_some_and(|points| points.len() > 1));
+    let bake = dev.get("/v1/rollouts/r2/analysis")["rounds"][0].clone();
+    assert!(bake["verdict"] == "fail" && bake["points"].as_array().is_some_and(|points| points.len() > 1), "{bake}");
 
     shop.assert_deployed(&dev, &users, CANARY);
     let failures = users.so_far().failures.len();
