@@ -43,6 +43,9 @@ await Cluster.run(async (cluster) => {
   for (const colorScheme of ["light", "dark"]) {
     await photograph(Object.keys(routes), colorScheme, { ...DESKTOP, colorScheme });
     await photograph(ON_A_PHONE, `phone-${colorScheme}`, { ...PHONE, colorScheme, deviceScaleFactor: 2 });
+    const signIn = await browser.open("/", { as: null, colorScheme, expected: /401/ });
+    await signIn.getByLabel("Token").waitFor();
+    await signIn.screenshot({ path: path.join(out, `sign-in-${colorScheme}.png`) });
   }
   console.log(`The pictures are in ${out}`);
 });

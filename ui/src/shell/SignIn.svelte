@@ -34,7 +34,7 @@
       <h1>Sign in</h1>
       {#if session.problem}<ProblemNotice problem={session.problem} />{/if}
       <div class="stack tight">
-        <p class="muted">Run this command, and open the link that it prints.</p>
+        <p class="muted">Run this command in a terminal. It prints a link that signs you in once.</p>
         <Command line="swell ui" />
       </div>
       <p class="or muted small">or paste a token</p>
@@ -44,6 +44,7 @@
       </form>
     {/if}
   </div>
+  <p class="muted small">This is the server at {location.host}.</p>
 </main>
 
 <style>

@@ -34,7 +34,7 @@
     <Loaded query={runners}>
       {#snippet children({ items, next })}
         {#if items.length > 0}
-          <Table label="Runners" columns={["Runner", "State", "Builds", "Capacity", "Labels"]}>
+          <Table label="Runners" columns={["Runner", "State", "Building", "Capacity", "Labels"]}>
             {#each items as runner (runner.name)}
               <tr>
                 <th scope="row">{runner.name}</th>
@@ -44,7 +44,7 @@
                     {#each runner.builds as id (id)}
                       <a class="link" href={to.build(id)}>{id}</a>
                     {:else}
-                      <span class="muted">None</span>
+                      <span class="muted">Nothing</span>
                     {/each}
                   </span>
                 </td>
@@ -67,7 +67,7 @@
   </Card>
 
   <div class="tiles">
-    <Card title="Queue">
+    <Card title="Queued builds">
       <Loaded query={queue}>
         {#snippet children({ items, next })}
           <ul class="rows">

@@ -18,6 +18,13 @@
   const servers = $derived(members.data?.servers ?? []);
   const newest = $derived(Math.max(...servers.map(({ applied }) => applied ?? 0)));
   const tolerance = $derived(members.data?.failure_tolerance);
+
+  function toleranceInWords() {
+    if (tolerance == null) return "They are not a majority";
+    return tolerance === 0
+      ? "Deploys stop if one fails"
+      : `Deploys go on if ${number(tolerance)} ${tolerance === 1 ? "fails" : "fail"}`;
+  }
 </script>
 
 <Loaded query={cluster}>
@@ -32,15 +39,23 @@
         {
           name: "Leader",
           value: figures.leader == null ? "None" : (servers.find(({ id }) => id === figures.leader)?.name ?? "…"),
-          note: `term ${number(figures.term)}`,
+          note: `Raft term ${number(figures.term)}`,
           tone: figures.leader == null ? "bad" : undefined,
         },
         {
           name: "Healthy servers",
           value: members.data ? `${servers.filter(({ healthy }) => healthy).length} of ${servers.length}` : "…",
-          note: members.data && (tolerance == null ? "they are no majority" : `${tolerance || "none"} may fail`),
+          note: members.data && toleranceInWords(),
+          tone: members.data && tolerance == null ? "bad" : undefined,
         },
-        { name: "Connected targets", value: `${number(figures.targets_connected)} of ${number(figures.targets)}` },
+        {
+          name: "Connected targets",
+          value: `${number(figures.targets_connected)} of ${number(figures.targets)}`,
+          note:
+            figures.targets > figures.targets_connected
+              ? `${number(figures.targets - figures.targets_connected)} unreachable`
+              : "None is unreachable",
+        },
         { name: "State on disk", value: bytes(figures.state_bytes), note: plural(figures.events, "event") },
       ]}
     />
@@ -50,7 +65,7 @@
 
 <Card title="Servers">
   <Loaded query={members}>
-    <Table label="Servers" columns={["Server", "Health", "Role", "Lag", "Disk", "Address", "Version"]}>
+    <Table label="Servers" columns={["Server", "Health", "Role", "Replication", "Disk", "Address", "Version"]}>
       {#each servers as server (server.id)}
         <tr>
           <th scope="row">{server.name}</th>
@@ -61,7 +76,11 @@
           </td>
           <td>{server.id === cluster.data?.leader ? "Leader" : words(server.state)}</td>
           <td class="nowrap">
-            {server.applied == null ? "–" : server.applied === newest ? "None" : `${number(newest - server.applied)} behind`}
+            {server.applied == null
+              ? "–"
+              : server.applied === newest
+                ? "Up to date"
+                : `${number(newest - server.applied)} behind`}
           </td>
           <td class="nowrap">
             {server.content ? `${bytes(server.content.free_bytes)} free` : "–"}

@@ -7,17 +7,17 @@
   import { about, query, slowPoll } from "../../api/query.svelte";
   import type { Environment } from "../../api/types";
   import Card from "../../components/Card.svelte";
-  import Facts from "../../components/Facts.svelte";
   import Few from "../../components/Few.svelte";
   import Labels from "../../components/Labels.svelte";
   import Loaded from "../../components/Loaded.svelte";
   import Pager from "../../components/Pager.svelte";
+  import ReleaseCommit from "../../components/ReleaseCommit.svelte";
   import Sentence from "../../components/Sentence.svelte";
   import Status from "../../components/Status.svelte";
   import Table from "../../components/Table.svelte";
   import Time from "../../components/Time.svelte";
   import { to } from "../../shell/router.svelte";
-  import { duration, plural, who } from "../../text/format";
+  import { duration, number, plural, who } from "../../text/format";
 
   let { environment }: { environment: Environment } = $props();
 
@@ -39,58 +39,68 @@
       <span class="muted small">by {who(frozen.by)}, <Time at={frozen.at} /></span>
     </div>
   {/if}
-  <div class="halves">
-    <div class="policy">
-      <Facts>
-        <dt>Targets</dt>
-        <dd><a class="link" href="/ui/fleet?environment={name}">{plural(environment.members.count, "target")}</a></dd>
-        <dt>Selects</dt>
-        <dd><Labels labels={environment.selector} none="Every target" /></dd>
-        <dt>Largest first wave</dt>
-        <dd>{environment.max_first_wave ?? "No limit"}</dd>
-        <dt>Shortest bake</dt>
-        <dd>{environment.min_bake_ms ? duration(environment.min_bake_ms) : "No limit"}</dd>
-        <dt>Too few requests</dt>
-        <dd>{environment.pause_inconclusive ? "The rollout pauses" : "The pipeline decides"}</dd>
-      </Facts>
+  <dl class="policy">
+    <div>
+      <dt>Targets</dt>
+      <dd class="row wrap">
+        <a class="link" href="/ui/fleet?environment={name}">{plural(environment.members.count, "target")}</a>
+        <Labels labels={environment.selector} none="(the whole fleet)" />
+      </dd>
     </div>
-    <div class="running">
-      <Loaded query={deployments}>
-        {#snippet children({ items, next })}
-          <Table label="Pipelines in {name}" columns={["Pipeline", "Release", "Health", "Rollout"]}>
-            {#each items as { pipeline, stable, health, rollout } (pipeline)}
-              <tr>
-                <th scope="row"><a href={to.deployment(pipeline, name)}>{pipeline}</a></th>
-                <td class="nowrap">{stable ?? "–"}</td>
-                <td><Status state={health.state} /></td>
-                <td class="nowrap muted">
-                  {#if rollout}<a class="link" href={to.rollout(rollout)}>{rollout}</a>{:else}–{/if}
-                </td>
-              </tr>
-            {:else}
-              <tr><td class="muted" colspan="4">Nothing has been deployed here yet.</td></tr>
-            {/each}
-          </Table>
-          <Few items={items.flatMap(({ quarantined }) => quarantined)} most={3} noun="quarantined release">
-            {#snippet children(shown)}
-              {#each shown as { release, rollout, why } (release)}
-                <div class="quarantine row wrap">
-                  <div class="reason">
-                    <p class="row">
-                      <a href={to.rollout(rollout)}><strong>{release}</strong></a><Status state="quarantined" form="pill" />
-                    </p>
-                    <p class="muted small clamp"><Sentence text={why} begins /></p>
-                  </div>
-                  <ActionButton action={clearQuarantine(name, release)} small />
-                </div>
-              {/each}
-            {/snippet}
-          </Few>
-          <Pager {paging} {next} />
+    <div>
+      <dt>Largest first wave</dt>
+      <dd>{environment.max_first_wave ?? "No limit"}</dd>
+    </div>
+    <div>
+      <dt>Shortest bake</dt>
+      <dd>{environment.min_bake_ms ? duration(environment.min_bake_ms) : "No limit"}</dd>
+    </div>
+    <div>
+      <dt>A canary with too few requests</dt>
+      <dd>{environment.pause_inconclusive ? "Pauses its rollout" : "Follows its pipeline's setting"}</dd>
+    </div>
+  </dl>
+  <Loaded query={deployments}>
+    {#snippet children({ items, next })}
+      <Table label="Pipelines in {name}" columns={["Pipeline", "Release", "Commit", "Health", "Rollout"]}>
+        {#each items as { pipeline, stable, health, rollout } (pipeline)}
+          <tr>
+            <th scope="row"><a href={to.deployment(pipeline, name)}>{pipeline}</a></th>
+            <td class="nowrap">{stable ?? "–"}</td>
+            <td class="commit">
+              {#if stable}<ReleaseCommit release={stable} />{/if}
+            </td>
+            <td class="nowrap">
+              <span class="row">
+                <Status state={health.state} /><span class="muted small">{number(health.healthy)} of {number(health.total)}</span>
+              </span>
+            </td>
+            <td class="nowrap muted">
+              {#if rollout}<a class="link" href={to.rollout(rollout)}>{rollout} in progress</a>{:else}–{/if}
+            </td>
+          </tr>
+        {:else}
+          <tr><td class="muted" colspan="5">Nothing has been deployed here yet.</td></tr>
+        {/each}
+      </Table>
+      <Few items={items.flatMap(({ quarantined }) => quarantined)} most={3} noun="quarantined release">
+        {#snippet children(shown)}
+          {#each shown as { release, rollout, why } (release)}
+            <div class="quarantine row wrap">
+              <div class="reason">
+                <p class="row">
+                  <a href={to.rollout(rollout)}><strong>{release}</strong></a><Status state="quarantined" form="pill" />
+                </p>
+                <p class="muted small clamp"><Sentence text={why} begins /></p>
+              </div>
+              <ActionButton action={clearQuarantine(name, release)} small />
+            </div>
+          {/each}
         {/snippet}
-      </Loaded>
-    </div>
-  </div>
+      </Few>
+      <Pager {paging} {next} />
+    {/snippet}
+  </Loaded>
 </Card>
 
 <style>
@@ -102,19 +112,25 @@
   .reason {
     flex: 1 1 240px;
   }
-  .halves {
-    display: flex;
-    flex-wrap: wrap;
-    overflow: clip;
-  }
   .policy {
-    flex: 1 1 320px;
+    display: grid;
+    grid-template-columns: repeat(auto-fit, minmax(200px, 1fr));
+    gap: 12px 24px;
+    padding: 12px 16px;
+    border-bottom: 1px solid var(--line);
   }
-  .running {
-    flex: 3 1 440px;
-    box-shadow:
-      -1px -1px var(--line),
-      0 -1px var(--line);
+  dt {
+    color: var(--muted);
+    font-size: 12.5px;
+  }
+  td,
+  th {
+    width: 14%;
+  }
+  .commit {
+    width: 44%;
+    min-width: 220px;
+    max-width: 0;
   }
   .quarantine {
     padding: 10px 16px;

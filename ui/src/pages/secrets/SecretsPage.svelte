@@ -7,6 +7,7 @@
   import { Paging } from "../../api/paging.svelte";
   import { about, query } from "../../api/query.svelte";
   import { session } from "../../api/session.svelte";
+  import Command from "../../components/Command.svelte";
   import Empty from "../../components/Empty.svelte";
   import Loaded from "../../components/Loaded.svelte";
   import Page from "../../components/Page.svelte";
@@ -16,6 +17,7 @@
   import { who } from "../../text/format";
   import Versions from "./Versions.svelte";
 
+  const example = "swell secret set database-url --pipeline hello --services";
   const uses = ["builds", "services", "webhooks"] as const;
   const whoMay = $derived(session.whoMay("get /v1/secrets"));
   const paging = new Paging();
@@ -37,7 +39,7 @@
       <Loaded query={secrets}>
         {#snippet children({ items, next })}
           {#if items.length > 0}
-            <Table label="Secrets" columns={["Name", "Environment", "Pipelines", "Used for", "Version", "Actions"]}>
+            <Table label="Secrets" columns={["Name", "Environment", "Pipelines", "Used for", "Version", "Last set", "Actions"]}>
               {#each items as { name, entries } (name)}
                 {#each entries as { environment, scope, versions: [current] } (environment)}
                   <tr>
@@ -56,8 +58,10 @@
                         <button class="link" aria-label="v{current.number}: versions of {name}" onclick={() => (opened = name)}>
                           v{current.number}
                         </button>
-                        <span class="muted small">by {who(current.by)}, <Time at={current.created_at} /></span>
                       {/if}
+                    </td>
+                    <td class="muted nowrap">
+                      {#if current}<Time at={current.created_at} /> by {who(current.by)}{/if}
                     </td>
                     <td class="end"><ActionButton action={reveal(name, environment)} small /></td>
                   </tr>
@@ -69,7 +73,7 @@
               icon={KeyRound}
               title="No secrets yet"
               text="This reads a value from standard input, and lets the services of one pipeline use it."
-              command="swell secret set database-url --pipeline hello --services"
+              command={example}
             />
           {/if}
           <Pager {paging} {next} />
@@ -77,6 +81,12 @@
       </Loaded>
     {/if}
   </section>
+  {#if secrets.data?.items.length}
+    <div class="stack tight">
+      <p class="muted">To add a secret or give it a new value, run this command. It reads the value from standard input.</p>
+      <Command line={example} />
+    </div>
+  {/if}
 </Page>
 
 {#if opened}<Versions name={opened} close={() => (opened = undefined)} />{/if}
