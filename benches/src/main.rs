@@ -13,6 +13,7 @@ mod canary;
 mod catch_up;
 mod cluster;
 mod container;
+mod distribution;
 mod etcd;
 mod failover;
 mod fleet;
@@ -46,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// What each benchmark is called and measures.
-const BENCHES: [(&str, &str); 20] = [
+const BENCHES: [(&str, &str); 21] = [
     ("abuse", "requests of a bystander under each hostile load, beside their usual time"),
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
@@ -54,6 +55,7 @@ const BENCHES: [(&str, &str); 20] = [
     ("canary", "requests that a bad release fails until the traffic is back; the time of a rollback"),
     ("catch-up", "a server that was away catches up under load: time, memory"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
+    ("distribution", "200 MB to 50,000 targets in the simulator, beside the bound: early, as a canary, and as a rollback"),
     ("failover", "from the end of a leader to the next write, beside etcd; a planned transfer"),
     ("fleet", "a server with 17,000 agents: memory, processor time, rollouts, rollback, restart"),
     ("fleet3", "three servers with 50,000 agents, 5,000 over TLS: the same, and a leader that is killed"),
@@ -154,6 +156,7 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "canary" => canary::run(setup, Report::new("canary")).await,
         "catch-up" => catch_up::run(setup, Report::new("catch-up")).await,
         "container" => container::run(setup, Report::new("container")).await,
+        "distribution" => distribution::run(setup, Report::new("distribution")),
         "failover" => failover::run(setup, Report::new("failover")).await,
         "fleet" => fleet::run(setup, Report::new("fleet")).await,
         "fleet3" => fleet::three_servers::run(setup, Report::new("fleet3")).await,

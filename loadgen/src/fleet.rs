@@ -10,7 +10,8 @@ use std::{
 use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use serde_json::json;
 use swell_model::{
-    fleet::{PortRange, TargetInfo},
+    digest::Digest,
+    fleet::{PeerInfo, PortRange, TargetInfo},
     identity::Applicant,
     ids::{IdError, TargetName},
     wire::AgentId,
@@ -127,6 +128,8 @@ impl FleetOptions {
     fn target(&self, number: u32) -> Result<SimulatedTarget, IdError> {
         let name: TargetName = format!("{}{number:05}", self.name_prefix).parse()?;
         let info = TargetInfo {
+            // So that the servers compute and send plans, as they do for real agents.
+            peer: Some(PeerInfo { key: Digest::of(name.as_str().as_bytes()), port: Some(7402) }),
             name,
             region: self.region.clone(),
             zone: format!("zone-{}", number % self.zones.max(1)),

@@ -97,8 +97,8 @@ pub async fn run(
                 target.follow_change(&change, shared.now());
             }
             ServerToAgent::Acknowledged { sequence } => target.acknowledged(sequence),
-            // Simulated instances print nothing.
-            ServerToAgent::ReadLogs(_) => {}
+            // Simulated instances print nothing, and their agents fetch nothing.
+            ServerToAgent::ReadLogs(_) | ServerToAgent::Distribution(_) => {}
             ServerToAgent::Routed { sequence } => target.routed(sequence),
             ServerToAgent::Heartbeat => session.send(&AgentToServer::Heartbeat).await?,
             ServerToAgent::Refused(refusal) => return Ok(End::Refused(refusal)),

@@ -177,6 +177,7 @@ impl ChildProcess {
         let data = options.data.join("agents").join(&name);
         let (service_data, id_claims) = (options.data.join("services").join(&name), options.data.join("ids"));
         let first = options.first_port + (number - 1) * PORTS_EACH;
+        let peer_port = first + PORTS_EACH - 1;
         let arguments = [
             "agent",
             "--allow-unisolated",
@@ -191,7 +192,9 @@ impl ChildProcess {
             "--zone",
             zone,
             "--ports",
-            &format!("{first}-{}", first + PORTS_EACH - 1),
+            &format!("{first}-{}", peer_port - 1),
+            "--peer-port",
+            &peer_port.to_string(),
             "--address",
             &IpAddr::V4(Ipv4Addr::LOCALHOST).to_string(),
             "--server",

@@ -14,7 +14,12 @@ use swell_cli::{
 };
 use swell_gateway::{GatewayConfig, Listener};
 use swell_integrations::PrometheusSettings;
-use swell_model::{build::Resources, fleet::TargetInfo, identity::Applicant, ids::TargetName};
+use swell_model::{
+    build::Resources,
+    fleet::{CACHE_LABEL, TargetInfo},
+    identity::Applicant,
+    ids::TargetName,
+};
 use swell_runner::scale_hook::ScaleHook;
 
 use super::{
@@ -124,17 +129,27 @@ pub fn dev(args: DevArgs) -> Result<dev::Options> {
     })
 }
 
+/// At a lower rate, in bytes a second, pieces would not arrive within their time.
+const UPLOAD_RATE_MIN: u64 = 256 << 10;
+
 /// The options of `swell agent`.
 pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machine)> {
     let name: TargetName = name(&args.upstream)?.parse()?;
+    anyhow::ensure!(args.cache.is_none() || args.peer_port != 0, "a cache needs a peer port; remove `peer_port = 0` or `cache`");
+    anyhow::ensure!(
+        args.upload_rate.is_none_or(|rate| rate.0 >= UPLOAD_RATE_MIN),
+        "`upload_rate` must be at least 256KiB; to upload nothing, set `peer_port = 0`"
+    );
+    let cache_label = args.cache.map(|_| (CACHE_LABEL.to_owned(), true.to_string()));
     let info = TargetInfo {
         name,
         region: args.region,
         zone: args.zone,
-        labels: args.labels.into_iter().collect(),
+        labels: args.labels.into_iter().chain(cache_label).collect(),
         address: args.address,
         ports: args.ports,
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+        peer: None,
     };
     let data = args.upstream.data.clone().unwrap_or_else(|| default_data_dir("agent"));
     let TargetInfo { name, region, zone, labels, address, .. } = info.clone();
@@ -143,6 +158,7 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machin
     let machine = machine(&args.upstream, globals, &data, applicant);
     let mut options = AgentOptions::new(info, data);
     options.reserve = args.reserve;
+    (options.peer_port, options.upload_rate, options.cache) = (args.peer_port, args.upload_rate, args.cache);
     options.service_data = args.service_data.unwrap_or(options.service_data);
     options.id_claims = args.id_claims.unwrap_or(options.id_claims);
     options.private_paths =

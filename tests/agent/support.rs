@@ -279,6 +279,9 @@ impl FakeServer {
         if !say(&mut socket, &ServerToAgent::Welcome { reports_known: known == hello.reports_hash }).await {
             return;
         }
+        if !say(&mut socket, &ServerToAgent::Distribution(Default::default())).await {
+            return;
+        }
         let mut desired = self.state.desired.subscribe();
         if desired.borrow().as_ref().is_some_and(|desired| Some(desired.hash()) != hello.desired_hash) {
             desired.mark_changed();
@@ -304,7 +307,7 @@ impl FakeServer {
                 message = receive(&mut socket) => match message {
                     None => return,
                     Some(AgentToServer::Hello(_)) => panic!("a second hello"),
-                    Some(AgentToServer::Heartbeat) => {}
+                    Some(AgentToServer::Heartbeat | AgentToServer::Fetched(_)) => {}
                     Some(AgentToServer::Report { sequence, reports }) => {
                         self.apply(&hello, sequence, reports);
                         acknowledged = sequence;

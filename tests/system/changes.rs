@@ -19,7 +19,18 @@ impl Running {
         let token = dev.create_token(&[name, "--role", "agent", "--label", "tier=spare"]);
         let ports = format!("{}-{}", dev.first_port + 1200, dev.first_port + 1299);
         let mut command = Command::new(SWELL);
-        command.args(["agent", "--name", name, "--label", "tier=spare", "--ports", &ports, "--config", "/dev/null"]);
+        command.args([
+            "agent",
+            "--name",
+            name,
+            "--label",
+            "tier=spare",
+            "--ports",
+            &ports,
+            "--peer-port=0",
+            "--config",
+            "/dev/null",
+        ]);
         command.arg("--service-data").arg(dev.data().join("services/spare")).arg("--id-claims").arg(dev.data().join("ids"));
         command.args(["--server", &dev.api.to_string(), "--data"]).arg(dev.data().join("agents/spare")).args(more);
         Self(command.env("SWELL_TOKEN", token).stdin(Stdio::null()).stderr(dev.log_file()).spawn().unwrap())

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Parts of the program whose points lie on the way of a push.
-const ON_THE_WAY: [&str; 8] = ["agent", "attempt", "fetch", "runtime", "shim", "storage", "store", "unpack"];
+const ON_THE_WAY: [&str; 7] = ["agent", "attempt", "runtime", "shim", "storage", "store", "unpack"];
 
 /// Points that so few pushes do not reach. An agent records that an instance leaves before its successor came, and removes the folder of a
 /// pipeline, only when its release is not desired any more: `tests/agent` tries that. Snapshots are taken, and the log is purged, after

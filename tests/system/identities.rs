@@ -66,7 +66,7 @@ fn wait_for_denial(servers: &Servers, reason: &str, request: &str) {
 
 /// Starts an agent on the folder of `machine`.
 fn start_agent(servers: &Servers, machine: &str, arguments: &[&str]) {
-    let mut command = servers.command(machine, &["agent", "--config=/dev/null", "--allow-unisolated"]);
+    let mut command = servers.command(machine, &["agent", "--config=/dev/null", "--allow-unisolated", "--peer-port=0"]);
     command.arg("--service-data").arg(servers.data("services")).arg("--id-claims").arg(servers.data("ids")).args(arguments);
     servers.spawn(machine, command);
 }

@@ -38,6 +38,8 @@ pub struct Setup {
     pub gateway: bool,
     /// Whether servers reach each other through [`Servers::links`].
     pub links: bool,
+    /// The address at which other machines reach the servers, where that is not loopback.
+    pub host: Option<Ipv4Addr>,
     /// Size of a file system for each server alone, such as `512m`.
     pub disk: Option<&'static str>,
     /// Text of the servers' configuration file.
@@ -49,7 +51,7 @@ pub struct Setup {
 impl Default for Setup {
     fn default() -> Self {
         let (server_config, env) = Default::default();
-        Self { servers: 3, runners: 0, agents: 0, gateway: false, links: false, disk: None, server_config, env }
+        Self { servers: 3, runners: 0, agents: 0, gateway: false, links: false, host: None, disk: None, server_config, env }
     }
 }
 
@@ -160,9 +162,15 @@ impl Servers {
     /// Starts the agent `web-NUMBER`, at most the thirteenth.
     pub fn add_agent(&self, number: u16, pinned: Option<u64>) {
         let (name, first, data) = (format!("web-{number}"), self.client.first_port + number * PORTS_EACH, self.client.data());
-        let ports = format!("--ports={first}-{}", first + PORTS_EACH - 1);
+        let ports = format!("--ports={first}-{}", first + PORTS_EACH - 2);
+        let peer_port = format!("--peer-port={}", first + PORTS_EACH - 1);
         let service_data = format!("--service-data={}/services/{name}", data.display());
-        self.add_machine(&name, &["agent", &ports, &service_data, &format!("--id-claims={}/ids", data.display())], &[], pinned);
+        self.add_machine(
+            &name,
+            &["agent", &ports, &peer_port, &service_data, &format!("--id-claims={}/ids", data.display())],
+            &[],
+            pinned,
+        );
     }
 
     /// Starts `gateway`, which serves all environments at [`Client::gateway`].
@@ -203,13 +211,21 @@ impl Servers {
     pub fn server_command(&self, server: u64) -> Command {
         let mut command = self.command(server, &["server", "--token-rate", "0"]);
         command.arg("--config").arg(self.config_file()).args(self.advertised(server));
-        command.args([format!("--listen={}", self.at(server).api), format!("--peer-listen={}", self.peer(server))]);
+        let listen = self.api_at(server, self.setup.host.map(|_| Ipv4Addr::UNSPECIFIED));
+        command.args([format!("--listen={listen}"), format!("--peer-listen={}", self.peer(server))]);
         command
     }
 
     /// The flags that say where others reach `server`.
     pub fn advertised(&self, server: u64) -> [String; 2] {
-        [format!("--advertise={}", self.at(server).api), format!("--peer-advertise={}", self.peer_advertised(server))]
+        [
+            format!("--advertise={}", self.api_at(server, self.setup.host)),
+            format!("--peer-advertise={}", self.peer_advertised(server)),
+        ]
+    }
+
+    fn api_at(&self, server: u64, host: Option<Ipv4Addr>) -> SocketAddr {
+        (host.unwrap_or(Ipv4Addr::LOCALHOST), self.at(server).api.port()).into()
     }
 
     /// Runs `command` as `process`, now and at each restart. Kills the one before.

@@ -110,7 +110,11 @@ fn start_fleet(vault: &Vault) -> Servers {
     for number in 1..=TARGETS {
         let (name, first, data) = (format!("web-{number}"), client.first_port + 100 + number * 50, client.data());
         let mut agent = servers.command(name.as_str(), &["agent", "--config", "/dev/null", "--join", &token]);
-        agent.arg(format!("--ports={first}-{}", first + 49)).arg("--id-claims").arg(data.join("ids"));
+        agent
+            .arg(format!("--ports={first}-{}", first + 48))
+            .arg(format!("--peer-port={}", first + 49))
+            .arg("--id-claims")
+            .arg(data.join("ids"));
         agent.arg("--service-data").arg(data.join("services").join(&name));
         servers.spawn(name.as_str(), agent);
     }

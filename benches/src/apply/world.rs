@@ -236,6 +236,7 @@ pub fn file() -> Result<Box<PipelineFile>> {
 /// What target `number` of `environment` says of itself.
 pub fn info(number: u32, environment: &str) -> Result<TargetInfo> {
     Ok(TargetInfo {
+        peer: None,
         name: format!("target-{number}").parse()?,
         region: "region".into(),
         zone: format!("zone-{}", number % 3),

@@ -19,6 +19,7 @@ use crate::counters::Notice;
 
 fn target(seed: u64) -> SimulatedTarget {
     let info = TargetInfo {
+        peer: None,
         name: "t1".parse().unwrap(),
         region: "r".into(),
         zone: "z".into(),

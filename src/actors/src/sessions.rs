@@ -6,11 +6,13 @@
 //! - `outbox`: what waits to be sent to one agent
 //! - `shared`: what all sessions have at hand; `view`: what they read of state
 //! - `reports`, `trim`: what agents report, on its way into state
+//! - `fetches`: what they report of the artifacts that they fetch
 //! - `routed`: tells sessions what gateways obey
 //! - `recorder`: presence and heartbeats
 //! - `other_servers`: sessions elsewhere
 
 mod agent;
+mod fetches;
 mod other_servers;
 mod outbox;
 mod receiver;
@@ -27,7 +29,10 @@ mod view;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, watch};
@@ -49,6 +54,7 @@ use shared::Shared;
 use swell_artifacts::store::ContentStore;
 use swell_model::{
     build::messages::{RunnerToServer, ServerToRunner},
+    distribution::{FetchTotals, Spread},
     ids::{PipelineName, RolloutId, RunnerName},
     interfaces::{Link, LogSource, Proposer, SessionSink},
     routing::{
@@ -106,6 +112,7 @@ impl Sessions {
             gateways: gateways.clone(),
             runners: Arc::clone(&runners.liveness),
             series: Default::default(),
+            fetches: Default::default(),
             answering: Default::default(),
         });
         let awaited_routes = AwaitedRoutes::new(gateways.obeyed());
@@ -214,6 +221,16 @@ impl SessionSink for Sessions {
 
     fn bake_series(&self, key: SeriesKey) -> BoxFuture<'_, Vec<SeriesPoint>> {
         Box::pin(self.agents.others.bake_series(key))
+    }
+
+    fn spreads(&self, rollout: Option<RolloutId>) -> BoxFuture<'_, BTreeMap<RolloutId, Spread>> {
+        Box::pin(self.agents.others.spreads(rollout))
+    }
+
+    fn fetch_totals(&self) -> FetchTotals {
+        let (here, projections) = (self.agents.sessions.connected(), self.agents.view.read());
+        let fetching = projections.distribution.fetched_by_all().map(|(rollout, targets)| (rollout, targets & &here));
+        self.agents.others.fetches.ledger().totals(fetching)
     }
 
     fn connected_gateways(&self) -> BTreeSet<GatewayId> {

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use super::{
     data_folder::Identity, deliver::Origin, launch::HostInfo, options::Timing, ports_in_use::PortsInUse, reports::Reports,
 };
-use swell_model::units::ByteSize;
+use swell_distribution::Distributor;
 use swell_sandbox::runtime::ShimRuntime;
 use swell_session::Servers;
 
@@ -18,8 +18,7 @@ pub(super) struct Context {
     pub host: HostInfo,
     pub runtime: ShimRuntime,
     pub timing: Timing,
-    /// Bytes that stay free on the disk of `data_dir`.
-    pub reserve: ByteSize,
+    pub distributor: Distributor,
     pub servers: Servers,
     /// The base address of the server of the present session.
     pub server: watch::Sender<Option<String>>,

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -11,7 +12,7 @@ use tokio::{
     task::JoinHandle,
     time::sleep,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::Instrument;
 
 use super::{
@@ -19,6 +20,7 @@ use super::{
     context::Context,
     data_folder::{self, DataFolder},
     decide::Desired,
+    deliver::release_dir,
     launch::HostInfo,
     options::{AgentError, AgentOptions},
     pipeline::{self, Assignment},
@@ -27,8 +29,15 @@ use super::{
     reports::Reports,
     session::{self, Following},
 };
-use swell_model::{ids::PipelineName, rollout::assignment::DesiredTarget};
+use swell_distribution::Distributor;
+use swell_model::{
+    distribution::{CACHE_UPLOAD_RATE, UPLOAD_RATE},
+    fleet::PeerInfo,
+    ids::PipelineName,
+    rollout::assignment::DesiredTarget,
+};
 use swell_sandbox::{isolation, runtime::ShimRuntime};
+use swell_security::PeerKey;
 use swell_session::Servers;
 
 /// The pause before the task of a pipeline that panicked is started again.
@@ -59,12 +68,13 @@ impl Agent {
         let folder = DataFolder::open(&options.data_dir)?;
         let confinement = Confinement::new(&options, is_isolated(options.allow_unisolated)?)?;
         let desired = folder.load_desired()?;
+        let distributor = open_distributor(&mut options, &folder, &servers)?;
         let context = Context {
             identity: folder.begin_incarnation()?,
             host: HostInfo { info: options.info, tag: folder.tag(), confinement },
             runtime: options.shim.map_or_else(ShimRuntime::default, ShimRuntime::with_executable),
             timing: options.timing,
-            reserve: options.reserve,
+            distributor,
             data_dir: folder.path.clone(),
             servers,
             server: watch::Sender::new(None),
@@ -83,6 +93,8 @@ impl Agent {
         let mut tasks = BTreeMap::new();
         let recorded = self.folder.pipelines()?;
         self.spread(recorded, &mut tasks, &stop);
+        let context = Arc::clone(&self.context);
+        let _distribution = AbortOnDropHandle::new(tokio::spawn(async move { context.distributor.run().await }));
         let following = watch::Sender::new(self.following());
         // One waits at most: the session reads no further meanwhile.
         let (offers, mut offered) = mpsc::channel(1);
@@ -154,6 +166,8 @@ impl Agent {
 
     /// Tells each pipeline's task what is desired of it; `known` are those that need a task although nothing is desired.
     fn spread(&self, known: BTreeSet<PipelineName>, tasks: &mut BTreeMap<PipelineName, Task>, stop: &CancellationToken) {
+        let releases = self.desired.iter().flat_map(|desired| &desired.deployments);
+        self.context.distributor.set_desired(releases.map(|(name, release)| (name.clone(), release.artifact)).collect());
         let assignment = |name: &PipelineName| match &self.desired {
             None => Assignment { desired: Desired::Unknown, by: None },
             Some(desired) => {
@@ -198,6 +212,30 @@ async fn keep_running(context: Arc<Context>, name: PipelineName, wants: watch::R
             () = sleep(PANIC_PAUSE) => {}
         }
     }
+}
+
+/// Prepares the agent's part in distribution, and notes its peer key in `options.info`.
+fn open_distributor(options: &mut AgentOptions, folder: &DataFolder, servers: &Servers) -> Result<Distributor, AgentError> {
+    let (key, port) = (PeerKey::open(&folder.path)?, Some(options.peer_port).filter(|port| *port != 0));
+    options.info.peer = Some(PeerInfo { key: key.hash(), port });
+    // Behind NAT, the address that others use belongs to no interface of this machine.
+    let interface: IpAddr = match options.info.address {
+        address if address.is_loopback() => address,
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let data_dir = folder.path.clone();
+    Ok(Distributor::open(swell_distribution::Options {
+        name: options.info.name.clone(),
+        key,
+        servers: servers.clone(),
+        data_dir: data_dir.clone(),
+        reserve: options.reserve,
+        listen: port.map(|port| (interface, port).into()),
+        upload_rate: options.upload_rate.unwrap_or(if options.cache.is_some() { CACHE_UPLOAD_RATE } else { UPLOAD_RATE }),
+        cache: options.cache,
+        is_unpacked: Box::new(move |pipeline, artifact| release_dir(&data_dir, pipeline, artifact).is_dir()),
+    }))
 }
 
 /// The ports that instances had when the last agent ended, known before any pipeline starts another one.

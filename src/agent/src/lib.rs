@@ -34,16 +34,17 @@
 //! | path | meaning |
 //! |---|---|
 //! | `lock` | held by the agent as long as it lives |
-//! | `identity/` | the key and certificate of an agent that joined, the servers that it knows, and the key of its secrets |
+//! | `identity/` | the key and certificate of an agent that joined, the servers that it knows, the key of its secrets, and its key toward other agents |
 //! | `incarnation` | the agent's id and how often it was started |
 //! | `desired` | the last desired state, with its state version |
 //! | `ballast` | 1 MiB that is removed before a step back to an earlier release on a full disk, and made again before any step with space |
+//! | `archives/HEX` | compressed artifacts, from their first piece until they are unpacked and their rollout has ended |
+//! | `cache/HEX` | the store of a regional cache |
 //! | `current/PIPELINE` | link to the folder of the release that is active |
 //! | `pipelines/PIPELINE/journal` | which instances there are and why |
 //! | `pipelines/PIPELINE/secrets` | sealed values of the releases that run or should |
 //! | `pipelines/PIPELINE/releases/HEX` | releases by the digest of their artifact |
 //! | `pipelines/PIPELINE/logs/SERVICE-RUN` | output of the last processes that ended |
-//! | `pipelines/PIPELINE/fetch/` | archives on their way |
 //! | `pipelines/PIPELINE/instances/SERVICE-RUN` | the folders of the shims |
 //! | `stopped/PIPELINE` | an empty file for a pipeline that has left, until state has that |
 //!

@@ -16,13 +16,22 @@ use swell_system::{checksummed_file, files::FileError};
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AgentOptions {
-    /// The target that it serves. [`super::Agent::open`] fills in the agent's version.
+    /// The target that it serves. [`super::Agent::open`] fills in the agent's version and its peer key.
     pub info: TargetInfo,
     /// Where everything is kept, for this agent alone.
     pub data_dir: PathBuf,
     /// Bytes that stay free on the disk of `data_dir`, beyond what `system::disk_space` reserves anyway.
     #[serde(default)]
     pub reserve: ByteSize,
+    /// The port on which it serves pieces of artifacts to other agents. 0 turns that off.
+    #[serde(default)]
+    pub peer_port: u16,
+    /// The most bytes a second that it sends to other agents. None for the default of a target or of a cache.
+    #[serde(default)]
+    pub upload_rate: Option<ByteSize>,
+    /// The size of its store, if it is a regional cache.
+    #[serde(default)]
+    pub cache: Option<ByteSize>,
     /// Runs instances without control groups where this machine forbids them. For development.
     #[serde(default)]
     pub allow_unisolated: bool,
@@ -50,6 +59,9 @@ impl AgentOptions {
             info,
             data_dir: data_dir.into(),
             reserve: ByteSize(0),
+            peer_port: 0,
+            upload_rate: None,
+            cache: None,
             allow_unisolated: false,
             service_data: "/var/lib/swell/data".into(),
             id_claims: "/var/lib/swell/ids".into(),
@@ -127,6 +139,9 @@ pub enum AgentError {
     /// The target was not drained, or not to the end.
     #[error("failed to drain this target: {0}; what has not stopped keeps running, so see the log above and try again")]
     Drain(String),
+    /// The key toward other agents cannot be made.
+    #[error("failed to make the agent's peer key")]
+    PeerKey(#[from] swell_security::IdentityError),
     /// The system gives no random bytes.
     #[error("failed to choose the agent's id: {0}; check the system's random device")]
     Random(getrandom::Error),

@@ -348,11 +348,7 @@ impl Pipeline {
                         self.on_fetched();
                     }
                     // It may be desired again by now: then it is fetched again.
-                    Err(_) if was_stopped => {
-                        if let Err(error) = self.forget_archives().await {
-                            self.log_failed_step(&error);
-                        }
-                    }
+                    Err(_) if was_stopped => {}
                     Err(error) if self.desired.release().is_some_and(|release| release.artifact == digest) => {
                         self.on_fetch_failed(error).await
                     }

@@ -9,7 +9,6 @@ use std::{
 use super::{
     data_folder::{MAGIC, STOPPED, make_open_folder, names_in},
     decide::{Desired, Observed, Process, Step},
-    deliver,
     disk::{blocking, ignore_missing, remove_shim},
     journal::{Instance, Journal, Role},
     launch::Launch,
@@ -79,9 +78,6 @@ impl Pipeline {
                 ShimStatus::NotStarted | ShimStatus::Vanished => {}
             }
         }
-        if self.desired != Desired::Unknown {
-            self.forget_archives().await?;
-        }
         let active = self.journal.active.as_ref().map(|active| active.artifact);
         self.link(active).await
     }
@@ -138,13 +134,6 @@ impl Pipeline {
 
     fn stop_marker(&self) -> PathBuf {
         self.context.data_dir.join(STOPPED).join(self.name.as_str())
-    }
-
-    /// Removes archives of releases that are not desired.
-    pub(super) async fn forget_archives(&self) -> Result<(), StepError> {
-        let desired = self.desired.release().map(|release| release.artifact);
-        let archives = self.folder.join("fetch");
-        blocking(move || deliver::forget_others(&archives, desired).map_err(failed("remove", &archives))).await
     }
 
     fn adopt(&mut self, instance: &Instance, handle: ShimHandle) {

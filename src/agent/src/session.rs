@@ -20,6 +20,9 @@ use swell_session::{Backoff, Client, SessionError};
 /// Reports that follow each other sooner go together.
 const REPORT_PAUSE: Duration = Duration::from_millis(20);
 
+/// The same for news about fetches, which nothing waits for.
+const FETCH_REPORT_PAUSE: Duration = Duration::from_secs(1);
+
 /// The desired state that the agent follows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Following {
@@ -84,13 +87,17 @@ async fn one_session(
     let following = following.borrow().clone();
     session.send(&AgentToServer::Hello(hello(context, following.as_ref()))).await?;
     let logs = LogAnswers::start(Arc::clone(context), server.to_owned());
-    let mut report_at = Instant::now();
+    let (mut report_at, mut fetch_report_at) = (Instant::now(), Instant::now());
     let mut desired = following.map(|following| following.desired);
     loop {
         tokio::select! {
             (sequence, reports) = async { sleep_until(report_at).await; context.reports.take().await }, if *welcomed => {
                 session.send(&AgentToServer::Report { sequence, reports }).await?;
                 report_at = Instant::now() + REPORT_PAUSE;
+            }
+            reports = async { sleep_until(fetch_report_at).await; context.distributor.reports().await }, if *welcomed => {
+                session.send(&AgentToServer::Fetched(reports)).await?;
+                fetch_report_at = Instant::now() + FETCH_REPORT_PAUSE;
             }
             frame = session.receive() => match session.decode(&frame?)? {
                 ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),
@@ -149,6 +156,7 @@ async fn obey(
             let unknown = || SessionError::message(server, "it changes another desired state than the last one".to_owned());
             offer(whole.ok_or_else(unknown)?, offers, desired).await?;
         }
+        ServerToAgent::Distribution(plan) => context.distributor.set_plan(plan),
         ServerToAgent::ReadLogs(request) => logs.queue(*request),
         ServerToAgent::Acknowledged { sequence } => context.reports.acknowledged(sequence),
         ServerToAgent::Routed { sequence } => context.reports.routed(sequence),

@@ -56,6 +56,7 @@ mod tests {
             zone: "a".to_owned(),
             address: "10.0.0.7".parse().unwrap(),
             agent_version: String::new(),
+            peer: None,
             labels: BTreeMap::new(),
             ports: PortRange { first: 20_000, last: 29_999 },
         });

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     ballast,
     decide::{self, Fault, Observed, Process, Step},
-    deliver::{self, DeliverError, Place},
+    deliver::{self, DeliverError},
     disk::{blocking, ignore_missing, remove_shim},
     failure_details::{self, LastSeen},
     journal::{Departure, Instance, Journal, Role},
@@ -61,7 +61,6 @@ impl Pipeline {
                 (journal.active, journal.attempt) = (None, None);
                 // No rollback leads back here: the releases are removed next.
                 journal.activated.clear();
-                self.forget_archives().await?;
                 self.link(None).await?;
                 return self.commit(journal).await;
             }
@@ -83,13 +82,9 @@ impl Pipeline {
             });
             return;
         }
-        let place = Place {
-            release: self.release_dir(release.artifact),
-            archives: self.folder.join("fetch"),
-            reserve: self.context.reserve,
-        };
+        let (context, folder) = (self.context.clone(), self.release_dir(release.artifact));
         tokio::spawn(async move {
-            let result = deliver::deliver(&origin, &release, &place, &stop).await;
+            let result = deliver::deliver(&context.distributor, &release, folder, &stop).await;
             // Nobody receives it once the pipeline's task has ended: the next one fetches on.
             events.send(Event::Fetched(release.artifact, result)).await.ok();
         });
@@ -282,8 +277,7 @@ impl Pipeline {
     }
 
     async fn remove(&mut self, digest: Digest) -> Result<(), StepError> {
-        let (release, archive) = (self.release_dir(digest), self.folder.join("fetch").join(format!("{}.tar.zst", digest.hex())));
-        remove_release(release, archive, || _ = self.on_disk.remove(&digest)).await?;
+        remove_release(self.release_dir(digest), || _ = self.on_disk.remove(&digest)).await?;
         swell_system::crash::point("agent::removed");
         Ok(())
     }
@@ -315,13 +309,13 @@ impl Pipeline {
     }
 
     pub(super) fn release_dir(&self, artifact: Digest) -> PathBuf {
-        self.folder.join("releases").join(artifact.hex())
+        deliver::release_dir(&self.context.data_dir, &self.name, artifact)
     }
 }
 
-/// Removes the folder of a release and what is left of its archive. Calls `forget` once the folder may no longer be whole, so that nothing is
+/// Removes the folder of a release. Calls `forget` once the folder may no longer be whole, so that nothing is
 /// started from it, also where the rest cannot be removed: that is tried again when the agent starts next.
-async fn remove_release(release: PathBuf, archive: PathBuf, forget: impl FnOnce()) -> Result<(), StepError> {
+async fn remove_release(release: PathBuf, forget: impl FnOnce()) -> Result<(), StepError> {
     let aside = release.with_extension("removed");
     let remove = |path: &Path| remove_tree(path).map_err(failed("remove", path));
     let renamed = aside.clone();
@@ -332,11 +326,7 @@ async fn remove_release(release: PathBuf, archive: PathBuf, forget: impl FnOnce(
     })
     .await?;
     forget();
-    blocking(move || {
-        remove(&aside)?;
-        ignore_missing(fs::remove_file(&archive)).map_err(failed("remove", &archive))
-    })
-    .await
+    blocking(move || remove(&aside)).await
 }
 
 #[cfg(test)]
@@ -345,15 +335,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn release_is_forgotten_when_it_is_half_removed() {
+    async fn release_is_forgotten_before_its_files_are_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let (release, archive) = (dir.path().join("0a"), dir.path().join("0a.tar.zst"));
+        let (release, aside) = (dir.path().join("0a"), dir.path().join("0a.removed"));
         fs::create_dir_all(release.join("bin")).unwrap();
-        fs::create_dir_all(dir.path().join("0a.removed/left")).unwrap();
-        // It cannot be removed as a file.
-        fs::create_dir(&archive).unwrap();
-        let mut is_forgotten = false;
-        let removed = remove_release(release.clone(), archive, || is_forgotten = true).await;
-        assert!(removed.is_err() && is_forgotten && !release.exists());
+        fs::create_dir_all(aside.join("left")).unwrap();
+        let mut was_whole_aside = false;
+        remove_release(release.clone(), || was_whole_aside = aside.join("bin").exists() && !release.exists()).await.unwrap();
+        assert!(was_whole_aside && !aside.exists());
     }
 }

@@ -28,7 +28,7 @@ pub struct ClusterView {
     pub snapshot_bytes: u64,
     /// Why this server stopped taking part, if it did.
     pub stopped: Option<String>,
-    /// Grows with each restore or recovery, so that agents and gateways obey the cluster again.
+    /// Grows with each restore or recovery, so that agents and gateways accept its state again.
     pub generation: u64,
     /// Number of the current leadership.
     pub epoch: u64,

@@ -29,6 +29,8 @@ pub struct HealthView {
     pub summary: String,
     /// What to do while it fails its users' requests.
     pub hint: Option<String>,
+    /// Whether the release itself looks broken, so that a rollback may help. False if targets are only unreachable.
+    pub blames_release: bool,
     /// Number of targets that should run the pipeline.
     pub total: u64,
     /// Number of targets on which every service answers.
@@ -91,6 +93,7 @@ impl HealthView {
             state: health.state(),
             summary,
             hint,
+            blames_release: health.blames_release(),
             total,
             healthy,
             starting,

@@ -8,6 +8,7 @@ pub mod build;
 pub mod build_reason;
 pub mod cache;
 pub mod cluster;
+pub mod distribution;
 pub mod egress;
 pub mod event;
 pub mod evidence;

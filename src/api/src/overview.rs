@@ -89,7 +89,7 @@ impl AttentionView {
     /// For a deployment that is not healthy.
     pub fn broken(Deployment { pipeline, environment, .. }: &Deployment, health: HealthView) -> Self {
         let state = if health.state == HealthState::Unknown { "unreachable" } else { health.state.name() };
-        let only_unreachable = health.state == HealthState::Degraded && health.unhealthy.count == 0 && health.hint.is_none();
+        let only_unreachable = health.state == HealthState::Degraded && !health.blames_release;
         Self {
             kind: AttentionKind::Broken,
             pipeline: pipeline.to_string(),

@@ -5,15 +5,17 @@ use utoipa::ToSchema;
 
 use super::{judgment, plan_traffic, targets::TargetSet, traffic::StepView};
 use swell_model::{
+    distribution::spread_time,
     pipeline_file::Strategy,
-    release::{Release, release_key},
+    release::{Artifact, Release, release_key},
     rollout::{
         Deployment, Purpose, deployment_key, irreversible_since,
         plan::{Timing, least_duration, least_rollback_duration, wave_deadline},
         planning::PlannedRollout,
     },
     routing::traffic::RecentTotals,
-    tables::{ReadTables, TablesError},
+    tables::{ReadTables, TablesError, key},
+    units::Millis,
 };
 
 /// Least duration of a rollout, without downloads and the start of services.
@@ -68,6 +70,8 @@ pub struct PlanView {
     pub settings: SettingsView,
     /// Least durations of the rollout and of reverting it.
     pub timing: TimingView,
+    /// How long the artifact takes to reach all targets, in a sentence.
+    pub distribution: Option<String>,
 }
 
 /// Targets that would be changed together.
@@ -135,7 +139,14 @@ impl PlanView {
             deployment.as_ref().map(|deployment| irreversible_since(tables, deployment, &release.id)).transpose()?;
         let traffic = deployment.map(|deployment| recent.of(&deployment).figures()).unwrap_or_default();
         let unjudged = judgment::unjudged_because(settings);
+        let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
+        let distribution = artifact.map(|Artifact { size, .. }| {
+            let time = Millis::from_secs(spread_time(size, plan.total).0.div_ceil(1000));
+            let when = if settings.canary { ", while the canary bakes" } else { "" };
+            format!("the artifact of {size} reaches all targets in about {time}{when}")
+        });
         Ok(Self {
+            distribution,
             warning: irreversible.flatten().map(|newer| {
                 format!("{newer} is marked irreversible, so {} may not work with the data that it has written", release.id)
             }),

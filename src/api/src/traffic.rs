@@ -49,13 +49,9 @@ pub struct SplitView {
 }
 
 impl SplitView {
-    /// The split of `deployment`, without its secret. None for one that was withdrawn before a rollback to a still older release: it only
-    /// holds traffic back from its new release, and its old one runs no longer.
+    /// The present split of `deployment`, without its secret.
     pub fn present(deployment: &Deployment) -> Option<Self> {
-        let is_past = |split: &Split| {
-            split.phase == SplitPhase::Withdrawn && deployment.stable.as_ref().is_some_and(|stable| *stable < split.old)
-        };
-        deployment.split.as_ref().filter(|split| !is_past(split)).map(Self::of)
+        deployment.present_split().map(Self::of)
     }
 
     fn of(split: &Split) -> Self {

@@ -19,7 +19,7 @@ pub fn digest_of_file(path: &Path) -> io::Result<Digest> {
 }
 
 /// The digest and the number of all bytes of `reader`.
-pub(super) fn of(mut reader: impl Read) -> io::Result<(Digest, u64)> {
+pub fn of(mut reader: impl Read) -> io::Result<(Digest, u64)> {
     let (mut hash, mut size, mut buffer) = (Sha256::new(), 0, vec![0; 1 << 20]);
     loop {
         match reader.read(&mut buffer) {

@@ -7,10 +7,7 @@ use std::{
     net::SocketAddr,
     os::fd::{AsRawFd, OwnedFd},
     path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::Arc,
 };
 
 use futures::future::BoxFuture;
@@ -71,8 +68,6 @@ type Handler = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<ContentB
 /// An HTTP server on a free port of the loopback, gone with all its connections when dropped.
 pub struct Server {
     pub url: String,
-    pub connections: Arc<AtomicUsize>,
-    pub requests: Arc<AtomicUsize>,
     _task: JoinSet<()>,
 }
 
@@ -83,16 +78,12 @@ impl Server {
         let handler: Arc<Handler> = Arc::new(handler);
         let listener = tokio::net::TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let (connections, requests) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-        let counts = (connections.clone(), requests.clone());
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut open = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                counts.0.fetch_add(1, Ordering::Relaxed);
-                let (handler, requests) = (handler.clone(), counts.1.clone());
+                let handler = handler.clone();
                 let service = service_fn(move |request| {
-                    requests.fetch_add(1, Ordering::Relaxed);
                     let answer = handler(request);
                     async move { Ok::<_, Infallible>(answer.await) }
                 });
@@ -100,7 +91,7 @@ impl Server {
                 open.spawn(async move { drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await) });
             }
         });
-        Self { url, connections, requests, _task: task }
+        Self { url, _task: task }
     }
 }
 

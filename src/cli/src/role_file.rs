@@ -153,7 +153,10 @@ fn form(arg: &Arg) -> Form {
         ArgAction::SetTrue => Form::Switch,
         ArgAction::Append if kind == TypeId::of::<(String, String)>() => Form::Pairs,
         ArgAction::Append => Form::Texts,
-        _ if [TypeId::of::<f64>(), TypeId::of::<u64>(), TypeId::of::<u32>()].into_iter().any(|number| kind == number) => {
+        _ if [TypeId::of::<f64>(), TypeId::of::<u64>(), TypeId::of::<u32>(), TypeId::of::<u16>()]
+            .into_iter()
+            .any(|number| kind == number) =>
+        {
             Form::Number
         }
         _ => Form::Text,

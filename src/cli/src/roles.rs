@@ -264,6 +264,15 @@ pub struct AgentArgs {
     /// Disk space that releases leave free, such as 1GiB
     #[arg(long, default_value = "0", value_name = "SIZE")]
     pub reserve: ByteSize,
+    /// Port on which other agents fetch pieces of artifacts from this one; 0 turns that off
+    #[arg(long, default_value = "7402", value_name = "PORT")]
+    pub peer_port: u16,
+    /// Most bytes a second that this agent sends to other agents [default: 50MiB, and 1GiB for a cache]
+    #[arg(long, value_name = "SIZE")]
+    pub upload_rate: Option<ByteSize>,
+    /// Make this agent a cache for its region, with a store of this size, such as 50GiB
+    #[arg(long, value_name = "SIZE")]
+    pub cache: Option<ByteSize>,
     /// Folder for the data of services, with a folder for each pipeline [default: /var/lib/swell/data]
     #[arg(long, value_name = "DIR")]
     pub service_data: Option<PathBuf>,

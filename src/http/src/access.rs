@@ -20,14 +20,15 @@ use hyper::{
 use super::{
     App,
     access_rules::{Needs, Rule},
-    authentication::{Authenticated, authenticate, line},
+    authentication::{Authenticated, authenticate, line, token_of},
     browser,
     caller::Caller,
     consistency, input,
     problem::Problem,
-    request_classes::hold,
+    request_classes::{RequestClass, hold},
 };
 use swell_model::{
+    fleet::is_cache,
     principal::{Principal, Role},
     token::Denial,
 };
@@ -60,7 +61,11 @@ pub async fn guard(State(app): State<App>, matched: MatchedPath, request: Reques
         return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_majority", detail, hint).retryable().into_response();
     }
     let sender = request.extensions().get::<Caller>().map(|caller| &caller.0);
-    let share = match app.quotas.admit(sender, rule.class, Instant::now()) {
+    let is_from_cache = rule.class == RequestClass::Content
+        && sender.and_then(|sender| token_of(&app, sender).ok()?.grant.target).is_some_and(|target| is_cache(&target.labels));
+    let now = Instant::now();
+    let share = match if is_from_cache { app.quotas.admit_cache(sender, now) } else { app.quotas.admit(sender, rule.class, now) }
+    {
         Ok(share) => Arc::new(share),
         Err(exceeded) => return exceeded.answer(sender),
     };

@@ -137,6 +137,7 @@ pub struct App(Arc<AppState>);
 pub struct AppState {
     api: Api,
     pub(super) meters: Arc<Meters>,
+    pub(super) artifact_lanes: swell_artifacts::lanes::Lanes,
     pub(super) rules: Arc<Rules>,
     pub(super) token_uses: Arc<TokenUses>,
     pub(super) denials: Arc<Denials>,
@@ -188,6 +189,7 @@ impl App {
             summaries: Arc::default(),
             api,
             meters: Arc::default(),
+            artifact_lanes: Default::default(),
             rules,
             token_uses,
             denials,

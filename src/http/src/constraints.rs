@@ -38,7 +38,7 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ) => {
             json!({ "pattern": format!("^{NAME}$"), "maxLength": NAME_BYTES_MAX })
         }
-        (_, "digest" | "if_plan") => pattern("(sha256:)?[0-9a-fA-F]{64}"),
+        (_, "digest" | "if_plan" | "peer_key") => pattern("(sha256:)?[0-9a-fA-F]{64}"),
         (_, "image" | "reference") => json!({ "pattern": "^[A-Za-z0-9][A-Za-z0-9._:/@-]*$", "maxLength": IMAGE_NAME_BYTES_MAX }),
         (_, "commit") => pattern("[0-9a-f]{40}([0-9a-f]{24})?"),
         (_, "min_bake" | "poll" | "age" | "history" | "retention_age" | "retention_history") => {

@@ -14,10 +14,10 @@ use super::{
     request_classes::RequestClass,
     resources::{
         analysis, artifact_imports, artifacts, attempt_logins, attempts, audit, authority, backup, blobs, builds, caches,
-        cluster, commits, dashboard, discovery, environments, events, fleet_map, forges, gateways, git, health, hooks, images,
-        joins, lifecycle, log_excerpts, log_lines, logs, members, overview, pipelines, placements, plans, previews, provenance,
-        reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners, secret_deliveries, secrets,
-        service_logs, sessions, sign_in, targets, test_results, tokens, triggers, why,
+        cluster, commits, dashboard, discovery, distribution, environments, events, fleet_map, forges, gateways, git, health,
+        hooks, images, joins, lifecycle, log_excerpts, log_lines, logs, members, overview, pipelines, placements, plans,
+        previews, provenance, reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners,
+        secret_deliveries, secrets, service_logs, sessions, sign_in, targets, test_results, tokens, triggers, why,
     },
 };
 use swell_model::principal::Role;
@@ -180,6 +180,8 @@ pub fn documented() -> Vec<Documented> {
         of(WORK, routes!(reconfigurations::create)),
         of(READ, routes!(rollouts::get)),
         of(READ, routes!(analysis::get)),
+        of(READ, routes!(distribution::spread)),
+        of(READ, routes!(distribution::ports)),
         // Its token reaches a release that users do not get yet.
         of(WORK, routes!(previews::get)),
         of(WORK, routes!(rollouts::pause)),

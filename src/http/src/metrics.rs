@@ -10,6 +10,7 @@ use swell_model::{
         queue::QueueStatus,
     },
     cluster::Cluster,
+    distribution::FetchTotals,
     fleet::connected,
     rollout::{OpenRollout, RolloutHead, RolloutState},
     server::{ServerState, health::Survey, majority::failure_tolerance},
@@ -54,6 +55,7 @@ pub async fn text(app: &App) -> Result<String, Problem> {
         out.one("swell_content_free_bytes", "gauge", "Free space on the disk of the content store.", usage.free_bytes as f64);
     }
     of_servers(&app.node.survey().await?, &mut out);
+    of_fetches(app.sessions.fetch_totals(), &mut out);
     app.meters.write(&mut out);
     Ok(out.finish())
 }
@@ -73,6 +75,20 @@ fn of_queue(QueueStatus { demand, runners, .. }: &QueueStatus, out: &mut Metrics
         f64::from(one.cpu_millis) / 1000.0
     });
     write("swell_build_memory_bytes", "Memory of ready runners, and of builds that wait for more.", |one| one.memory.0 as f64);
+}
+
+fn of_fetches(FetchTotals { bytes, dropped, pending }: FetchTotals, out: &mut MetricsText) {
+    out.head("swell_fetched_bytes_total", "counter", "Bytes of artifacts that this server's agents received, by source.");
+    for (source, bytes) in [("servers", bytes.servers), ("caches", bytes.caches), ("peers", bytes.peers)] {
+        out.line("swell_fetched_bytes_total", Some(("source", source)), bytes as f64);
+    }
+    out.one(
+        "swell_fetches_pending",
+        "gauge",
+        "Artifacts of running rollouts that this server's agents still lack.",
+        pending as f64,
+    );
+    out.one("swell_peers_dropped_total", "counter", "Times that an agent dropped a source for wrong bytes.", dropped as f64);
 }
 
 fn of_servers(survey: &Survey, out: &mut MetricsText) {

@@ -107,6 +107,22 @@ impl Quotas {
             }
             Some(_) => (rate, concurrency.map(|concurrency| concurrency.min(places / 4))),
         };
+        self.count(sender, class, (rate, concurrency), now)
+    }
+
+    /// The same for a download of a regional cache. It asks for a whole region, so it has no rate and half of the class.
+    pub fn admit_cache(&self, sender: Option<&Principal>, now: Instant) -> Result<Share, Exceeded> {
+        let half = u32::try_from(self.limits.of(RequestClass::Content) / 2).unwrap_or(u32::MAX);
+        self.count(sender, RequestClass::Content, (None, self.quota.concurrency.map(|_| half)), now)
+    }
+
+    fn count(
+        &self,
+        sender: Option<&Principal>,
+        class: RequestClass,
+        (rate, concurrency): (Option<u32>, Option<u32>),
+        now: Instant,
+    ) -> Result<Share, Exceeded> {
         let shared = self.account(sender, class, now);
         let mut account = lock(&shared);
         let under_way = account.under_way[class as usize];

@@ -187,6 +187,11 @@ impl DeploymentHealth {
         self.targets.values().map(RoaringBitmap::len).sum()
     }
 
+    /// Whether the release itself looks broken: a service crashes or fails its users. A target that is only unreachable says nothing of it.
+    pub fn blames_release(&self) -> bool {
+        self.count(TargetHealth::Unhealthy) > 0 || self.failing.is_some()
+    }
+
     /// Sums the targets up in a word.
     pub fn state(&self) -> HealthState {
         let (unhealthy, unreachable) = (self.count(TargetHealth::Unhealthy), self.count(TargetHealth::Unreachable));

@@ -1,6 +1,9 @@
 //! Traits between crates that may not import one another. `main` connects them.
 
-use std::{collections::BTreeSet, pin::Pin};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::Pin,
+};
 
 use futures::{Sink, future::BoxFuture, stream::BoxStream};
 
@@ -10,7 +13,8 @@ use crate::{
     cluster::Epoch,
     command::{Action, Outcome},
     digest::Digest,
-    ids::{BuildId, PipelineName, ReceiverName, RunnerName, SecretName},
+    distribution::{FetchTotals, Spread},
+    ids::{BuildId, PipelineName, ReceiverName, RolloutId, RunnerName, SecretName},
     notification::{Notification, Topic},
     principal::Principal,
     rejection::Rejection,
@@ -143,6 +147,12 @@ pub trait SessionSink: Send + Sync {
 
     /// The assessments that the leader has made in a running bake, oldest first. Empty if it does not answer. Bounds its wait.
     fn bake_series(&self, key: SeriesKey) -> BoxFuture<'_, Vec<SeriesPoint>>;
+
+    /// How far the artifact of `rollout` has spread, by all servers that answer; without one, those of the newest rollouts. Bounds its wait.
+    fn spreads(&self, rollout: Option<RolloutId>) -> BoxFuture<'_, BTreeMap<RolloutId, Spread>>;
+
+    /// The figures of the fetches of this server's agents.
+    fn fetch_totals(&self) -> FetchTotals;
 
     /// The gateways that are connected to any server.
     fn connected_gateways(&self) -> BTreeSet<GatewayId>;

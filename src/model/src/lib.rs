@@ -5,6 +5,7 @@
 //! - `trigger`: forges, their deliveries, and pipelines that follow a repository elsewhere
 //! - `health`: how a deployment is now, by the last reports of its targets
 //! - `attention`: the deployments and builds that a person should look at
+//! - `distribution`: how an artifact reaches thousands of targets
 //! - `pipeline_file`: the sections and keys of `swell.toml`
 //!
 //! What all of them share:
@@ -32,6 +33,7 @@ pub mod cluster;
 pub mod command;
 pub mod content;
 pub mod digest;
+pub mod distribution;
 pub mod event;
 mod event_kind;
 mod event_seq;

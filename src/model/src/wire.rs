@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::ids::AgentId;
 use crate::{
     digest::Digest,
+    distribution::{DistributionPlan, FetchReport},
     fleet::{
         TargetInfo,
         observation::{AssignedBy, Report, ReportsHash},
@@ -30,7 +31,7 @@ pub const HEARTBEAT_EVERY: Millis = Millis::from_secs(10);
 pub const SILENCE_MAX: Millis = Millis::from_secs(30);
 
 /// Version of these messages. A server refuses a hello of another version.
-pub const PROTOCOL_VERSION: u16 = 9;
+pub const PROTOCOL_VERSION: u16 = 10;
 
 /// Messages of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +47,8 @@ pub enum AgentToServer {
         /// The newest report on each pipeline that changed.
         reports: Vec<Report>,
     },
+    /// News about the artifacts that the agent fetches. It is not acknowledged, and not repeated when it is lost.
+    Fetched(Vec<FetchReport>),
     /// The agent is alive: its answer to each [`ServerToAgent::Heartbeat`]. So the heartbeats of a fleet arrive together, and a server
     /// wakes up for all of them at once instead of for each.
     Heartbeat,
@@ -89,6 +92,9 @@ pub enum ServerToAgent {
     Desired(DesiredTarget),
     /// The same, when some of it is as in the session's message before; in the first, as in the state of the hello's `desired_hash`.
     DesiredChange(Box<DesiredChange>),
+    /// The artifacts to fetch, and from whom. An agent with a peer key gets this at the start of each session and whenever it changes,
+    /// ahead of the desired state that needs it.
+    Distribution(DistributionPlan),
     /// All reports up to this sequence number are applied.
     Acknowledged {
         /// Sequence number of the agent's own incarnation.

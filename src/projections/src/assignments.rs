@@ -124,6 +124,8 @@ struct AssignedEnvironment {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Assignments {
     state_version: StateVersion,
+    /// Number of the next rollout.
+    next_rollout: u64,
     environments: BTreeMap<EnvironmentName, AssignedEnvironment>,
     /// Rollouts that have not ended, and those that a deployment still names: of each, what says where its targets are.
     rollouts: BTreeMap<RolloutId, Rollout>,
@@ -142,7 +144,11 @@ impl Assignments {
     /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T, applied: u64) -> Result<Self, TablesError> {
         let cluster = Cluster::load(tables)?;
-        let mut all = Self { state_version: StateVersion { cluster: cluster.generation, index: applied }, ..Self::default() };
+        let mut all = Self {
+            state_version: StateVersion { cluster: cluster.generation, index: applied },
+            next_rollout: cluster.next_rollout,
+            ..Self::default()
+        };
         tables.for_each(Scan::all(), |target: Target| all.set_name(target.index, Some(target.info.name)))?;
         tables.for_each(Scan::all(), |leases: PortLeases| all.leases.entry(leases.chunk).or_default().push(Arc::new(leases)))?;
         tables.for_each(Scan::all(), |environment: Environment| {
@@ -231,10 +237,27 @@ impl Assignments {
         releases.into_iter().map(|(pipeline, _)| pipeline.clone()).chain(assigned_by.into_keys()).collect()
     }
 
+    /// Whether there is, or ever was, a rollout with this id.
+    pub fn has_had(&self, rollout: RolloutId) -> bool {
+        rollout.0 < self.next_rollout
+    }
+
+    /// Every environment with its members.
+    pub(crate) fn environments(&self) -> impl Iterator<Item = (&EnvironmentName, &RoaringBitmap)> {
+        self.environments.iter().map(|(name, environment)| (name, &environment.members))
+    }
+
+    /// The rollouts that have not ended, by id. Of their sets, `changed` is kept.
+    pub(crate) fn rollouts(&self) -> &BTreeMap<RolloutId, Rollout> {
+        &self.rollouts
+    }
+
     /// Takes in one record. Deployments that must be assigned anew become `stale`.
     fn take(&mut self, change: &Change, changed: &mut RoaringBitmap, stale: &mut BTreeSet<DeploymentKey>) {
         match change {
-            Change::Cluster(cluster) => self.state_version.cluster = cluster.generation,
+            Change::Cluster(cluster) => {
+                (self.state_version.cluster, self.next_rollout) = (cluster.generation, cluster.next_rollout)
+            }
             Change::Target(target) => {
                 self.set_name(target.index, Some(target.info.name.clone()));
                 changed.insert(target.index);

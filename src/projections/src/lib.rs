@@ -2,6 +2,7 @@
 //! `update`, whose cost follows what changed. Pure structures: they know nothing of Raft, actors or connections.
 //!
 //! - `assignments`: what each target should run
+//! - `distribution`: which artifacts each target fetches, and from whom
 //! - `observations`: what is known of each target's reports
 //! - `presence`: which agents are connected
 //! - `routes`: instances of every service that takes traffic, and what each gateway holds of them
@@ -13,6 +14,7 @@
 
 pub mod assignments;
 pub mod build_queue;
+pub mod distribution;
 pub mod event_tail;
 pub mod moved_refs;
 pub mod observations;

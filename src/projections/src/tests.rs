@@ -9,8 +9,9 @@ use swell_model::{
     build::{AttemptEnd, Build, OpenBuild, Phase},
     change::{AppliedBatch, Change},
     command::*,
+    digest::Digest,
     fleet::{
-        EnvironmentEdit, PortRange, Target, TargetInfo,
+        CACHE_LABEL, EnvironmentEdit, PeerInfo, PortRange, Target, TargetInfo,
         observation::{AssignedBy, Observation, Progress, Report},
     },
     ids::*,
@@ -27,6 +28,7 @@ use swell_model::{
 use crate::{
     assignments::Assignments,
     build_queue::BuildQueue,
+    distribution::{Distribution, Fleet},
     event_tail::{EventTail, Read},
     moved_refs::MovedRefs,
     observations::Observations,
@@ -88,7 +90,12 @@ impl History {
         let rollout: Option<Rollout> = open.get(pick).map(|open| self.world.rollout(open.rollout));
         let target = self.random.below(8) as u32;
         match self.random.below(17) {
-            0 => self.attempt(FleetAction::Join { info: info(target) }),
+            0 => {
+                let port = (self.random.below(8) > 0).then_some(7402);
+                let labels = BTreeMap::from_iter((self.random.below(4) == 0).then(|| (CACHE_LABEL.into(), "true".into())));
+                let peer = Some(PeerInfo { key: Digest([target as u8; 32]), port });
+                self.attempt(FleetAction::Join { info: TargetInfo { peer, labels, ..info(target) } });
+            }
             1 => {
                 let connected = self.random.some_of(&self.world.members().iter().take(6).collect());
                 let server = 1 + self.random.below(2);
@@ -312,6 +319,41 @@ fn projections_that_are_updated_equal_projections_that_start_over() {
         assert_eq!(held.queue, fresh.queue, "seed {seed}, {batch:?}");
     });
     assert!(compared > 1000 && moved > 500 && rollouts_seen > 500, "{compared} {moved} {rollouts_seen}");
+}
+
+#[test]
+fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announced() {
+    fn fleet(Projections { targets, assignments, presence, .. }: &Projections) -> Fleet<'_> {
+        Fleet { targets, assignments, connected: presence.connected() }
+    }
+    // The machines that a target may talk to, and about which artifacts.
+    let lists = |distribution: &Distribution, kept: &Projections, target| {
+        let plan = distribution.plan(target, fleet(kept))?;
+        let swarms =
+            plan.swarms.into_iter().map(|swarm| (swarm.neighbors, Vec::from_iter(swarm.artifacts.iter().map(|one| one.rollout))));
+        Some((plan.caches, swarms.collect::<Vec<_>>()))
+    };
+    let (mut distribution, mut with_neighbors) = (Distribution::default(), 0);
+    for_each_batch(|seed, projections, batch, world, is_last| {
+        let Some(kept) = projections else {
+            *projections = is_last.then(|| Projections::from(world));
+            projections.iter().for_each(|kept| distribution = Distribution::from_tables(&world.tables, fleet(kept)).unwrap());
+            return;
+        };
+        let before = Vec::from_iter(kept.presence.connected().iter().map(|target| (target, lists(&distribution, kept, target))));
+        kept.targets.update(batch);
+        let (moved, assigned) = (kept.presence.update(batch), kept.assignments.update(batch, &world.tables).unwrap());
+        let announced = assigned | &moved | distribution.update(batch, moved.clone(), &world.tables, fleet(kept)).unwrap();
+        for (target, before) in before.into_iter().filter(|(target, _)| !announced.contains(*target)) {
+            assert_eq!(lists(&distribution, kept, target), before, "seed {seed}, target {target}, {batch:?}");
+        }
+        if is_last {
+            assert_eq!(distribution, Distribution::from_tables(&world.tables, fleet(kept)).unwrap(), "seed {seed}, {batch:?}");
+        }
+        let all = kept.presence.connected().iter().filter_map(|target| lists(&distribution, kept, target));
+        with_neighbors += all.flat_map(|(_, swarms)| swarms).filter(|(neighbors, _)| !neighbors.is_empty()).count();
+    });
+    assert!(with_neighbors > 50, "{with_neighbors}");
 }
 
 /// Those that start over know of no move before, so that they are compared with the refs themselves.

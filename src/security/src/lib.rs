@@ -9,6 +9,7 @@ pub mod hook_signatures;
 mod identity;
 mod identity_files;
 mod join_token;
+mod peer_key;
 pub mod protocols;
 pub mod provenance;
 pub mod running_server;
@@ -24,6 +25,7 @@ pub use self::{
     error::IdentityError,
     identity::{Identity, MachineKey},
     join_token::JoinToken,
+    peer_key::PeerKey,
     seal::SealKey,
     server_identity::ServerIdentity,
 };

@@ -13,7 +13,9 @@
 
   const { release, stable } = $derived(plan);
   const backward = $derived(stable != null && numberOf(release) < numberOf(stable));
-  const remarks = $derived([plan.not_judged, plan.sensitivity, plan.capacity].filter((remark) => remark != null));
+  const remarks = $derived(
+    [plan.not_judged, plan.sensitivity, plan.capacity, plan.distribution].filter((remark) => remark != null),
+  );
 </script>
 
 {#if plan.blocked}<Notice text="This cannot start now." hint={plan.blocked} />{/if}

@@ -168,7 +168,8 @@ export class Cluster {
     const args = [
       ...["agent", "--allow-unisolated", "--config", "/dev/null", "--name", name, ...place, "--server", `127.0.0.1:${this.port}`],
       ...["--data", path.join(this.data, "agents", name), "--service-data", path.join(this.data, "services", name)],
-      ...["--id-claims", path.join(this.data, "ids"), "--ports", `${first}-${first + PORTS_PER_TARGET - 1}`],
+      ...["--id-claims", path.join(this.data, "ids"), "--ports", `${first}-${first + PORTS_PER_TARGET - 2}`],
+      ...["--peer-port", `${first + PORTS_PER_TARGET - 1}`],
     ];
     this.#agents.set(name, this.#spawn(name, this.program, args, { SWELL_TOKEN: token }));
     await until(`${name} is connected`, async () => (await this.get(`/v1/targets/${name}`)).state === "connected");

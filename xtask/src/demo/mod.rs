@@ -104,6 +104,7 @@ fn show(options: &Options) -> Result<()> {
         repository.push(&cluster)?;
         expect(&mut cluster, "deployed", 0)
     })?;
+    show_spread(&cluster, &first)?;
     cluster.wait_until("the gateway routes", |cluster| Ok(ask(cluster.gateway, HOST, "/", "")?.0 == 200))?;
 
     let users = Traffic::start(cluster.gateway, HOST, 4);
@@ -166,6 +167,17 @@ fn show(options: &Options) -> Result<()> {
 
 fn print_dashboard_link(cluster: &Cluster) -> Result<()> {
     println!("\n  Watch it in the dashboard (the link signs you in once):\n\n    {}\n", text(&cluster.json(&["ui"])?, "url"));
+    Ok(())
+}
+
+/// Prints where the targets got the artifact of `rollout`.
+fn show_spread(cluster: &Cluster, rollout: &Value) -> Result<()> {
+    let spread = cluster.get(&format!("/v1/rollouts/{}/spread", text(rollout, "id")))?;
+    let (origin, peers) = (&spread["server_bytes"], &spread["peer_bytes"]);
+    println!(
+        "    {} targets fetched the artifact: {origin} bytes from the servers, {peers} bytes from each other",
+        spread["complete"]
+    );
     Ok(())
 }
 

@@ -1,6 +1,11 @@
 //! One agent's session: lets it in, and sends what changes. `receiver` takes what it reports; the two do not wait for each other.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{SinkExt as _, StreamExt as _};
 use tokio::time::timeout;
@@ -9,6 +14,7 @@ use super::{
     outbox::{End, Outbox, Pending},
     receiver::Receiver,
     shared::Shared,
+    view::Projections,
 };
 use crate::{disconnect_reason::DisconnectReason, lease::Lease, restored_state, session_bounds::check_text};
 use swell_model::{
@@ -56,6 +62,8 @@ struct Session<'s> {
     known: Vec<u64>,
     /// This server is behind what the agent follows: it looks again with each heartbeat.
     is_behind: bool,
+    /// Hash of the distribution plan that this session sent last.
+    plan_hash: Option<u64>,
 }
 
 impl Drop for Session<'_> {
@@ -153,6 +161,7 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Option
         assigned_by,
         known: Vec::new(),
         is_behind: false,
+        plan_hash: None,
     };
     Ok((session, returning))
 }
@@ -226,7 +235,7 @@ impl Session<'_> {
         if looks && !self.is_of_target() {
             return Err(DisconnectReason::TargetGone);
         }
-        let desired = if looks { self.changed_desired() } else { None };
+        let [plan, desired] = if looks { self.changes() } else { [None, None] };
         self.outbox.changes_seen();
         // As it came, nobody could tell whether this server only lags.
         if heartbeat
@@ -247,7 +256,7 @@ impl Session<'_> {
         let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
         let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
         let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
-        let frames = [acknowledged, routed, desired, heartbeat].into_iter().flatten().chain(logs).collect();
+        let frames = [acknowledged, routed, plan, desired, heartbeat].into_iter().flatten().chain(logs).collect();
         if !send(outgoing, frames).await {
             return Err(DisconnectReason::NotReading);
         }
@@ -278,10 +287,21 @@ impl Session<'_> {
         projections.targets.get(self.target).is_some_and(|target| !target.is_displaced && target.info.name == self.name)
     }
 
+    /// The distribution plan and the desired state, each if it has changed. Both are read at one log index.
+    fn changes(&mut self) -> [Option<ServerToAgent>; 2] {
+        let projections = self.shared.view.read();
+        let desired = self.changed_desired(&projections);
+        // A server that is behind would name neighbors that were revoked since.
+        let plan = projections.distribution_plan(self.target).filter(|_| !self.is_behind).filter(|plan| {
+            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(plan);
+            self.plan_hash.replace(hash) != Some(hash)
+        });
+        [plan.map(ServerToAgent::Distribution), desired]
+    }
+
     /// What the target should run, where the agent does not follow it yet and this server is not behind the agent. Also where it runs that
     /// already and a rollout assigned it anew: its reports from before do not answer that.
-    fn changed_desired(&mut self) -> Option<ServerToAgent> {
-        let projections = self.shared.view.read();
+    fn changed_desired(&mut self, projections: &Projections) -> Option<ServerToAgent> {
         let assigned = projections.assignments.of(self.target)?;
         let identity = assigned.identity();
         self.is_behind = projections.assignments.state_version() < self.following;

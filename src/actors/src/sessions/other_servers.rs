@@ -16,7 +16,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{series::RunningSeries, table::SessionTable};
+use super::{fetches::Fetches, series::RunningSeries, table::SessionTable};
 use crate::{
     gateway_sessions::{GatewaySessions, GatewayStatus},
     lease::Lease,
@@ -24,7 +24,8 @@ use crate::{
     runner_liveness::{RelayedHeartbeat, RunnerLiveness},
 };
 use swell_model::{
-    ids::{AgentId, PipelineName, RunnerName},
+    distribution::Spread,
+    ids::{AgentId, PipelineName, RolloutId, RunnerName},
     routing::traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
 };
 use swell_peers::Peers;
@@ -47,6 +48,8 @@ enum Question {
     /// Asks for the last minute of this pipeline, or of all.
     RecentTraffic(Option<PipelineName>),
     BakeSeries(SeriesKey),
+    /// Asks for the spread of this rollout, or of the newest ones.
+    Spreads(Option<RolloutId>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -56,6 +59,7 @@ enum Answer {
     TrialTraffic(TrialTraffic),
     RecentTraffic(RecentTotals),
     BakeSeries(Vec<SeriesPoint>),
+    Spreads(BTreeMap<RolloutId, Spread>),
     LeaseExpired,
 }
 
@@ -74,6 +78,7 @@ pub(super) struct OtherServers {
     pub gateways: GatewaySessions,
     pub runners: Arc<RunnerLiveness>,
     pub series: RunningSeries,
+    pub fetches: Fetches,
     /// The servers that answered the last question for their status.
     pub answering: Mutex<BTreeSet<u64>>,
 }
@@ -140,6 +145,17 @@ impl OtherServers {
         watched.unwrap_or_default()
     }
 
+    /// The spread of `rollout`, or of the newest ones, by the agents of this server and of those that answer.
+    pub async fn spreads(&self, rollout: Option<RolloutId>) -> BTreeMap<RolloutId, Spread> {
+        let mut spreads = self.fetches.ledger().spreads(rollout);
+        for answer in self.ask_all(&Question::Spreads(rollout)).await {
+            if let Answer::Spreads(others) = answer {
+                others.into_iter().for_each(|(id, other)| spreads.entry(id).or_default().merge(other));
+            }
+        }
+        spreads
+    }
+
     async fn ask_all(&self, question: &Question) -> Vec<Answer> {
         let servers = self.answering().clone();
         let asking: Vec<_> = servers.into_iter().map(|server| timeout(TRAFFIC_WITHIN, self.mesh.ask(server, question))).collect();
@@ -154,6 +170,7 @@ impl OtherServers {
             Question::TrialTraffic(key) => Answer::TrialTraffic(self.gateways.trial_traffic(&key)),
             Question::RecentTraffic(pipeline) => Answer::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref())),
             Question::BakeSeries(key) => Answer::BakeSeries(self.series.of(&key)),
+            Question::Spreads(rollout) => Answer::Spreads(self.fetches.ledger().spreads(rollout)),
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) enum End {
 /// Messages that wait to be sent to one agent; a newer one replaces an older one of its kind.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Pending {
-    /// Its desired state may have changed.
+    /// Its desired state or its distribution plan may have changed.
     pub desired: bool,
     pub acknowledged: Option<u64>,
     pub routed: Option<u64>,

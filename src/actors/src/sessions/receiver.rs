@@ -60,6 +60,10 @@ impl<'s> Receiver<'s> {
             outbox.frame_received(shared.sessions.now());
             let (sequence, mut reports) = match message {
                 AgentToServer::Heartbeat => continue,
+                AgentToServer::Fetched(reports) => {
+                    shared.others.fetches.record(*target, reports, &shared.view.read());
+                    continue;
+                }
                 AgentToServer::Hello(_) => return DisconnectReason::SecondHello,
                 AgentToServer::Report { sequence, reports } => (sequence, reports),
             };

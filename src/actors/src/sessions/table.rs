@@ -139,6 +139,11 @@ impl SessionTable {
         }
     }
 
+    /// Tells the sessions of `targets` that their distribution plans may have changed. No report waits for that.
+    pub fn plan_changed(&self, targets: &RoaringBitmap) {
+        targets.iter().filter_map(|target| self.outbox(target)).for_each(|outbox| outbox.desired_changed());
+    }
+
     /// Waits until every session has looked at the changes of its desired state, but not for long.
     pub async fn changes_seen(&self) {
         timeout(SEEN_WITHIN, self.unseen.wait()).await.ok();

@@ -7,8 +7,14 @@ use tokio::sync::watch;
 
 use super::table::SessionTable;
 use crate::supervise::blocking;
-use swell_model::{change::AppliedBatch, tables::TablesError};
-use swell_projections::{assignments::Assignments, observations::Observations, presence::Presence, targets::Targets};
+use swell_model::{change::AppliedBatch, distribution::DistributionPlan, tables::TablesError};
+use swell_projections::{
+    assignments::Assignments,
+    distribution::{Distribution, Fleet},
+    observations::Observations,
+    presence::Presence,
+    targets::Targets,
+};
 use swell_raft::{FeedItem, Node, View};
 
 /// The projections that sessions read, as of one log index.
@@ -18,16 +24,22 @@ pub(super) struct Projections {
     pub assignments: Assignments,
     pub observations: Observations,
     pub presence: Presence,
+    pub distribution: Distribution,
 }
 
 impl Projections {
     fn from_view(view: &View) -> Result<Self, TablesError> {
-        Ok(Self {
-            targets: Targets::from_tables(view)?,
-            assignments: Assignments::from_tables(view, view.applied())?,
-            observations: Observations::from_tables(view)?,
-            presence: Presence::from_tables(view)?,
-        })
+        let (targets, assignments) = (Targets::from_tables(view)?, Assignments::from_tables(view, view.applied())?);
+        let presence = Presence::from_tables(view)?;
+        let fleet = Fleet { targets: &targets, assignments: &assignments, connected: presence.connected() };
+        let distribution = Distribution::from_tables(view, fleet)?;
+        Ok(Self { targets, assignments, observations: Observations::from_tables(view)?, presence, distribution })
+    }
+
+    /// The plan of `target`. None if its agent takes no part in distribution.
+    pub fn distribution_plan(&self, target: u32) -> Option<DistributionPlan> {
+        let Self { targets, assignments, presence, .. } = self;
+        self.distribution.plan(target, Fleet { targets, assignments, connected: presence.connected() })
     }
 }
 
@@ -80,14 +92,19 @@ impl FleetView {
     }
 
     fn update(&self, batch: &AppliedBatch, node: &Node, sessions: &SessionTable) -> Result<(), TablesError> {
-        let changed = {
+        let (assigned, planned) = {
             let mut projections = self.projections.write().unwrap_or_else(PoisonError::into_inner);
-            projections.targets.update(batch);
-            projections.observations.update(batch);
-            projections.presence.update(batch);
-            projections.assignments.update(batch, &node.view())?
+            let Projections { targets, assignments, observations, presence, distribution } = &mut *projections;
+            targets.update(batch);
+            observations.update(batch);
+            let (moved, state) = (presence.update(batch), node.view());
+            let assigned = assignments.update(batch, &state)?;
+            let fleet = Fleet { targets, assignments, connected: presence.connected() };
+            (assigned, distribution.update(batch, moved, &state, fleet)?)
         };
-        sessions.desired_changed(&changed);
+        // In this order, so that an abort reaches the canary before the whole fleet learns that it can stop fetching.
+        sessions.desired_changed(&assigned);
+        sessions.plan_changed(&(planned - assigned));
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     views,
 };
 use swell_api::{cluster::AuthorityView, token::TokenView};
-use swell_model::{principal::Role, units::Millis};
+use swell_model::{fleet::CACHE_LABEL, principal::Role, units::Millis};
 
 /// Options of `swell cluster token`
 #[derive(Debug, clap::Args)]
@@ -39,6 +39,9 @@ pub struct JoinTokenArgs {
     /// Address that agents may name; repeat it for each address [default: the one that each connects from]
     #[arg(long = "address", value_name = "IP")]
     pub addresses: Vec<IpAddr>,
+    /// Let agents be regional caches, which can read every artifact that is deployed in their region
+    #[arg(long)]
+    pub cache: bool,
     /// Environment whose routes gateways get; repeat it for each environment
     #[arg(long = "env", short = 'e', value_name = "NAME")]
     pub environments: Vec<String>,
@@ -70,7 +73,8 @@ pub enum AuthorityCommand {
 /// Runs `swell cluster token`.
 pub async fn token(context: &Context, args: JoinTokenArgs) -> Result<Exit> {
     let mut labels: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    args.labels.into_iter().for_each(|(name, value)| labels.entry(name).or_default().push(value));
+    let cache_label = args.cache.then(|| (CACHE_LABEL.to_owned(), true.to_string()));
+    args.labels.into_iter().chain(cache_label).for_each(|(name, value)| labels.entry(name).or_default().push(value));
     let body = json!({
         "role": args.role, "uses": args.uses, "lifetime_ms": args.ttl.map(|ttl| ttl.0), "why": args.why,
         "regions": args.regions, "zones": args.zones, "labels": labels, "addresses": args.addresses,

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{backup, choose, health, members, whoami};
+use super::{backup, choose, distribution, health, members, whoami};
 use crate::{
     check::Check,
     client::Client,
@@ -83,6 +83,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         } else {
             Check::passed("targets", seen)
         });
+        checks.extend(distribution::checks(client).await);
         checks.extend(services(client).await);
         checks.extend(backup::checks(context, client).await);
         let runners = cluster.runners;

@@ -55,6 +55,7 @@ pub mod trigger;
 // This program.
 pub mod completion;
 pub mod config;
+mod distribution;
 pub mod doctor;
 pub mod git_credential;
 pub mod login;

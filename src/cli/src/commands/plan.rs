@@ -105,7 +105,8 @@ fn text(plan: &PlanView) -> String {
     for check in &plan.checks {
         put(format_args!("  {check}"));
     }
-    for sentence in [&plan.warning, &plan.not_judged, &plan.sensitivity, &plan.capacity].into_iter().flatten() {
+    for sentence in [&plan.warning, &plan.not_judged, &plan.sensitivity, &plan.capacity, &plan.distribution].into_iter().flatten()
+    {
         put(format_args!("{sentence}"));
     }
     let settings = &plan.settings;

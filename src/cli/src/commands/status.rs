@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
+    distribution,
     overview::{self, Filter, Overview},
     pipeline::skipped_pushes,
     placements, skipped_deploys,
@@ -74,7 +75,7 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
             .result(&overview.json, || overview.text(context) + &failing + &not_deployed + &skipped_pushes(context, &skipped))?;
         return Ok(Exit::Done);
     };
-    let first = client.get(&["v1", kind.collection(), &id], &[]).await?;
+    let mut first = client.get(&["v1", kind.collection(), &id], &[]).await?;
     if args.watch {
         let followed = follow(context, &client, kind, first, args.timeout, true).await?;
         let result = json!({ "exit": followed.exit.code(), kind.name(): followed.value });
@@ -86,11 +87,15 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         return Ok(followed.exit);
     }
     let resource = FollowedResource::read(kind, &first)?;
-    let not_deployed = match &resource {
+    let more = match &resource {
         FollowedResource::Build(build) => skipped_deploys::text(&client, build.release.as_deref()).await,
-        FollowedResource::Rollout(_) => String::new(),
+        FollowedResource::Rollout(_) => {
+            let (value, lines) = distribution::spread(&client, &id).await.unwrap_or_default();
+            first["spread"] = value;
+            lines
+        }
     };
-    context.output.result(&first, || text(context, &resource) + &not_deployed)?;
+    context.output.result(&first, || text(context, &resource) + &more)?;
     Ok(Exit::Done)
 }
 

@@ -6,6 +6,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Response},
 };
+use http_body_util::BodyExt as _;
 use hyper::{HeaderMap, Method, StatusCode, header::CONTENT_LENGTH};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -20,16 +21,18 @@ use crate::{
 };
 use swell_api::release::ArtifactView;
 use swell_artifacts::{
+    lanes::is_early,
     serve::{serve_content, serve_sized},
     store::Stored,
 };
 use swell_model::{
     digest::Digest,
     event::Subject,
-    ids::PipelineName,
+    ids::{PipelineName, TargetName},
+    principal::Role,
     release::{Artifact, ArtifactByPipeline},
     tables::{Key, ReadTables, key},
-    token::may_download,
+    token::{may_download, may_download_for},
 };
 
 /// Number of hexadecimal digits of a digest.
@@ -50,6 +53,19 @@ pub struct ArtifactFilter {
     /// Number of items, 1 to 500. Default: 50.
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
+}
+
+/// The target for which a regional cache downloads. Nobody else gives these.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct Reader {
+    /// For caches only: the name of the target that asks the cache.
+    #[param(value_type = Option<String>)]
+    target: Option<TargetName>,
+    /// For caches only: the hash of the key that this target proved to the cache.
+    #[param(value_type = Option<String>)]
+    peer_key: Option<Digest>,
 }
 
 /// Lists artifacts by digest.
@@ -107,10 +123,10 @@ pub async fn get(State(app): State<App>, At(digest): At<Digest>) -> Result<Answe
     .await
 }
 
-/// Downloads an artifact, whole or by range.
+/// Downloads an artifact, whole or by range. A request with `Priority: u=7` gives way to all others, and may be answered with 503.
 #[utoipa::path(
     get, path = "/v1/artifacts/{digest}/content", operation_id = "getArtifactContent", tag = "artifacts",
-    params(("digest" = String, Path)),
+    params(("digest" = String, Path), Reader),
     responses(
         (status = OK, content_type = "application/octet-stream"),
         (status = PARTIAL_CONTENT, content_type = "application/octet-stream"),
@@ -119,13 +135,22 @@ pub async fn get(State(app): State<App>, At(digest): At<Digest>) -> Result<Answe
 pub async fn content(
     State(app): State<App>,
     At(digest): At<Digest>,
+    Params(reader): Params<Reader>,
     caller: Caller,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let artifact = known(&app, caller, digest).await?;
+    // Only agents count, so that a person's slow download does not hold up early fetches.
+    let lane = (caller.0.role == Role::Agent).then(|| app.artifact_lanes.enter(is_early(&headers)));
+    if let Some(None) = lane {
+        let busy = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", "more urgent downloads come first", "retry in a moment");
+        return Err(busy.retryable());
+    }
+    let artifact = known(&app, caller, reader, digest).await?;
     let expected = Stored { digest: artifact.digest, size: artifact.size.0 };
-    let answer = serve_sized(&*app.content, expected, &headers, &method).await.map(Body::new).into_response();
+    let answer = serve_sized(&*app.content, expected, &headers, &method).await;
+    // The closure holds the lane for as long as the body lives.
+    let answer = answer.map(|body| Body::new(body.map_frame(move |frame| (frame, &lane).0))).into_response();
     if answer.status().is_success() && method == Method::GET {
         let length = answer.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         app.meters.artifact_served(length.unwrap_or_default());
@@ -136,29 +161,34 @@ pub async fn content(
 /// Downloads the manifest of an artifact: its pieces and their hashes.
 #[utoipa::path(
     get, path = "/v1/artifacts/{digest}/manifest", operation_id = "getArtifactManifest", tag = "artifacts",
-    params(("digest" = String, Path)),
+    params(("digest" = String, Path), Reader),
     responses((status = OK, content_type = "application/octet-stream")),
 )]
 pub async fn manifest(
     State(app): State<App>,
     At(digest): At<Digest>,
+    Params(reader): Params<Reader>,
     caller: Caller,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let artifact = known(&app, caller, digest).await?;
+    let artifact = known(&app, caller, reader, digest).await?;
     Ok(serve(&app, artifact.manifest, &method, &headers).await)
 }
 
 /// The artifact with this digest, if the caller may download it. Other objects of the content store have endpoints and roles of their own.
-async fn known(app: &App, Caller(caller): Caller, digest: Digest) -> Result<Artifact, Problem> {
+async fn known(app: &App, Caller(caller): Caller, reader: Reader, digest: Digest) -> Result<Artifact, Problem> {
     let grant = token_of(app, &caller)?.grant;
     app.read(move |view| {
         let artifact = existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))?;
-        if may_download(view, &grant, &artifact)? {
+        let (is_allowed, target) = match (&reader.target, reader.peer_key) {
+            (Some(name), Some(key)) => (may_download_for(view, &grant, (name, key), &artifact)?, name.as_str()),
+            _ => (may_download(view, &grant, &artifact)?, caller.name.as_str()),
+        };
+        if is_allowed {
             return Ok(artifact);
         }
-        let detail = format!("the artifact is not deployed to an environment of target {}", caller.name);
+        let detail = format!("the artifact is not deployed to an environment of target {target}");
         Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "deploy its pipeline there first"))
     })
     .await

@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod commits;
 pub mod dashboard;
 pub mod discovery;
+pub mod distribution;
 pub mod environments;
 pub mod events;
 pub mod fleet_map;

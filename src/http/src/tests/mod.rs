@@ -36,8 +36,9 @@ use swell_artifacts::store::{ContentStore, Embedded, EmbeddedOptions};
 use swell_model::{
     build::messages::{RunnerToServer, ServerToRunner},
     command::{Action, Outcome},
+    distribution::{FetchTotals, Spread},
     fleet::TargetInfo,
-    ids::{BuildId, PipelineName, RunnerName},
+    ids::{BuildId, PipelineName, RolloutId, RunnerName},
     interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer, SessionSink},
     principal::{Principal, Role},
     routing::{
@@ -229,6 +230,14 @@ impl SessionSink for Sessions {
 
     fn bake_series(&self, _: SeriesKey) -> BoxFuture<'_, Vec<SeriesPoint>> {
         Box::pin(async { self.series.lock().unwrap().clone() })
+    }
+
+    fn spreads(&self, _: Option<RolloutId>) -> BoxFuture<'_, std::collections::BTreeMap<RolloutId, Spread>> {
+        Box::pin(async { Default::default() })
+    }
+
+    fn fetch_totals(&self) -> FetchTotals {
+        FetchTotals::default()
     }
 
     fn connected_gateways(&self) -> std::collections::BTreeSet<GatewayId> {

@@ -533,6 +533,7 @@ pub fn lost() -> AttemptEnd {
 
 pub fn info(number: u32) -> TargetInfo {
     TargetInfo {
+        peer: None,
         name: name(&format!("web-{number}")),
         region: "eu".into(),
         zone: ["a", "b"][number as usize % 2].into(),

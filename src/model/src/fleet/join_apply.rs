@@ -35,8 +35,8 @@ pub(super) fn join<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) -
         None => new_target(context, info)?,
     };
     if let Some(before) = &before {
-        if (TargetInfo { agent_version: info.agent_version.clone(), ..before.info.clone() }) == *info {
-            // Only the agent's version differs: environments, ports and addresses stay the same.
+        if (TargetInfo { agent_version: info.agent_version.clone(), peer: info.peer, ..before.info.clone() }) == *info {
+            // Only the agent's version or its peer port differs: environments, ports and addresses stay the same.
             context.tables.put(&target)?;
             joined(context, info);
             return Ok(subject);

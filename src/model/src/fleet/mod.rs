@@ -30,6 +30,7 @@ pub use self::observed::{ObservedSets, ObservedTargets};
 pub use self::returning::ReturningAgent;
 pub(crate) use self::selector::selected;
 pub use self::state::{
-    Environment, EnvironmentEdit, EnvironmentMembers, Freeze, LABELS_MAX, LostTargets, PolicyLimits, PortLeases, PortRange,
-    Presence, RegisteredGateway, TARGET_GRACE, Target, TargetByAddress, TargetByName, TargetInfo, lease_key,
+    CACHE_LABEL, Environment, EnvironmentEdit, EnvironmentMembers, Freeze, LABELS_MAX, LostTargets, PeerInfo, PolicyLimits,
+    PortLeases, PortRange, Presence, RegisteredGateway, TARGET_GRACE, Target, TargetByAddress, TargetByName, TargetInfo,
+    is_cache, lease_key,
 };

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     change::Change,
+    digest::Digest,
     fleet::{
         chunk::{ChunkRecord, TargetChunk},
         chunk_values::ChunkValues,
@@ -23,6 +24,14 @@ pub const TARGET_GRACE: Millis = Millis::from_secs(60);
 
 /// The most labels of a target or of a selector.
 pub const LABELS_MAX: usize = 32;
+
+/// The label of a regional cache, whose value is `true`. Like every label, it must be granted by the agent's token.
+pub const CACHE_LABEL: &str = "swell.cache";
+
+/// Whether a target with these labels is a regional cache.
+pub fn is_cache(labels: &BTreeMap<String, String>) -> bool {
+    labels.get(CACHE_LABEL).is_some_and(|value| value == "true")
+}
 
 /// The range of a target from which `auto` ports are leased, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -62,6 +71,18 @@ pub struct TargetInfo {
     pub address: IpAddr,
     pub ports: PortRange,
     pub agent_version: String,
+    /// None for an agent that takes no part in distribution, and fetches from the servers alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer: Option<PeerInfo>,
+}
+
+/// How other agents recognize and reach an agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerInfo {
+    /// SHA-256 of the public key that it proves to other agents.
+    pub key: Digest,
+    /// The port on which it serves pieces, at the target's address. None if that is turned off.
+    pub port: Option<u16>,
 }
 
 /// One server of the fleet.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
+use super::SplitPhase;
 use crate::{
     change::Change,
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
@@ -192,6 +193,15 @@ impl Deployment {
     /// What a target that is assigned `release` keeps running beside it.
     pub fn beside(&self, release: &ReleaseId) -> Option<Beside> {
         self.split.as_ref()?.beside(release)
+    }
+
+    /// The split, if both of its releases still matter. One that was withdrawn before a rollback to a still older release only holds
+    /// traffic back from its new release, and its old one no longer runs.
+    pub fn present_split(&self) -> Option<&Split> {
+        let is_past = |split: &Split| {
+            split.phase == SplitPhase::Withdrawn && self.stable.as_ref().is_some_and(|stable| *stable < split.old)
+        };
+        self.split.as_ref().filter(|split| !is_past(split))
     }
 
     /// The time at which the release before the stable one is stopped. None unless it is being kept warm.

@@ -1,11 +1,15 @@
 //! Decides who may download an artifact: an agent only those of pipelines that are deployed to its environments.
 
+use roaring::RoaringBitmap;
+
 use super::grant::Grant;
 use crate::{
-    fleet::{Environment, Target, TargetByName, is_member},
+    digest::Digest,
+    fleet::{Environment, Target, TargetByName, connected_of, is_cache, is_member},
+    ids::{EnvironmentName, TargetName},
     principal::Role,
     release::{Artifact, Release, release_key},
-    rollout::{Deployment, DeploymentByPipeline, RolloutHead},
+    rollout::{Deployment, DeploymentByPipeline, RolloutHead, deployment_key},
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
@@ -26,9 +30,43 @@ pub fn may_download<T: ReadTables>(tables: &T, grant: &Grant, artifact: &Artifac
     if grant.role != Role::Agent {
         return Ok(true);
     }
-    let Some(index) = target_of(tables, grant)? else { return Ok(false) };
+    target_of(tables, grant)?.map_or(Ok(false), |index| is_deployed_to(tables, index, artifact, |_| Ok(true)))
+}
+
+/// Whether the holder of `grant` may download an artifact for the target `reader`, which has proved `key` to it. The holder must be a
+/// cache in the reader's region. The reader must be connected, which an agent whose token was revoked is not. And its
+/// environment must need the artifact, so that no reader can fill the cache with old ones.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn may_download_for<T: ReadTables>(
+    tables: &T,
+    grant: &Grant,
+    (reader, proved_key): (&TargetName, Digest),
+    artifact: &Artifact,
+) -> Result<bool, TablesError> {
+    let Some(cache) = grant.target.as_ref().filter(|target| is_cache(&target.labels)) else { return Ok(false) };
+    let Some(TargetByName { index, .. }) = tables.get(&key(reader.as_str()))? else { return Ok(false) };
+    let Some(Target { info, .. }) = tables.get(&key(index))? else { return Ok(false) };
+    let is_needed_in = |environment: &EnvironmentName| {
+        let deployment = tables.get(&deployment_key(environment, &artifact.pipeline))?;
+        deployment.map_or(Ok(false), |deployment| needs(tables, &deployment, artifact))
+    };
+    Ok(info.region == cache.region
+        && info.peer.is_some_and(|peer| peer.key == proved_key)
+        && !connected_of(tables, &RoaringBitmap::from([index]))?.is_empty()
+        && is_deployed_to(tables, index, artifact, is_needed_in)?)
+}
+
+/// Whether an environment of the target `index` runs the artifact's pipeline and `counts`, or needs the artifact.
+fn is_deployed_to<T: ReadTables>(
+    tables: &T,
+    index: u32,
+    artifact: &Artifact,
+    counts: impl Fn(&EnvironmentName) -> Result<bool, TablesError>,
+) -> Result<bool, TablesError> {
     for deployed in tables.scan::<DeploymentByPipeline>(&Scan::prefix(key(artifact.pipeline.as_str())), SCAN_RECORDS_MAX)? {
-        if is_member(tables, &deployed.environment, index)? {
+        if is_member(tables, &deployed.environment, index)? && counts(&deployed.environment)? {
             return Ok(true);
         }
     }

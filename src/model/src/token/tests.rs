@@ -11,6 +11,7 @@ use crate::{
     command::{Command, FleetAction},
     digest::Digest,
     event::follow_chain,
+    fleet::{CACHE_LABEL, PeerInfo},
     fleet::{Environment, TargetInfo},
     ids::TokenId,
     principal::{Origin, Role},
@@ -254,4 +255,27 @@ fn chain_breaks_after_an_event_that_was_changed_or_removed() {
     assert_eq!(follow_chain(start, &events), Err(last));
     events.remove(1);
     assert_eq!(follow_chain(start, &events), Err(last));
+}
+
+#[test]
+fn cache_downloads_only_for_connected_targets_of_its_region_that_proved_their_keys() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let (release, own_key) = (world.release(1, &file), Digest::of(b"key"));
+    world.ok(FleetAction::Join { info: TargetInfo { peer: Some(PeerInfo { key: own_key, port: None }), ..info(1) } });
+    let cache_in = |region: &str| {
+        let labels = [(CACHE_LABEL.to_owned(), "true".to_owned())].into();
+        let target = agent_grant("cache").target.map(|target| TargetGrant { region: region.into(), labels, ..target });
+        Grant { target, ..agent_grant("cache") }
+    };
+    let may = |world: &World, cache: &Grant, proved: Digest| {
+        let artifact: Artifact = world.get(key(artifact(1).digest.hex().as_str()));
+        may_download_for(&world.tables, cache, (&name("web-1"), proved), &artifact).unwrap()
+    };
+    assert!(!may(&world, &cache_in("eu"), own_key), "nothing is deployed");
+    world.start(&release, Purpose::Deploy).unwrap();
+    assert!(may(&world, &cache_in("eu"), own_key));
+    assert!(!may(&world, &cache_in("us"), own_key) && !may(&world, &agent_grant("web-0"), own_key));
+    assert!(!may(&world, &cache_in("eu"), Digest::of(b"another key")));
+    world.connect(1, &[0].into());
+    assert!(!may(&world, &cache_in("eu"), own_key), "its session has ended");
 }

@@ -80,9 +80,7 @@
   {/snippet}
   {#snippet actions()}
     {#if deployment}
-      {const broken = $derived(
-        (deployment.health.unhealthy.count > 0 || deployment.health.hint != null) && deployment.former != null,
-      )}
+      {const broken = $derived(deployment.health.blames_release && deployment.former != null)}
       {#if deployment.stable}<ActionButton action={restart(pipeline, environment)} />{/if}
       {#if deployment.former}<ActionButton action={rollBack(pipeline, environment)} primary={broken} />{/if}
       <ActionButton action={deploy(pipeline, environment)} primary={!broken} />

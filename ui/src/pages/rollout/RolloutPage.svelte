@@ -20,6 +20,7 @@
   import Analysis from "./Analysis.svelte";
   import Details from "./Details.svelte";
   import Progress from "./Progress.svelte";
+  import Spread from "./Spread.svelte";
   import Stragglers from "./Stragglers.svelte";
   import Timeline from "./Timeline.svelte";
   import Verdicts from "./Verdicts.svelte";
@@ -91,6 +92,7 @@
               </Card>
             {/if}
             <Details {rollout} />
+            <Spread {rollout} />
           </div>
         </div>
       {/if}

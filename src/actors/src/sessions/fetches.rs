@@ -1,0 +1,34 @@
+//! The reports of this server's agents on the artifacts that they fetch. Knows nothing of other servers.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::view::Projections;
+use swell_model::distribution::{FetchReport, Ledger};
+
+/// The most reports of one message that count, and the most machines of each list in a report.
+const LISTED_MAX: usize = 64;
+
+/// The ledger of this server.
+#[derive(Default)]
+pub(super) struct Fetches(Mutex<Ledger>);
+
+impl Fetches {
+    pub fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the reports of `target`. A hostile agent can neither name machines outside its region, nor push the figures of real
+    /// rollouts out with invented ones.
+    pub fn record(&self, target: u32, reports: Vec<FetchReport>, projections: &Projections) {
+        let info = |target: u32| projections.targets.get(target).map(|target| &target.info);
+        let Some(own) = info(target) else { return };
+        for mut report in reports.into_iter().take(LISTED_MAX) {
+            report.rollout = report.rollout.filter(|rollout| projections.assignments.has_had(*rollout));
+            for named in [&mut report.reached, &mut report.unreachable, &mut report.dropped] {
+                named.truncate(LISTED_MAX);
+                named.retain(|other| info(*other).is_some_and(|other| other.region == own.region));
+            }
+            self.ledger().record(target, report);
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Keeps early fetches from crowding out the fetches that a deploy or a rollback waits for. Servers and caches use it. Knows nothing of
+//! what is fetched.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use hyper::HeaderMap;
+
+/// The header with which an agent says that nothing waits for its request: the lowest urgency of RFC 9218.
+pub const EARLY_HEADER: (&str, &str) = ("priority", "u=7");
+
+/// Early requests that are served at once while nothing else is.
+const EARLY_MAX: usize = 32;
+
+/// Early requests that are served at once beside urgent ones. It is not zero, so that a busy cluster still fetches early.
+const EARLY_BESIDE_URGENT_MAX: usize = 2;
+
+/// Whether a request has [`EARLY_HEADER`].
+pub fn is_early(headers: &HeaderMap) -> bool {
+    headers.get(EARLY_HEADER.0).is_some_and(|value| value == EARLY_HEADER.1)
+}
+
+#[derive(Debug, Default)]
+struct Running {
+    early: usize,
+    urgent: usize,
+}
+
+/// Counts the requests that are being served.
+#[derive(Debug, Clone, Default)]
+pub struct Lanes(Arc<Mutex<Running>>);
+
+/// Counts one request until it is dropped.
+#[derive(Debug)]
+pub struct Lane {
+    lanes: Lanes,
+    is_early: bool,
+}
+
+impl Lanes {
+    /// Admits every urgent request. None for an early one that must come back later.
+    pub fn enter(&self, is_early: bool) -> Option<Lane> {
+        let mut running = self.running();
+        if is_early && running.early >= if running.urgent > 0 { EARLY_BESIDE_URGENT_MAX } else { EARLY_MAX } {
+            return None;
+        }
+        *running.of(is_early) += 1;
+        Some(Lane { lanes: self.clone(), is_early })
+    }
+
+    fn running(&self) -> MutexGuard<'_, Running> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Running {
+    fn of(&mut self, is_early: bool) -> &mut usize {
+        if is_early { &mut self.early } else { &mut self.urgent }
+    }
+}
+
+impl Drop for Lane {
+    fn drop(&mut self) {
+        *self.lanes.running().of(self.is_early) -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn early_requests_give_way_while_an_urgent_one_is_served() {
+        let lanes = Lanes::default();
+        let all_early = || std::iter::from_fn(|| lanes.enter(true)).collect::<Vec<_>>();
+        let early = all_early();
+        let urgent = lanes.enter(false);
+        assert!(early.len() == EARLY_MAX && urgent.is_some());
+        drop(early);
+        assert_eq!(all_early().len(), EARLY_BESIDE_URGENT_MAX);
+        drop(urgent);
+        assert_eq!(all_early().len(), EARLY_MAX);
+    }
+}

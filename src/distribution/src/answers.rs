@@ -1,0 +1,248 @@
+//! Answers the requests of neighbors, and in a cache those of its region. Knows nothing of connections.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::stream;
+use http_body_util::{BodyExt as _, Empty, StreamBody, combinators::UnsyncBoxBody};
+use hyper::{
+    Method, Response, StatusCode,
+    body::Frame,
+    header::{CONNECTION, CONTENT_LENGTH, HeaderValue, RETRY_AFTER},
+    http::request::Parts,
+};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    time::{sleep, timeout},
+};
+
+use super::{
+    archive::Archive,
+    cache::Cache,
+    error::{FetchError, SourceError},
+    limits::{PIECE_WITHIN, Pacer, Place, Quota, lock},
+    remote::{Reader, TARGET_HEADER},
+    state::State,
+};
+use swell_artifacts::lanes::{Lanes, is_early};
+use swell_model::{
+    digest::Digest,
+    distribution::{ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, UPLOAD_WAIT_MS, UPLOADS_MAX},
+};
+use swell_system::error_chain::chain;
+
+/// Uploads are paced in chunks of this size. A shorter one costs as much, so that tiny requests cannot flood.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// Uploads that one key may have running or waiting. Fewer than [`UPLOADS_MAX`], so that a slow neighbor cannot take them all.
+const NEIGHBOR_UPLOADS_MAX: usize = UPLOADS_MAX - 1;
+
+/// The same for a cache, whose readers fetch several artifacts at once.
+const READER_UPLOADS_MAX: usize = 8;
+
+/// Every refusal takes this long, which bounds the requests of a connection.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
+
+type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+
+enum Refusal {
+    /// Also for a request that makes no sense. The connection is closed.
+    Forbidden,
+    Missing,
+    Busy,
+    /// A cache cannot serve this artifact, so the reader should ask the servers.
+    Failed,
+}
+
+#[derive(Clone, Copy)]
+enum Wanted {
+    Manifest,
+    Piece(u32),
+    Announcements,
+}
+
+/// The places for uploads of one kind.
+struct Uploads {
+    slots: Arc<Semaphore>,
+    each_key: Quota<Digest>,
+}
+
+impl Uploads {
+    fn new(at_once: usize, each_key: usize) -> Self {
+        Self { slots: Arc::new(Semaphore::new(at_once)), each_key: Quota::new(each_key) }
+    }
+
+    async fn begin(&self, key: Digest) -> Result<(Place<Digest>, OwnedSemaphorePermit), Refusal> {
+        let place = self.each_key.take(key).ok_or(Refusal::Busy)?;
+        let slot = timeout(Duration::from_millis(UPLOAD_WAIT_MS), Arc::clone(&self.slots).acquire_owned()).await;
+        Ok((place, slot.ok().and_then(Result::ok).ok_or(Refusal::Busy)?))
+    }
+}
+
+pub(crate) struct Answers {
+    state: Arc<State>,
+    cache: Option<Arc<Cache>>,
+    to_neighbors: Uploads,
+    to_readers: Uploads,
+    lanes: Lanes,
+    pacer: Pacer,
+}
+
+impl Answers {
+    pub fn new(state: Arc<State>, cache: Option<Cache>) -> Self {
+        Self {
+            pacer: Pacer::new(state.options.upload_rate),
+            state,
+            cache: cache.map(Arc::new),
+            to_neighbors: Uploads::new(UPLOADS_MAX, NEIGHBOR_UPLOADS_MAX),
+            to_readers: Uploads::new(CACHE_UPLOADS_MAX, READER_UPLOADS_MAX),
+            lanes: Lanes::default(),
+        }
+    }
+
+    /// Answers a request of the machine that proved `key`.
+    pub async fn answer(self: Arc<Self>, key: Digest, request: Parts) -> Answer {
+        let answered = match route(&request) {
+            Some(("swarm", digest, wanted)) => self.for_neighbor(key, digest, wanted).await,
+            Some(("cache", digest, wanted)) => self.for_reader(key, digest, wanted, &request).await,
+            _ => Err(Refusal::Forbidden),
+        };
+        let refusal = match answered {
+            Ok(answer) => return answer,
+            Err(refusal) => refusal,
+        };
+        sleep(REFUSAL_PAUSE).await;
+        let (status, header) = match refusal {
+            Refusal::Forbidden => (StatusCode::FORBIDDEN, Some((CONNECTION, HeaderValue::from_static("close")))),
+            Refusal::Missing => (StatusCode::NOT_FOUND, None),
+            Refusal::Busy => (StatusCode::SERVICE_UNAVAILABLE, Some((RETRY_AFTER, HeaderValue::from(1)))),
+            Refusal::Failed => (StatusCode::BAD_GATEWAY, None),
+        };
+        let mut answer = Response::new(Empty::new().boxed_unsync());
+        *answer.status_mut() = status;
+        answer.headers_mut().extend(header);
+        answer
+    }
+
+    async fn for_neighbor(self: &Arc<Self>, key: Digest, digest: Digest, wanted: Wanted) -> Result<Answer, Refusal> {
+        if !self.state.present_plan().permits(key, digest) {
+            return Err(Refusal::Forbidden);
+        }
+        let download = lock(&self.state.downloads).get(&digest).cloned().ok_or(Refusal::Missing)?;
+        let archive = download.archive.borrow().clone().ok_or(Refusal::Missing)?;
+        let piece = match wanted {
+            Wanted::Announcements => return Ok(self.announcements(key, &archive)),
+            Wanted::Piece(piece) if !archive.pieces.borrow().contains(piece) => return Err(Refusal::Missing),
+            Wanted::Piece(piece) => Some(piece),
+            Wanted::Manifest => None,
+        };
+        let places = self.to_neighbors.begin(key).await?;
+        let bytes = match piece {
+            Some(piece) => archive.blocking(move |archive| Ok(archive.read(piece))).await.ok().flatten(),
+            None => archive.manifest(),
+        };
+        Ok(self.upload(bytes.ok_or(Refusal::Missing)?, places))
+    }
+
+    async fn for_reader(
+        self: &Arc<Self>,
+        key: Digest,
+        digest: Digest,
+        wanted: Wanted,
+        request: &Parts,
+    ) -> Result<Answer, Refusal> {
+        let name = request.headers.get(TARGET_HEADER).and_then(|name| name.to_str().ok()?.parse().ok());
+        let (Some(cache), Some(name)) = (self.cache.clone(), name) else { return Err(Refusal::Forbidden) };
+        let (reader, is_early) = (Reader { name, key }, is_early(&request.headers));
+        // Also when the servers cannot say: a stranger must not keep a connection on which it makes the cache ask them.
+        if !cache.permits(&reader, digest).await.unwrap_or(false) {
+            return Err(Refusal::Forbidden);
+        }
+        let places = (self.lanes.enter(is_early).ok_or(Refusal::Busy)?, self.to_readers.begin(key).await?);
+        // A task of its own, so that a piece is not pulled twice when the reader that asked first hangs up.
+        let read = tokio::spawn(async move {
+            let cached = cache.get(&reader, digest).await?.ok_or(Refusal::Failed)?;
+            let bytes = match wanted {
+                Wanted::Manifest => cached.archive.manifest(),
+                Wanted::Piece(piece) => cache.piece(&cached, &reader, piece, is_early).await?,
+                Wanted::Announcements => None,
+            };
+            Ok::<_, Refusal>((bytes.ok_or(Refusal::Missing)?, places))
+        });
+        let (bytes, places) = read.await.map_err(|_| Refusal::Failed)??;
+        Ok(self.upload(bytes, places))
+    }
+
+    /// Sends `bytes` at the permitted rate. `places` are free again when that ends, and after [`PIECE_WITHIN`] at the latest.
+    fn upload(self: &Arc<Self>, bytes: Bytes, places: impl Send + 'static) -> Answer {
+        let (answers, length) = (Arc::clone(self), bytes.len());
+        let mut answer = streamed(|body| async move {
+            let sent = async {
+                for chunk in bytes.chunks(CHUNK_BYTES) {
+                    let place = body.reserve().await.ok()?;
+                    answers.pacer.pay(CHUNK_BYTES).await;
+                    // A copy, so that a connection that is stuck does not keep the whole piece in memory.
+                    place.send(Bytes::copy_from_slice(chunk));
+                }
+                Some(())
+            };
+            timeout(PIECE_WITHIN, sent).await.ok();
+            drop(places);
+        });
+        answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+        answer
+    }
+
+    /// Sends the bitmap of `archive` whenever it changes, until the archive is gone or the neighbor loses its permission.
+    fn announcements(&self, key: Digest, archive: &Archive) -> Answer {
+        let (digest, mut pieces, mut plans) = (archive.artifact.digest, archive.pieces.subscribe(), self.state.plan.subscribe());
+        streamed(|body| async move {
+            let announce = async {
+                loop {
+                    sleep(Duration::from_millis(ANNOUNCE_EVERY_MS)).await;
+                    let bitmap = pieces.borrow_and_update().to_bytes();
+                    if body.send(bitmap.into()).await.is_err() || pieces.changed().await.is_err() {
+                        return;
+                    }
+                }
+            };
+            tokio::select! {
+                () = announce => {}
+                () = body.closed() => {}
+                _ = plans.wait_for(|plan| plan.as_ref().is_none_or(|plan| !plan.permits(key, digest))) => {}
+            }
+        })
+    }
+}
+
+impl From<FetchError> for Refusal {
+    fn from(error: FetchError) -> Self {
+        match error.of_source() {
+            Some(SourceError::Busy) => return Self::Busy,
+            // Any stranger can cause these, so they must not fill the log.
+            Some(_) => tracing::debug!(error = chain(&error), "no server answered the cache"),
+            None => tracing::warn!(error = chain(&error), "the cache failed to serve a target"),
+        }
+        Self::Failed
+    }
+}
+
+/// The area, the artifact and the part that a request asks for.
+fn route(request: &Parts) -> Option<(&str, Digest, Wanted)> {
+    let mut parts = request.uri.path().splitn(4, '/').skip(1);
+    let (area, digest) = (parts.next()?, parts.next()?.parse().ok()?);
+    let wanted = match parts.next()? {
+        "manifest" => Wanted::Manifest,
+        "pieces" => Wanted::Announcements,
+        other => Wanted::Piece(other.strip_prefix("pieces/")?.parse().ok()?),
+    };
+    (request.method == Method::GET).then_some((area, digest, wanted))
+}
+
+/// An answer whose body a task of its own writes.
+fn streamed<F: Future<Output = ()> + Send + 'static>(write: impl FnOnce(mpsc::Sender<Bytes>) -> F) -> Answer {
+    let (sender, mut chunks) = mpsc::channel(1);
+    tokio::spawn(write(sender));
+    let frames = stream::poll_fn(move |context| chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk)))));
+    Response::new(StreamBody::new(frames).boxed_unsync())
+}

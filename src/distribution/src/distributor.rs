@@ -1,0 +1,168 @@
+//! The agent's handle on distribution. It decides which archives exist, and must not know how their pieces arrive.
+
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use super::{
+    answers::Answers,
+    archive::{Archive, blocking},
+    cache::Cache,
+    download,
+    error::FetchError,
+    limits::lock,
+    listener,
+    state::{Download, Options, State},
+};
+use swell_artifacts::manifest::Manifest;
+use swell_model::{
+    digest::Digest,
+    distribution::{ArtifactRef, DistributionPlan, FetchReport},
+    ids::PipelineName,
+};
+
+/// Fetches artifacts for one target, and serves them to others.
+pub struct Distributor {
+    state: Arc<State>,
+    answers: Arc<Answers>,
+}
+
+/// A whole archive whose digest was just checked. It stays on the disk, and early fetches wait, until this is dropped.
+pub struct Obtained {
+    pub manifest: Manifest,
+    path: PathBuf,
+    _need: Need,
+}
+
+impl Obtained {
+    /// The file of the compressed archive.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+/// Counts one pipeline as waiting for an artifact, until it is dropped.
+struct Need {
+    state: Arc<State>,
+    digest: Digest,
+}
+
+impl Drop for Need {
+    fn drop(&mut self) {
+        self.state.needs.send_modify(|needs| {
+            needs.entry(self.digest).and_modify(|count| *count -= 1);
+            needs.retain(|_, count| *count > 0);
+        });
+        self.state.sweep_due.notify_one();
+    }
+}
+
+impl Distributor {
+    /// Reads the store of a cache, and starts nothing yet. Blocking.
+    pub fn open(options: Options) -> Self {
+        let state = Arc::new(State::new(options));
+        let cache = state.options.cache.map(|capacity| Cache::open(Arc::clone(&state), capacity));
+        Self { answers: Arc::new(Answers::new(Arc::clone(&state), cache)), state }
+    }
+
+    /// Serves the peer port, fetches early, and removes archives that are no longer wanted. Dropping the future ends all downloads.
+    pub async fn run(&self) -> Infallible {
+        let _stop = self.state.stop.clone().drop_guard();
+        let serve = async {
+            match self.state.options.listen {
+                Some(address) => listener::serve(address, &self.state.options, Arc::clone(&self.answers)).await,
+                None => std::future::pending().await,
+            }
+        };
+        let sweep = async {
+            loop {
+                self.state.sweep_due.notified().await;
+                let state = Arc::clone(&self.state);
+                tokio::task::spawn_blocking(move || sweep(&state)).await.ok();
+            }
+        };
+        tokio::select! { never = serve => never, never = sweep => never }
+    }
+
+    /// Follows `plan` from now on. Machines that it does not list get no further piece.
+    pub fn set_plan(&self, plan: DistributionPlan) {
+        self.state.plan.send_replace(Some(Arc::new(plan)));
+        self.state.sweep_due.notify_one();
+    }
+
+    /// Names the artifacts of the releases that should run. Their pieces are kept between attempts, until they are unpacked.
+    pub fn set_desired(&self, desired: Vec<(PipelineName, Digest)>) {
+        *lock(&self.state.desired) = desired;
+        self.state.sweep_due.notify_one();
+    }
+
+    /// Waits for news that the servers should have, and takes it. Cancel safe.
+    pub async fn reports(&self) -> Vec<FetchReport> {
+        self.state.news.take().await
+    }
+
+    /// Fetches the missing pieces of `artifact`, ahead of all early fetches, and checks that its contents fit on the disk.
+    ///
+    /// # Errors
+    /// When no source delivers, the disk is too full, or the manifest is wrong.
+    pub async fn obtain(&self, artifact: ArtifactRef) -> Result<Obtained, Arc<FetchError>> {
+        let (download, mut failure, need) = {
+            let mut downloads = lock(&self.state.downloads);
+            // The servers replace a manifest that they have lost.
+            if let Some(outdated) = downloads.get(&artifact.digest).filter(|known| known.artifact != artifact) {
+                outdated.stop.cancel();
+                downloads.remove(&artifact.digest);
+            }
+            let download = Arc::clone(downloads.entry(artifact.digest).or_insert_with(|| download::start(&self.state, artifact)));
+            let failure = download.failure.subscribe();
+            self.state.needs.send_modify(|needs| *needs.entry(artifact.digest).or_default() += 1);
+            (download, failure, Need { state: Arc::clone(&self.state), digest: artifact.digest })
+        };
+        let manifest = loop {
+            let archive = tokio::select! {
+                Some(archive) = completed(&download) => archive,
+                _ = failure.changed() => return Err(failure.borrow().clone().unwrap_or_else(|| FetchError::Stopping.into())),
+                () = download.stop.cancelled() => return Err(FetchError::Stopping.into()),
+            };
+            if let Some(manifest) = archive.blocking(Archive::check_whole).await? {
+                break manifest;
+            }
+        };
+        let state = Arc::clone(&self.state);
+        blocking(move || state.with_space(true, |folder| folder.check_space(artifact.unpacked_size.0))).await?;
+        Ok(Obtained { manifest, path: self.state.folder.file_of(artifact.digest), _need: need })
+    }
+}
+
+async fn completed(download: &Download) -> Option<Arc<Archive>> {
+    let archive = download.archive.subscribe().wait_for(Option::is_some).await.ok()?.clone()?;
+    archive.pieces.subscribe().wait_for(|pieces| pieces.is_complete()).await.ok()?;
+    Some(archive)
+}
+
+/// Starts the early fetches of the plan, and removes the archives that neither the plan nor a pipeline wants. Blocking.
+fn sweep(state: &Arc<State>) {
+    // Until a server has spoken, an agent that was restarted keeps all its pieces.
+    let Some(plan) = state.plan.borrow().clone() else { return };
+    let (_disk, is_unpacked) = (lock(&state.disk), &state.options.is_unpacked);
+    let desired = lock(&state.desired).clone();
+    let awaited = desired.into_iter().filter(|(pipeline, digest)| !is_unpacked(pipeline, *digest));
+    let awaited: BTreeSet<Digest> = awaited.map(|(_, digest)| digest).collect();
+    let is_planned = |digest| plan.entries(digest).next().is_some();
+    state.remove_unless(is_planned, |digest| is_planned(digest) || awaited.contains(&digest));
+    for (_, planned) in plan.artifacts() {
+        let (digest, is_unpacked) = (planned.artifact.digest, is_unpacked(&planned.pipeline, planned.artifact.digest));
+        // An archive that is unpacked already is still offered to the neighbors.
+        let is_wanted = !is_unpacked || state.folder.file_of(digest).exists();
+        let mut downloads = lock(&state.downloads);
+        let is_complete =
+            is_wanted && downloads.entry(digest).or_insert_with(|| download::start(state, planned.artifact)).is_complete();
+        // Said again with every plan, since a new session may be with another server.
+        if is_unpacked || is_complete {
+            state.news.add(Some(planned.rollout), |report| report.is_complete = true);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The task that fetches one artifact: at once if a pipeline waits for it, and otherwise only while no pipeline waits for another.
+//! Must not know where pieces come from.
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use tokio::{sync::watch, time::timeout};
+
+use super::{
+    archive::{Archive, blocking},
+    error::FetchError,
+    exchange,
+    state::{Download, State},
+};
+use swell_model::{digest::Digest, distribution::ArtifactRef};
+use swell_system::error_chain::chain;
+
+/// The pause after an early fetch failed, unless a pipeline comes to need the artifact sooner.
+const EARLY_RETRY_AFTER: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Urgency {
+    Needed,
+    Early,
+    /// A pipeline waits for another artifact, which gets the whole link.
+    Yielding,
+}
+
+impl Urgency {
+    fn of(digest: Digest, needs: &BTreeMap<Digest, usize>) -> Self {
+        match needs.contains_key(&digest) {
+            true => Self::Needed,
+            false if needs.is_empty() => Self::Early,
+            false => Self::Yielding,
+        }
+    }
+}
+
+/// Starts the task for `artifact`.
+pub(crate) fn start(state: &Arc<State>, artifact: ArtifactRef) -> Arc<Download> {
+    let (archive, failure, dropped) = (watch::Sender::default(), watch::Sender::default(), Default::default());
+    let download = Arc::new(Download { artifact, archive, failure, dropped, stop: state.stop.child_token() });
+    tokio::spawn(download.stop.clone().run_until_cancelled_owned(run(Arc::clone(state), Arc::clone(&download))));
+    download
+}
+
+async fn run(state: Arc<State>, download: Arc<Download>) -> Infallible {
+    let (digest, mut needs) = (download.artifact.digest, state.needs.subscribe());
+    loop {
+        let urgency = Urgency::of(digest, &needs.borrow_and_update());
+        let error = tokio::select! {
+            Err(error) = keep_complete(&state, &download, urgency == Urgency::Needed), if urgency != Urgency::Yielding => error,
+            () = async { drop(needs.wait_for(|needs| Urgency::of(digest, needs) != urgency).await) } => continue,
+        };
+        if urgency == Urgency::Needed {
+            download.failure.send_replace(Some(Arc::new(error)));
+        } else {
+            tracing::warn!(artifact = %digest, error = chain(&error), "failed to fetch early, trying again");
+        }
+        timeout(EARLY_RETRY_AFTER, needs.changed()).await.ok();
+    }
+}
+
+/// Fetches the missing pieces, and later those that turn out to be damaged.
+async fn keep_complete(state: &Arc<State>, download: &Arc<Download>, is_needed: bool) -> Result<Infallible, FetchError> {
+    let archive = open(state, download, is_needed).await?;
+    let mut pieces = archive.pieces.subscribe();
+    loop {
+        if !pieces.borrow().is_complete() {
+            let _turn = if is_needed { None } else { state.early_turns.acquire().await.ok() };
+            exchange::complete(state, download, &archive, !is_needed).await?;
+        }
+        state.report_complete(archive.artifact.digest);
+        drop(pieces.wait_for(|pieces| !pieces.is_complete()).await);
+    }
+}
+
+async fn open(state: &Arc<State>, download: &Download, is_needed: bool) -> Result<Arc<Archive>, FetchError> {
+    if let Some(archive) = download.archive.borrow().clone() {
+        return Ok(archive);
+    }
+    let (state, artifact) = (Arc::clone(state), download.artifact);
+    let opened = blocking(move || {
+        let file = state.with_space(is_needed, |folder| folder.allocate(artifact, artifact.unpacked_size.0))?;
+        Ok(Arc::new(Archive::open(&state.folder, artifact, file)))
+    });
+    let archive = opened.await?;
+    download.archive.send_replace(Some(Arc::clone(&archive)));
+    Ok(archive)
+}

@@ -1,0 +1,65 @@
+//! Why an artifact did not arrive. Knows nothing of what is tried next.
+
+use std::path::PathBuf;
+
+use reqwest::StatusCode;
+
+use swell_artifacts::manifest::ManifestError;
+use swell_model::{digest::Digest, units::ByteSize};
+use swell_system::{disk_space::DiskSpace, files::FileError};
+
+/// Why an artifact was not fetched. The pieces that arrived stay for the next attempt.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    /// One source failed. Another one, or a later attempt, may succeed.
+    #[error("failed to fetch from {name}")]
+    Source { name: String, source: SourceError },
+    /// The manifest is the one that the release names, and is invalid.
+    #[error(transparent)]
+    Manifest(#[from] ManifestError),
+    /// The manifest is the one that the release names, and does not describe its archive.
+    #[error("the manifest of {0} describes another archive")]
+    WrongManifest(Digest),
+    /// The archive and its contents do not fit.
+    #[error(
+        "the release needs {needed} on the disk of {}, which has {available} beyond its reserve ({} free of {})",
+        folder.display(), ByteSize(space.free), ByteSize(space.capacity)
+    )]
+    NoSpace { folder: PathBuf, needed: ByteSize, available: ByteSize, space: DiskSpace },
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("the agent is stopping")]
+    Stopping,
+}
+
+/// The failure of one request.
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    /// No connection could be made, or the other side has another key.
+    #[error("the connection could not be made")]
+    Unreachable(#[source] reqwest::Error),
+    #[error("the connection broke, or the answer took too long")]
+    Broken(#[source] reqwest::Error),
+    #[error("it answered {0}")]
+    Status(StatusCode),
+    #[error("it is busy")]
+    Busy,
+    #[error("it fell silent")]
+    Silent,
+    /// A manifest or a piece does not have the hash that it must have.
+    #[error("it sent bytes that do not match their SHA-256")]
+    WrongBytes,
+}
+
+impl FetchError {
+    /// The failure of the source, unless the fault lies with this machine or with the artifact.
+    pub fn of_source(&self) -> Option<&SourceError> {
+        if let Self::Source { source, .. } = self { Some(source) } else { None }
+    }
+}
+
+impl From<reqwest::Error> for SourceError {
+    fn from(error: reqwest::Error) -> Self {
+        if error.is_connect() { Self::Unreachable(error.without_url()) } else { Self::Broken(error.without_url()) }
+    }
+}

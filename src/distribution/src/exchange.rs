@@ -1,0 +1,286 @@
+//! Makes the requests that the selector chooses, and tells it what neighbors announce and how requests end. Decides nothing itself.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use tokio::{
+    sync::mpsc,
+    task::{AbortHandle, JoinSet},
+    time::sleep,
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{
+    archive::Archive,
+    error::{FetchError, SourceError},
+    limits::lock,
+    remote::Remote,
+    state::{Download, State},
+};
+use swell_model::distribution::{ANNOUNCE_EVERY_MS, FetchRole, FetchedBytes, Outcome, Peer, PieceSet, Request, Selector, Source};
+use swell_system::error_chain::chain;
+
+/// The selector is asked at least this often, for what falls due by time alone.
+const TICK: Duration = Duration::from_millis(100);
+
+/// Requests to the servers that may fail, without any piece arriving in between, before the attempt fails.
+const UPSTREAM_FAILURES_MAX: u32 = 4;
+
+/// The first and the longest pause before a neighbor is asked again for its announcements.
+const LISTEN_AGAIN_AFTER: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+
+/// Announcements that wait for the selector. Beyond that, neighbors are not read.
+const ANNOUNCEMENTS_MAX: usize = 64;
+
+/// A neighbor that sends more at once is flooding: the longest bitmap has 512 bytes.
+const CHUNK_BYTES_MAX: usize = 4096;
+
+/// The pieces of a neighbor, by its target number. None if no connection to it can be made.
+type Announcement = (u32, Option<PieceSet>);
+
+/// The parts that every request of one artifact needs. Cheap to clone.
+#[derive(Clone)]
+struct Transfers {
+    state: Arc<State>,
+    download: Arc<Download>,
+    archive: Arc<Archive>,
+    is_early: bool,
+}
+
+struct Neighbor {
+    peer: Peer,
+    remote: Remote,
+    is_unreachable: bool,
+    _listening: DropGuard,
+}
+
+struct Exchange {
+    transfers: Transfers,
+    selector: Selector,
+    clock: Instant,
+    role: FetchRole,
+    neighbors: BTreeMap<u32, Neighbor>,
+    caches: Vec<(Peer, Remote)>,
+    running: JoinSet<(Request, Result<FetchedBytes, FetchError>)>,
+    open: BTreeMap<Request, AbortHandle>,
+    upstream_failures: u32,
+    received: FetchedBytes,
+    announce: mpsc::Sender<Announcement>,
+}
+
+/// Fetches the pieces that `archive` lacks.
+pub(crate) async fn complete(
+    state: &Arc<State>,
+    download: &Arc<Download>,
+    archive: &Arc<Archive>,
+    is_early: bool,
+) -> Result<(), FetchError> {
+    let ((announce, mut announced), mut plans) = (mpsc::channel(ANNOUNCEMENTS_MAX), state.plan.subscribe());
+    let stall_spread_ms =
+        state.present_plan().entries(archive.artifact.digest).next().map_or(0, |(swarm, _)| swarm.stall_spread_ms);
+    let selector = Selector::new(archive.pieces.borrow().clone(), is_early, stall_spread_ms, fastrand::u64(..));
+    let mut exchange = Exchange {
+        transfers: Transfers { state: Arc::clone(state), download: Arc::clone(download), archive: Arc::clone(archive), is_early },
+        selector,
+        clock: Instant::now(),
+        role: FetchRole::Direct,
+        neighbors: BTreeMap::new(),
+        caches: Vec::new(),
+        running: JoinSet::new(),
+        open: BTreeMap::new(),
+        upstream_failures: 0,
+        received: FetchedBytes::default(),
+        announce,
+    };
+    exchange.follow_plan();
+    while !exchange.selector.pieces().is_complete() {
+        exchange.ask();
+        tokio::select! {
+            Some(joined) = exchange.running.join_next() => match joined {
+                Ok((request, result)) => exchange.on_end(request, result)?,
+                Err(error) if error.is_cancelled() => {}
+                Err(_) => return Err(FetchError::Stopping),
+            },
+            Some((target, pieces)) = announced.recv() => exchange.on_announcement(target, pieces),
+            Ok(()) = plans.changed() => exchange.follow_plan(),
+            () = sleep(TICK) => {}
+        }
+    }
+    let (FetchedBytes { servers, caches, peers }, took_ms) = (exchange.received, exchange.now());
+    tracing::info!(artifact = %archive.artifact.digest, is_early, took_ms, from_servers = servers, from_caches = caches, from_peers = peers, "fetched");
+    Ok(())
+}
+
+impl Exchange {
+    fn now(&self) -> u64 {
+        self.clock.elapsed().as_millis() as u64
+    }
+
+    /// Takes role, neighbors and caches from the present plan. An artifact that is in no plan is fetched from upstream.
+    fn follow_plan(&mut self) {
+        let Transfers { state, download, .. } = self.transfers.clone();
+        let (plan, digest, dropped) = (state.present_plan(), download.artifact.digest, lock(&download.dropped).clone());
+        let entry = plan.entries(digest).next();
+        self.role = entry.map_or(FetchRole::Direct, |(_, planned)| planned.role);
+        let listed = entry.iter().flat_map(|(swarm, _)| &swarm.neighbors);
+        let listed: Vec<&Peer> = listed.filter(|peer| !dropped.contains(&peer.target)).collect();
+        let gone = self.neighbors.extract_if(.., |_, neighbor| !listed.contains(&&neighbor.peer));
+        gone.map(|(target, _)| target).collect::<BTreeSet<_>>().into_iter().for_each(|target| self.forget(target));
+        for peer in listed {
+            if !self.neighbors.contains_key(&peer.target)
+                && let Some(remote) = Remote::neighbor(&state.options.key, peer)
+            {
+                let stop = CancellationToken::new();
+                tokio::spawn(self.transfers.clone().listen(peer.target, remote.clone(), self.announce.clone(), stop.clone()));
+                let neighbor = Neighbor { peer: peer.clone(), remote, is_unreachable: false, _listening: stop.drop_guard() };
+                self.neighbors.insert(peer.target, neighbor);
+            }
+        }
+        let connect = |cache: Peer| {
+            let known = self.caches.iter().find(|(known, _)| *known == cache).map(|(_, remote)| remote.clone());
+            let remote = known.or_else(|| Remote::cache(&state.options.key, &cache, state.options.name.clone()))?;
+            Some((cache, remote))
+        };
+        self.caches =
+            plan.caches_for(digest).into_iter().filter(|cache| !dropped.contains(&cache.target)).filter_map(connect).collect();
+    }
+
+    fn forget(&mut self, neighbor: u32) {
+        self.on_announcement(neighbor, None);
+        let now = self.now();
+        for (request, transfer) in self.open.extract_if(.., |request, _| request.source == Source::Neighbor(neighbor)) {
+            transfer.abort();
+            self.selector.ended(request, Outcome::Failed, now);
+        }
+    }
+
+    fn on_announcement(&mut self, target: u32, pieces: Option<PieceSet>) {
+        let neighbor = self.neighbors.get_mut(&target).map(|neighbor| neighbor.is_unreachable = pieces.is_none());
+        let pieces = neighbor.and(pieces).unwrap_or_else(|| PieceSet::empty(self.selector.pieces().total()));
+        self.selector.announced(target, &pieces);
+    }
+
+    fn ask(&mut self) {
+        let is_cut_off = self.neighbors.values().all(|neighbor| neighbor.is_unreachable);
+        let (role, now) = (self.role.unless_cut_off(is_cut_off, self.transfers.is_early), self.now());
+        while let Some(request) = self.selector.next(role, now) {
+            let (transfers, sources) = (self.transfers.clone(), self.sources(request.source));
+            let transfer = self.running.spawn(async move {
+                let copy = |source| transfers.copy(source, request.piece);
+                match (request.source, sources.first()) {
+                    (Source::Neighbor(_), Some(neighbor)) => (request, copy(neighbor.clone()).await),
+                    _ => (request, transfers.state.upstream.ask(sources, copy).await),
+                }
+            });
+            self.open.insert(request, transfer);
+        }
+    }
+
+    /// The machines that are tried for a request, in order.
+    fn sources(&self, source: Source) -> Vec<Remote> {
+        match source {
+            Source::Neighbor(target) => Vec::from_iter(self.neighbors.get(&target).map(|neighbor| neighbor.remote.clone())),
+            Source::Upstream if self.caches.is_empty() || self.selector.has_left_caches(self.now()) => {
+                self.transfers.state.upstream.servers(None).collect()
+            }
+            Source::Upstream => self.caches.iter().map(|(_, remote)| remote.clone()).collect(),
+        }
+    }
+
+    fn on_end(&mut self, request: Request, result: Result<FetchedBytes, FetchError>) -> Result<(), FetchError> {
+        self.open.remove(&request);
+        let outcome = match result.as_ref().map_err(FetchError::of_source) {
+            Ok(bytes) => {
+                self.received += *bytes;
+                Outcome::Received
+            }
+            Err(Some(SourceError::Busy)) => Outcome::Busy,
+            Err(Some(_)) => Outcome::Failed,
+            Err(None) => return result.map(drop),
+        };
+        for useless in self.selector.ended(request, outcome, self.now()) {
+            self.open.remove(&useless).inspect(|transfer| transfer.abort());
+        }
+        match outcome {
+            Outcome::Received => self.upstream_failures = 0,
+            Outcome::Failed => {
+                // Failures of caches lead to the servers, so only theirs count.
+                let are_servers = self.sources(request.source).iter().any(|source| source.target.is_none());
+                self.upstream_failures += u32::from(are_servers);
+                // The source may have been dropped.
+                self.follow_plan();
+            }
+            Outcome::Busy => {}
+        }
+        if self.upstream_failures >= UPSTREAM_FAILURES_MAX { result.map(drop) } else { Ok(()) }
+    }
+}
+
+impl Transfers {
+    /// Fetches one piece, and reports how that went. Drops a cache or a neighbor that sends wrong bytes.
+    async fn copy(&self, source: Remote, piece: u32) -> Result<FetchedBytes, FetchError> {
+        let (digest, copied) = (self.archive.artifact.digest, source.copy_piece(&self.archive, piece, self.is_early).await);
+        self.state.news.add(self.state.rollout_of(digest), |report| match &copied {
+            Ok(bytes) => {
+                report.bytes += *bytes;
+                report.reached.extend(source.target);
+            }
+            Err(error) => match error.of_source() {
+                Some(SourceError::WrongBytes) => {
+                    tracing::error!(artifact = %digest, piece, source = source.name, "a source sent wrong bytes, asking others");
+                    lock(&self.download.dropped).extend(source.target);
+                    report.dropped.extend(source.target);
+                }
+                Some(SourceError::Unreachable(_)) => report.unreachable.extend(source.target),
+                _ => tracing::debug!(artifact = %digest, piece, error = chain(error), "failed to fetch a piece"),
+            },
+        });
+        copied
+    }
+
+    /// Follows the pieces of a neighbor until `stop`. The first attempt outlives `stop`, so that even a short fetch finds a blocked port.
+    async fn listen(self, target: u32, neighbor: Remote, announce: mpsc::Sender<Announcement>, stop: CancellationToken) {
+        let (digest, total) = (self.archive.artifact.digest, self.archive.pieces.borrow().total());
+        let (rollout, mut pause, mut reported) = (self.state.rollout_of(digest), LISTEN_AGAIN_AFTER.0, None);
+        loop {
+            let opened = neighbor.announcements(digest).await;
+            let is_reached = !matches!(opened, Err(SourceError::Unreachable(_)));
+            if reported.replace(is_reached) != Some(is_reached) {
+                self.state
+                    .news
+                    .add(rollout, |report| if is_reached { &mut report.reached } else { &mut report.unreachable }.push(target));
+            }
+            let listened = stop.run_until_cancelled(async {
+                if let Ok(stream) = opened {
+                    forward(stream, target, total, &announce).await;
+                }
+                announce.send((target, is_reached.then(|| PieceSet::empty(total)))).await.ok();
+                sleep(pause).await;
+            });
+            if listened.await.is_none() {
+                return;
+            }
+            pause = (pause * 2).min(LISTEN_AGAIN_AFTER.1);
+        }
+    }
+}
+
+/// Passes the newest bitmap of `stream` on, until the stream ends.
+async fn forward(mut stream: reqwest::Response, target: u32, total: u32, announce: &mpsc::Sender<Announcement>) {
+    let (length, mut buffer) = (total.div_ceil(8).max(1) as usize, Vec::new());
+    while let Ok(Some(chunk)) = stream.chunk().await
+        && chunk.len() <= CHUNK_BYTES_MAX
+    {
+        buffer.extend_from_slice(&chunk);
+        let whole = buffer.len() - buffer.len() % length;
+        if let Some(newest) = buffer[..whole].rchunks(length).next() {
+            announce.send((target, Some(PieceSet::from_bytes(total, newest)))).await.ok();
+        }
+        buffer.drain(..whole);
+        // A neighbor that floods is read no more than twice as fast as an honest one writes.
+        sleep(Duration::from_millis(ANNOUNCE_EVERY_MS / 2)).await;
+    }
+}

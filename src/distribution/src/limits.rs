@@ -1,0 +1,85 @@
+//! Bounds on what other machines can make this one do. Knows nothing of HTTP.
+
+use std::{
+    collections::HashMap,
+    hash::Hash,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep_until};
+
+use swell_model::units::ByteSize;
+
+/// Time for one piece of 1 to 16 MiB, on both sides.
+pub(crate) const PIECE_WITHIN: Duration = Duration::from_secs(60);
+
+/// Sending may catch up by this much after a delay, so that a coarse timer does not lower the rate.
+const BURST: Duration = Duration::from_millis(20);
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Keeps all uploads together below a rate.
+pub(crate) struct Pacer {
+    bytes_per_second: f64,
+    free_at: Mutex<Instant>,
+}
+
+impl Pacer {
+    pub fn new(per_second: ByteSize) -> Self {
+        Self { bytes_per_second: per_second.0.max(1) as f64, free_at: Mutex::new(Instant::now()) }
+    }
+
+    /// Waits until `bytes` may be sent.
+    pub async fn pay(&self, bytes: usize) {
+        let turn = {
+            let (mut free_at, now) = (lock(&self.free_at), Instant::now());
+            let turn = (*free_at).max(now.checked_sub(BURST).unwrap_or(now));
+            *free_at = turn + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
+            turn
+        };
+        if turn > Instant::now() {
+            sleep_until(turn).await;
+        }
+    }
+}
+
+/// Bounds how many places each holder has at once, so that no single one takes them all.
+pub(crate) struct Quota<K> {
+    each_max: usize,
+    taken: Arc<Mutex<HashMap<K, usize>>>,
+}
+
+/// One place of a [`Quota`], until it is dropped.
+pub(crate) struct Place<K: Eq + Hash> {
+    holder: K,
+    taken: Arc<Mutex<HashMap<K, usize>>>,
+}
+
+impl<K: Eq + Hash + Copy> Quota<K> {
+    pub fn new(each_max: usize) -> Self {
+        Self { each_max, taken: Arc::default() }
+    }
+
+    /// None if `holder` has all that it may have.
+    pub fn take(&self, holder: K) -> Option<Place<K>> {
+        let mut taken = lock(&self.taken);
+        let count = taken.entry(holder).or_default();
+        (*count < self.each_max).then(|| {
+            *count += 1;
+            Place { holder, taken: Arc::clone(&self.taken) }
+        })
+    }
+}
+
+impl<K: Eq + Hash> Drop for Place<K> {
+    fn drop(&mut self) {
+        let mut taken = lock(&self.taken);
+        match taken.get_mut(&self.holder) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(taken.remove(&self.holder)),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Accepts connections on the peer port, within bounds, and learns the key of each. Must not know what is asked on them.
+
+use std::{convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use socket2::SockRef;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+use tokio_rustls::TlsAcceptor;
+
+use super::{answers::Answers, limits::Quota, state::Options};
+use swell_security::certificate::PublicKey;
+use swell_system::sockets;
+
+/// The most connections of a target's peer port, and of a cache's.
+const CONNECTIONS_MAX: (usize, usize) = (512, 4096);
+
+/// The most connections from one address.
+const CONNECTIONS_EACH_MAX: usize = 64;
+
+/// A connection keeps its place for at least this long. So the bounds on connections also bound the handshakes of each second.
+const PLACE_KEPT_FOR: Duration = Duration::from_secs(1);
+
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
+
+/// Time after which a connection is closed that sends no request, or that takes no bytes.
+const STUCK_AFTER: Duration = Duration::from_secs(20);
+
+/// The largest head of a request, and the most that is buffered for an answer.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+
+/// The most unsent bytes in the kernel. Without this bound it would take whole pieces, and the bound on uploads would mean nothing.
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
+
+/// The pause after the port could not be opened.
+const LISTEN_AGAIN_AFTER: Duration = Duration::from_secs(5);
+
+/// The pause after a connection could not be accepted or was refused. It keeps a flood from taking a processor.
+const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(1);
+
+/// Serves `address` until it is dropped.
+pub(crate) async fn serve(address: SocketAddr, options: &Options, answers: Arc<Answers>) -> Infallible {
+    let (listener, tls) = (listen(address).await, TlsAcceptor::from(Arc::new(options.key.server_config())));
+    let connections_max = if options.cache.is_some() { CONNECTIONS_MAX.1 } else { CONNECTIONS_MAX.0 };
+    let (mut connections, each_address) = (JoinSet::new(), Quota::new(CONNECTIONS_EACH_MAX));
+    loop {
+        let accepted = listener.accept().await.ok();
+        while connections.try_join_next().is_some() {}
+        let accepted = accepted.filter(|_| connections.len() < connections_max);
+        let Some((stream, place)) = accepted.and_then(|(stream, from)| Some((stream, each_address.take(from.ip())?))) else {
+            sleep(ACCEPT_AGAIN_AFTER).await;
+            continue;
+        };
+        let served = serve_connection(stream, tls.clone(), Arc::clone(&answers));
+        connections.spawn(async move {
+            if let (Err(error), ()) = tokio::join!(served, sleep(PLACE_KEPT_FOR)) {
+                tracing::debug!(%error, "a connection of the peer port failed");
+            }
+            drop(place);
+        });
+    }
+}
+
+async fn listen(address: SocketAddr) -> TcpListener {
+    let mut has_warned = false;
+    loop {
+        match sockets::listen(address) {
+            Ok(listener) => return listener,
+            Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                let hint = "give each agent of a machine its own `peer_port`";
+                tracing::warn!(%address, %error, hint, "failed to open the peer port, so no neighbor can fetch from this target");
+            }
+            Err(_) => {}
+        }
+        sleep(LISTEN_AGAIN_AFTER).await;
+    }
+}
+
+async fn serve_connection(stream: TcpStream, tls: TlsAcceptor, answers: Arc<Answers>) -> io::Result<()> {
+    sockets::prepare(&stream, STUCK_AFTER)?;
+    SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+    let stream = timeout(HANDSHAKE_WITHIN, tls.accept(stream)).await??;
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).ok_or(io::ErrorKind::PermissionDenied)?;
+    let key = PublicKey::of(certificate).map_err(io::Error::other)?.hash;
+    let service = service_fn(|request: Request<Incoming>| {
+        Arc::clone(&answers).answer(key, request.into_parts().0).map(Ok::<_, Infallible>)
+    });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(STUCK_AFTER).max_buf_size(BUFFER_BYTES_MAX);
+    http.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+}

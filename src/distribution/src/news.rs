@@ -1,0 +1,48 @@
+//! The reports that wait for the agent's session. They are merged while they wait, so they stay small.
+
+use std::{collections::VecDeque, sync::Mutex};
+
+use tokio::sync::Notify;
+
+use super::limits::lock;
+use swell_model::{distribution::FetchReport, ids::RolloutId};
+
+/// The most rollouts with a waiting report, and the most machines of each list in a report. Beyond that the oldest are forgotten.
+const LISTED_MAX: usize = 64;
+
+#[derive(Default)]
+pub(crate) struct News {
+    reports: Mutex<VecDeque<FetchReport>>,
+    added: Notify,
+}
+
+impl News {
+    /// Adds to the report on `rollout`.
+    pub fn add(&self, rollout: Option<RolloutId>, change: impl FnOnce(&mut FetchReport)) {
+        let mut reports = lock(&self.reports);
+        let waiting = reports.iter().position(|report| report.rollout == rollout).and_then(|place| reports.remove(place));
+        let mut report = waiting.unwrap_or_else(|| FetchReport { rollout, ..FetchReport::default() });
+        change(&mut report);
+        for named in [&mut report.reached, &mut report.unreachable, &mut report.dropped] {
+            named.sort_unstable();
+            named.dedup();
+            named.truncate(LISTED_MAX);
+        }
+        if reports.len() == LISTED_MAX {
+            reports.pop_front();
+        }
+        reports.push_back(report);
+        self.added.notify_one();
+    }
+
+    /// Waits for reports, and takes them. Cancel safe.
+    pub async fn take(&self) -> Vec<FetchReport> {
+        loop {
+            let reports = std::mem::take(&mut *lock(&self.reports));
+            if !reports.is_empty() {
+                return reports.into();
+            }
+            self.added.notified().await;
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The options of distribution, and the state that its tasks share. Must not know how those tasks work.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    archive::{Archive, Folder},
+    error::FetchError,
+    limits::lock,
+    news::News,
+    upstream::Upstream,
+};
+use swell_model::{
+    digest::Digest,
+    distribution::{ArtifactRef, DistributionPlan},
+    ids::{PipelineName, RolloutId, TargetName},
+    units::ByteSize,
+};
+use swell_security::PeerKey;
+use swell_session::Servers;
+
+/// Artifacts that are fetched early at once. Each takes two connections to every neighbor.
+const EARLY_AT_ONCE: usize = 4;
+
+/// Says whether a pipeline has an artifact unpacked on this target. It may block.
+type IsUnpacked = Box<dyn Fn(&PipelineName, Digest) -> bool + Send + Sync>;
+
+/// How one agent takes part in distribution.
+pub struct Options {
+    pub name: TargetName,
+    pub key: PeerKey,
+    pub servers: Servers,
+    /// The agent's data folder. Archives are kept in `archives/`, and those of a cache in `cache/`.
+    pub data_dir: PathBuf,
+    /// Space that stays free on the disk of `data_dir`.
+    pub reserve: ByteSize,
+    /// The address of the peer port. None turns it off.
+    pub listen: Option<SocketAddr>,
+    /// The most bytes a second that it sends to other agents.
+    pub upload_rate: ByteSize,
+    /// The size of its store, if it is a regional cache.
+    pub cache: Option<ByteSize>,
+    /// An artifact that is unpacked already is not fetched early.
+    pub is_unpacked: IsUnpacked,
+}
+
+/// One artifact that is planned or needed. A task fetches it until `stop`.
+pub(crate) struct Download {
+    pub artifact: ArtifactRef,
+    /// None until the archive has its space on the disk.
+    pub archive: watch::Sender<Option<Arc<Archive>>>,
+    /// The error of the last attempt that somebody waited for.
+    pub failure: watch::Sender<Option<Arc<FetchError>>>,
+    /// The neighbors and caches that sent wrong bytes of this artifact.
+    pub dropped: Mutex<BTreeSet<u32>>,
+    pub stop: CancellationToken,
+}
+
+impl Download {
+    /// Whether all pieces are on the disk.
+    pub fn is_complete(&self) -> bool {
+        self.archive.borrow().as_ref().is_some_and(|archive| archive.pieces.borrow().is_complete())
+    }
+}
+
+pub(crate) struct State {
+    pub options: Options,
+    pub upstream: Upstream,
+    pub folder: Folder,
+    /// Held while files of `folder` are made or removed. Locked before `downloads`.
+    pub disk: Mutex<()>,
+    /// None until a server has sent one.
+    pub plan: watch::Sender<Option<Arc<DistributionPlan>>>,
+    /// The artifacts of the releases that should run.
+    pub desired: Mutex<Vec<(PipelineName, Digest)>>,
+    /// The artifacts that pipelines wait for or are unpacking, each with the number of those pipelines.
+    pub needs: watch::Sender<BTreeMap<Digest, usize>>,
+    pub downloads: Mutex<BTreeMap<Digest, Arc<Download>>>,
+    pub early_turns: Semaphore,
+    /// Notified when the set of archives that should exist may have changed.
+    pub sweep_due: Notify,
+    pub news: News,
+    pub stop: CancellationToken,
+}
+
+impl State {
+    pub fn new(options: Options) -> Self {
+        Self {
+            upstream: Upstream::new(options.servers.clone()),
+            folder: Folder { path: options.data_dir.join("archives"), reserve: options.reserve },
+            options,
+            disk: Mutex::default(),
+            plan: watch::Sender::default(),
+            desired: Mutex::default(),
+            needs: watch::Sender::default(),
+            downloads: Mutex::default(),
+            early_turns: Semaphore::new(EARLY_AT_ONCE),
+            sweep_due: Notify::new(),
+            news: News::default(),
+            stop: CancellationToken::new(),
+        }
+    }
+
+    /// The present plan; an empty one before a server has sent any.
+    pub fn present_plan(&self) -> Arc<DistributionPlan> {
+        self.plan.borrow().clone().unwrap_or_default()
+    }
+
+    /// The rollout under which the bytes of `digest` are reported.
+    pub fn rollout_of(&self, digest: Digest) -> Option<RolloutId> {
+        self.present_plan().entries(digest).next().map(|(_, planned)| planned.rollout)
+    }
+
+    /// Reports for every rollout of `digest` that this target has the artifact.
+    pub fn report_complete(&self, digest: Digest) {
+        for (_, planned) in self.present_plan().entries(digest) {
+            self.news.add(Some(planned.rollout), |report| report.is_complete = true);
+        }
+    }
+
+    /// Ends the downloads that nobody needs and that `is_planned` does not keep. Removes every archive that then has no download and is
+    /// not `spared`. The caller holds `disk`. Blocking.
+    pub fn remove_unless(&self, is_planned: impl Fn(Digest) -> bool, spared: impl Fn(Digest) -> bool) {
+        let mut downloads = lock(&self.downloads);
+        let is_over = |digest: &Digest, _: &mut Arc<Download>| !is_planned(*digest) && !self.needs.borrow().contains_key(digest);
+        downloads.extract_if(.., is_over).for_each(|(_, download)| download.stop.cancel());
+        let running: BTreeSet<Digest> = downloads.keys().copied().collect();
+        drop(downloads);
+        self.folder.list().difference(&running).filter(|digest| !spared(**digest)).for_each(|digest| self.folder.remove(*digest));
+    }
+
+    /// Runs `work` on the folder. If it lacks space and `is_needed`, the archives that were only fetched early give theirs up, provided
+    /// that this is enough. Blocking.
+    pub fn with_space<T>(&self, is_needed: bool, work: impl Fn(&Folder) -> Result<T, FetchError>) -> Result<T, FetchError> {
+        let _disk = lock(&self.disk);
+        match work(&self.folder) {
+            Err(FetchError::NoSpace { needed, available, .. })
+                if is_needed && available.0 + self.unneeded_bytes() >= needed.0 =>
+            {
+                self.remove_unless(|_| false, |_| false);
+                work(&self.folder)
+            }
+            done => done,
+        }
+    }
+
+    fn unneeded_bytes(&self) -> u64 {
+        let unneeded = self.folder.list().into_iter().filter(|digest| !self.needs.borrow().contains_key(digest));
+        unneeded.filter_map(|digest| self.folder.file_of(digest).metadata().ok()).map(|found| found.len()).sum()
+    }
+}

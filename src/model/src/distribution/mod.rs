@@ -1,0 +1,27 @@
+//! How an artifact reaches thousands of targets: who fetches it when, from whom, and piece by piece in which order. Knows nothing of
+//! connections or disks. docs/concepts/distribution.md tells the story.
+//!
+//! - `plan`: what a server tells an agent, and the rule for a target's role
+//! - `neighbors`: the targets of a zone that exchange pieces
+//! - `selector`, `piece_set`: the next piece to ask for
+//! - `ledger`: how far artifacts have spread, by the agents' reports
+
+mod ledger;
+mod neighbors;
+mod piece_set;
+mod plan;
+mod selector;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+pub use self::{
+    ledger::{FetchReport, FetchTotals, FetchedBytes, Ledger, Spread},
+    neighbors::Neighborhood,
+    piece_set::PieceSet,
+    plan::{
+        ArtifactRef, CACHE_UPLOAD_RATE, DistributionPlan, FetchRole, Participant, Peer, PlannedArtifact, Swarm, UPLOAD_RATE,
+        fetch_role, is_fetched_by_all, spread_time, stall_spread_ms,
+    },
+    selector::{ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, Outcome, Request, Selector, Source, UPLOAD_WAIT_MS, UPLOADS_MAX},
+};

@@ -1,0 +1,74 @@
+//! The key by which agents recognize each other. No authority signs it: an agent names its hash in its session, and the servers pass that
+//! on. It is not the machine's key, so it opens nothing at the servers. Knows nothing of who may have what.
+
+use std::{path::Path, sync::Arc};
+
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData as _};
+use rustls::{
+    CertificateError, ClientConfig, ServerConfig,
+    crypto::aws_lc_rs::default_provider,
+    pki_types::{CertificateDer, PrivateKeyDer},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use swell_model::digest::Digest;
+use zeroize::Zeroizing;
+
+use crate::{
+    certificate::PublicKey,
+    error::IdentityError,
+    identity_files::{read, write},
+    tls::{Trust, accepting, connecting},
+};
+
+const KEY_FILE: &str = "peer-key.pem";
+
+/// An agent's key toward other agents. Cheap to clone.
+#[derive(Clone)]
+pub struct PeerKey {
+    hash: Digest,
+    certificate: Arc<SingleCertAndKey>,
+}
+
+impl PeerKey {
+    /// Reads the key in the data folder, or makes a new one. Blocking.
+    ///
+    /// A key that is damaged or cannot be saved is no error, since the next session announces whichever key the agent has.
+    pub fn open(data: &Path) -> Result<Self, IdentityError> {
+        let saved = read(data, KEY_FILE).ok().flatten().and_then(|pem| KeyPair::from_pem(&pem).ok());
+        let pair = saved.map_or_else(|| Self::generate(data), Ok)?;
+        let chain = vec![CertificateParams::default().self_signed(&pair)?.der().clone()];
+        let certified = CertifiedKey::from_der(chain, PrivateKeyDer::Pkcs8(pair.serialize_der().into()), &default_provider())?;
+        Ok(Self { hash: PublicKey::new(pair.subject_public_key_info()).hash, certificate: Arc::new(certified.into()) })
+    }
+
+    fn generate(data: &Path) -> Result<KeyPair, IdentityError> {
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        write(data, KEY_FILE, &Zeroizing::new(pair.serialize_pem())).ok();
+        Ok(pair)
+    }
+
+    /// SHA-256 of the public key.
+    pub fn hash(&self) -> Digest {
+        self.hash
+    }
+
+    /// TLS of the peer port. Every client must prove a key, which the caller then looks up.
+    pub fn server_config(&self) -> ServerConfig {
+        accepting(self.certificate.clone(), true)
+    }
+
+    /// TLS toward the one agent whose key has the hash `peer`.
+    pub fn client_config(&self, peer: Digest) -> ClientConfig {
+        connecting(PinnedKey(peer), |builder| builder.with_client_cert_resolver(self.certificate.clone()))
+    }
+}
+
+#[derive(Debug)]
+struct PinnedKey(Digest);
+
+impl Trust for PinnedKey {
+    fn check(&self, leaf: &CertificateDer<'_>, _: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
+        let is_pinned = PublicKey::of(leaf).is_ok_and(|key| key.hash == self.0);
+        if is_pinned { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
+    }
+}

@@ -1,0 +1,209 @@
+//! Artifacts reach real agents early, through caches and from each other, also while parts of that way fail.
+
+mod fleet;
+
+use swell_security::PeerKey;
+
+use self::fleet::{CANARY, Fleet, PEER_PORT, SIZE};
+use crate::{harness::isolation_is_here, network, servers::Setup};
+
+const SERVED: &str = "swell_artifact_bytes_served_total";
+
+/// Gives this test a network of its own. Returns false where it cannot run.
+fn enter_network() -> bool {
+    isolation_is_here().then(network::enter).is_some()
+}
+
+fn one_server() -> Setup {
+    Setup { servers: 1, ..Setup::default() }
+}
+
+/// The status with which the agent `asked` answers a request for a piece by somebody with the name and the key of `asking`.
+fn ask_for_piece(fleet: &Fleet, asking: &str, asked: &str, digest: &str) -> u16 {
+    let key = |name: &str| PeerKey::open(&fleet.servers.data(name)).unwrap();
+    let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(key(asking).client_config(key(asked).hash()));
+    let area = if asked == "cache" { "cache" } else { "swarm" };
+    let url = format!("https://{}:{PEER_PORT}/{area}/{digest}/pieces/0", fleet.machines[asked].address);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        client.build().unwrap().get(url).header("swell-target", asking).send().await.unwrap().status().as_u16()
+    })
+}
+
+#[test]
+fn artifact_spreads_during_the_bake_and_only_to_those_who_may_have_it() {
+    if !enter_network() {
+        return;
+    }
+    let mut fleet = Fleet::of_one_zone(one_server(), 4, "50MiB");
+    fleet.add("staging-1", "eu", "a", "--label=role=staging");
+    fleet.swell("env create staging --select role=staging");
+    fleet.wait_for_agents();
+    let rollout = fleet.deploy("shop", SIZE, CANARY);
+    fleet.wait_for_complete(&rollout, 4);
+    let status = fleet.swell(&format!("status {rollout}"));
+    assert!(
+        status.contains("artifact: on 4 of 4 targets;") && status.contains("from caches") && status.contains("from peers"),
+        "{status}"
+    );
+    assert_eq!((fleet.rollout(&rollout)["wave"].as_u64(), fleet.metric("swell_fetches_pending")), (Some(1), 0));
+    assert!(fleet.metric(SERVED) < SIZE * 11 / 10 && fleet.metric("swell_fetched_bytes_total{source=\"peers\"}") > 0);
+    let plan = crate::harness::text(&fleet.client().swell(&["plan", "shop", "--env=production"]).stdout);
+    assert!(plan.contains("the artifact of 12MiB reaches all targets in about 1s"), "{plan}");
+
+    let digest = fleet.client().get("/v1/releases/shop@1")["artifact"].as_str().unwrap().to_owned();
+    // In so small a zone, all targets are neighbors.
+    let statuses = |asking: &str| ["cache", "web-1"].map(|asked| ask_for_piece(&fleet, asking, asked, &digest));
+    assert_eq!(statuses("web-2"), [200, 200]);
+    assert_eq!((statuses("staging-1"), statuses("never-joined")), ([403, 403], [403, 403]));
+    fleet.swell("token revoke web-2");
+    fleet.servers.wait_until("the revoked agent gets no piece", |_| statuses("web-2") == [403, 403]);
+    assert_eq!(statuses("web-3"), [200, 200]);
+}
+
+mod full {
+    use std::fs;
+
+    use swell_system::disk_space;
+
+    use super::{fleet::AT_ONCE, *};
+    use crate::{bucket::Bucket, traffic::Traffic};
+
+    /// At this rate an artifact takes several seconds.
+    const SLOWLY: &str = "1500KiB";
+
+    fn assert_undisturbed(users: Traffic) {
+        let met = users.stop();
+        assert!(met.requests() > 0 && met.failures.is_empty(), "of {} requests these failed: {:?}", met.requests(), met.failures);
+    }
+
+    #[test]
+    fn origin_sends_one_copy_to_each_region_and_later_waves_fetch_nothing() {
+        if !enter_network() {
+            return;
+        }
+        let mut fleet = Fleet::start(one_server());
+        let zones = [("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b")];
+        let members =
+            |(region, zone): (&'static str, &'static str)| (1..=5).map(move |number| format!("{region}-{zone}-{number}"));
+        ["eu", "us"].into_iter().for_each(|region| fleet.add(&format!("cache-{region}"), region, "a", "--cache=100MiB"));
+        zones
+            .into_iter()
+            .for_each(|place| members(place).for_each(|name| fleet.add(&name, place.0, place.1, "--label=role=web")));
+        fleet.wait_for_agents();
+        let users = fleet.serve();
+        let before = fleet.metric(SERVED);
+
+        let rollout = fleet.deploy("shop", SIZE, "waves = [1, '50%', '100%']\nbake = '1h'");
+        fleet.wait_for_complete(&rollout, 20);
+        assert_eq!(fleet.rollout(&rollout)["wave"], 1);
+        let (spread, served) = (fleet.spread(&rollout), fleet.metric(SERVED) - before);
+        let from_caches = zones.map(|place| members(place).map(|name| fleet.received(&name, "caches")).sum::<u64>());
+        let copies = |bytes: u64| bytes as f64 / SIZE as f64;
+        println!("copies from the origin: {:.2}; from the caches to each zone: {:.2?}", copies(served), from_caches.map(copies));
+        // Each region needs one copy, so neither got more than 1.1.
+        assert!(copies(served) <= 2.1 && from_caches.iter().all(|bytes| copies(*bytes) <= 3.0), "{spread:#}");
+
+        fleet.finish(&rollout);
+        assert_eq!((fleet.spread(&rollout), fleet.metric(SERVED) - before), (spread, served));
+        let has_archives =
+            |name: &String| fs::read_dir(fleet.servers.data(name.as_str()).join("archives")).is_ok_and(|all| all.count() > 0);
+        fleet.servers.wait_until("the archives are gone", |_| !fleet.machines.keys().any(has_archives));
+        assert_undisturbed(users);
+    }
+
+    #[test]
+    fn half_of_the_peers_die_midway_and_keep_their_pieces() {
+        if !enter_network() {
+            return;
+        }
+        let fleet = Fleet::of_one_zone(one_server(), 8, SLOWLY);
+        let (users, rollout) = (fleet.serve(), fleet.deploy("shop", SIZE, CANARY));
+        fleet.wait_until_midway(&rollout);
+        let canary = fleet.canary(&rollout);
+        let killed: Vec<&str> =
+            fleet.machines.keys().map(String::as_str).filter(|name| !["cache", &canary].contains(name)).take(4).collect();
+        killed.iter().for_each(|name| fleet.servers.kill(*name));
+        fleet.wait_for_complete(&rollout, 4);
+        killed.iter().for_each(|name| fleet.servers.restart(*name));
+        fleet.wait_for_complete(&rollout, 8);
+        let fetched_again: u64 =
+            killed.iter().flat_map(|name| ["servers", "caches", "peers"].map(|source| fleet.received(name, source))).sum();
+        assert!(fetched_again < 4 * SIZE - (1 << 20), "the restarted agents fetched {fetched_again} bytes");
+        fleet.finish(&rollout);
+        assert_undisturbed(users);
+    }
+
+    #[test]
+    fn cache_dies_midway_and_only_the_seeds_turn_to_the_bucket() {
+        if !enter_network() {
+            return;
+        }
+        let bucket = Bucket::start();
+        let fleet = Fleet::of_one_zone(Setup { server_config: bucket.server_config(), ..one_server() }, 8, SLOWLY);
+        // Without a canary, all that the zone has comes from the cache.
+        let (users, rollout) = (fleet.serve(), fleet.deploy("shop", SIZE, AT_ONCE));
+        fleet
+            .servers
+            .wait_until("the cache has sent some pieces", |_| fleet.spread(&rollout)["cache_bytes"].as_u64() > Some(SIZE / 6));
+        fleet.servers.kill("cache");
+        fleet.finish(&rollout);
+        let from_servers = fleet.spread(&rollout)["server_bytes"].as_u64().unwrap();
+        assert!((1..=3 * SIZE).contains(&from_servers), "eight targets took {from_servers} bytes from the servers");
+        assert_undisturbed(users);
+    }
+
+    #[test]
+    fn leader_dies_midway() {
+        if !enter_network() {
+            return;
+        }
+        let fleet = Fleet::of_one_zone(Setup::default(), 5, SLOWLY);
+        let (users, rollout) = (fleet.serve(), fleet.deploy("shop", SIZE, CANARY));
+        fleet.wait_until_midway(&rollout);
+        fleet.servers.kill(fleet.servers.leader());
+        fleet.wait_for_complete(&rollout, 5);
+        fleet.finish(&rollout);
+        assert_undisturbed(users);
+    }
+
+    #[test]
+    fn blocked_ports_only_slow_a_rollout_and_doctor_finds_them() {
+        if !enter_network() {
+            return;
+        }
+        let fleet = Fleet::of_one_zone(one_server(), 5, "50MiB");
+        let doctor = || crate::harness::text(&fleet.client().swell(&["doctor"]).stdout);
+        let users = fleet.serve();
+        assert!(doctor().contains("blocked on none"), "{}", doctor());
+        fleet.machines.values().for_each(|machine| machine.block(PEER_PORT));
+        let rollout = fleet.deploy("shop", SIZE, CANARY);
+        fleet.wait_for_complete(&rollout, 5);
+        fleet.finish(&rollout);
+        fleet.servers.wait_until("all ports count as blocked", |_| fleet.spread(&rollout)["ports"]["blocked"]["count"] == 6);
+        assert!(doctor().contains("warn  peer ports: other agents cannot reach the peer port of"), "{}", doctor());
+        fleet.finish(&fleet.deploy("shop", SIZE, AT_ONCE));
+        assert_undisturbed(users);
+    }
+
+    #[test]
+    fn early_fetch_gives_a_nearly_full_disk_up_to_a_rollout_that_needs_it() {
+        if !enter_network() {
+            return;
+        }
+        let mut fleet = Fleet::start(one_server());
+        fleet.disk = Some("100m");
+        (1..=4).for_each(|number| fleet.add(&format!("web-{number}"), "eu", "a", "--label=role=web"));
+        fleet.wait_for_agents();
+        let (users, early) = (fleet.serve(), fleet.deploy("other", SIZE, CANARY));
+        fleet.wait_for_complete(&early, 4);
+        // A release takes twice its size while it is unpacked, which fits only without the archive that was fetched early.
+        let disk = fleet.servers.data(fleet.machines.keys().find(|name| **name != fleet.canary(&early)).unwrap().as_str());
+        fs::write(disk.join("filler"), vec![1; (disk_space::of(&disk).unwrap().available - SIZE * 3 / 2) as usize]).unwrap();
+        fleet.finish(&fleet.deploy("shop", SIZE, AT_ONCE));
+
+        fs::remove_file(disk.join("filler")).unwrap();
+        fleet.finish(&early);
+        assert_undisturbed(users);
+    }
+}

@@ -1,0 +1,66 @@
+//! Machines in network namespaces of their own, joined by a router. The namespaces have no names, and end with their last processes.
+
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    net::Ipv4Addr,
+    os::{fd::AsRawFd as _, unix::process::CommandExt as _},
+    process::{Command, Stdio},
+};
+
+use nix::sched::{CloneFlags, setns, unshare};
+
+/// The address of the namespace that [`enter`] makes.
+pub const ROUTER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
+
+/// Moves this thread, and everything that it starts from now on, into a new namespace that routes between all machines.
+pub fn enter() {
+    unshare(CloneFlags::CLONE_NEWNET).unwrap();
+    fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
+    ip(&mut Command::new("ip"), &format!("link set lo up\naddress add {ROUTER}/32 dev lo"));
+}
+
+/// A namespace with one link to the router.
+pub struct Machine {
+    pub address: Ipv4Addr,
+    namespace: File,
+}
+
+impl Machine {
+    /// Call it on the thread that called [`enter`].
+    pub fn new(number: u8) -> Self {
+        let made = std::thread::spawn(|| unshare(CloneFlags::CLONE_NEWNET).map(|()| File::open("/proc/thread-self/ns/net")));
+        let machine = Self { address: Ipv4Addr::new(10, 77, 1, number), namespace: made.join().unwrap().unwrap().unwrap() };
+        let (address, namespace) =
+            (machine.address, format!("/proc/{}/fd/{}", std::process::id(), machine.namespace.as_raw_fd()));
+        let link = format!("link add name to{number} type veth peer name eth0 netns {namespace}");
+        ip(&mut Command::new("ip"), &format!("{link}\nlink set to{number} up\nroute add {address}/32 dev to{number}"));
+        machine.ip(&format!("link set lo up\naddress add {address}/32 dev eth0\nlink set eth0 up"));
+        machine.ip(&format!("route add default via {ROUTER} dev eth0 onlink"));
+        machine
+    }
+
+    /// Makes `command` run on this machine.
+    pub fn host(&self, command: &mut Command) {
+        let namespace = self.namespace.try_clone().unwrap();
+        // SAFETY: setns is a plain system call, which allocates nothing.
+        unsafe { command.pre_exec(move || Ok(setns(&namespace, CloneFlags::CLONE_NEWNET)?)) };
+    }
+
+    /// Lets connections to `port` go unanswered, as a firewall does that drops packets.
+    pub fn block(&self, port: u16) {
+        self.ip(&format!("rule add ipproto tcp sport {port} blackhole"));
+    }
+
+    fn ip(&self, lines: &str) {
+        let mut command = Command::new("ip");
+        self.host(&mut command);
+        ip(&mut command, lines);
+    }
+}
+
+fn ip(command: &mut Command, lines: &str) {
+    let mut child = command.args(["-batch", "-"]).stdin(Stdio::piped()).spawn().unwrap();
+    writeln!(child.stdin.take().unwrap(), "{lines}").unwrap();
+    assert!(child.wait().unwrap().success(), "ip failed: {lines}");
+}
