@@ -1,6 +1,11 @@
-//! The time in which an artifact reaches 50,000 targets, in the simulator, beside the least that any protocol could take.
+//! The time in which an artifact reaches real agents, and 50,000 targets in the simulator, beside the least that any protocol could take.
 
+#[path = "../../tests/system/network.rs"]
+#[allow(dead_code, clippy::unwrap_used, reason = "it belongs to the system tests")]
+mod network;
+mod real;
 mod simulator;
+mod torrent;
 
 use anyhow::Result;
 
@@ -28,8 +33,8 @@ const FLEET: Scenario = Scenario {
     is_direct: false,
 };
 
-pub fn run(setup: &Setup, report: Report) -> Result<()> {
-    report.versions(&[]);
+pub async fn run(setup: &Setup, report: Report) -> Result<()> {
+    real::run(setup, &report).await?;
     let fleet = if setup.quick { Scenario { targets_each: 10, ..FLEET } } else { FLEET };
     let (early, seconds) = (fleet.run(), |ms: u64| ms as f64 / 1000.0);
     let time = Paired { ours: seconds(early.last_ms), peer: fleet.bound_ms() / 1000.0 };

@@ -55,7 +55,7 @@ const BENCHES: [(&str, &str); 21] = [
     ("canary", "requests that a bad release fails until the traffic is back; the time of a rollback"),
     ("catch-up", "a server that was away catches up under load: time, memory"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
-    ("distribution", "200 MB to 50,000 targets in the simulator, beside the bound: early, as a canary, and as a rollback"),
+    ("distribution", "50 MB to 40 agents on shaped links, beside the bound, aria2 and the origin alone; 50,000 in the simulator"),
     ("failover", "from the end of a leader to the next write, beside etcd; a planned transfer"),
     ("fleet", "a server with 17,000 agents: memory, processor time, rollouts, rollback, restart"),
     ("fleet3", "three servers with 50,000 agents, 5,000 over TLS: the same, and a leader that is killed"),
@@ -128,7 +128,8 @@ fn run() -> Result<()> {
     let beside = || Ok::<_, std::io::Error>(std::env::current_exe()?.with_file_name("swell"));
     let swell = swell.map_or_else(beside, Ok).context("failed to find the program `swell`")?;
     let setup = Setup { swell: swell.canonicalize().with_context(|| format!("failed to find {}", swell.display()))?, quick };
-    let runtime = if name.starts_with("writes") || name == "fleet" { one_thread()? } else { runtime()? };
+    let runtime =
+        if name.starts_with("writes") || name == "fleet" || name == "distribution" { one_thread()? } else { runtime()? };
     runtime.block_on(async {
         tokio::select! {
             ended = bench(&name, &setup) => ended,
@@ -156,7 +157,7 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "canary" => canary::run(setup, Report::new("canary")).await,
         "catch-up" => catch_up::run(setup, Report::new("catch-up")).await,
         "container" => container::run(setup, Report::new("container")).await,
-        "distribution" => distribution::run(setup, Report::new("distribution")),
+        "distribution" => distribution::run(setup, Report::new("distribution")).await,
         "failover" => failover::run(setup, Report::new("failover")).await,
         "fleet" => fleet::run(setup, Report::new("fleet")).await,
         "fleet3" => fleet::three_servers::run(setup, Report::new("fleet3")).await,

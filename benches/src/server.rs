@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
@@ -51,6 +51,17 @@ impl Server {
         server.started().await
     }
 
+    /// Starts a server that other machines reach at `host`, and waits until it is ready.
+    pub async fn start_at(setup: &Setup, host: Ipv4Addr) -> Result<Self> {
+        let mut server = Self::new(setup, folder()?, &[])?;
+        server.listen.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        server.arguments.push(format!("--advertise={host}:{}", server.listen.port()));
+        found(&server.program, &server.data()).await?;
+        server.resume().await?;
+        server.listen.set_ip(Ipv4Addr::LOCALHOST.into());
+        Ok(server)
+    }
+
     /// Starts a server on `folder`, whose `data` somebody wrote and gave to [`found`], and waits until it is ready.
     pub async fn start_on(setup: &Setup, folder: tempfile::TempDir) -> Result<Self> {
         Self::new(setup, folder, &[])?.started().await
@@ -97,7 +108,7 @@ impl Server {
         let process = self.process.insert(process);
         let deadline = Instant::now() + READY_WITHIN;
         // Its tokens may not be written yet; whether it is ready anybody may ask.
-        let api = Api { server: self.listen, token: "none".to_owned() };
+        let api = Api { server: (Ipv4Addr::LOCALHOST, self.listen.port()).into(), token: "none".to_owned() };
         while !is_ready(&api).await {
             ensure!(process.runs()?, "swell server ended before it was ready: {}", process.tail());
             ensure!(Instant::now() < deadline, "swell server is not ready after {READY_WITHIN:?}: {}", process.tail());
@@ -172,7 +183,7 @@ impl Server {
     }
 
     /// Makes a release of a folder with one file, described by the pipeline file `file`; the release's id.
-    pub async fn push(&self, pipeline: &str, file: &str, content: &str) -> Result<String> {
+    pub async fn push(&self, pipeline: &str, file: &str, content: impl AsRef<[u8]>) -> Result<String> {
         let source = folder()?;
         let (toml, dir) = (source.path().join("swell.toml"), source.path().join("out"));
         fs::create_dir(&dir)?;

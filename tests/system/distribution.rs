@@ -62,7 +62,13 @@ fn artifact_spreads_during_the_bake_and_only_to_those_who_may_have_it() {
 }
 
 mod full {
-    use std::fs;
+    use std::{
+        fs,
+        io::{Read as _, Write as _},
+        net::{TcpListener, TcpStream},
+        sync::Arc,
+        time::Duration,
+    };
 
     use swell_system::disk_space;
 
@@ -164,6 +170,66 @@ mod full {
         fleet.servers.kill(fleet.servers.leader());
         fleet.wait_for_complete(&rollout, 5);
         fleet.finish(&rollout);
+        assert_eq!(fleet.spread(&rollout)["complete"], 5);
+        assert_undisturbed(users);
+    }
+
+    #[test]
+    fn cache_that_sends_wrong_bytes_is_dropped_and_named() {
+        if !enter_network() {
+            return;
+        }
+        let fleet = Fleet::of_one_zone(one_server(), 4, "50MiB");
+        let users = fleet.serve();
+        // The liar takes the port and the key of the cache, whose agent stays in the cluster.
+        fleet.servers.kill("cache");
+        let listener = fleet.machines["cache"].run(|| TcpListener::bind(("0.0.0.0", PEER_PORT)).unwrap());
+        let tls = Arc::new(PeerKey::open(&fleet.servers.data("cache")).unwrap().server_config());
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let mut stream = rustls::StreamOwned::new(rustls::ServerConnection::new(Arc::clone(&tls)).unwrap(), stream);
+                let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\nconnection: close\r\n\r\nwrong";
+                stream.read(&mut [0; 4096]).and_then(|_| stream.write_all(answer)).ok();
+            }
+        });
+        fleet.servers.restart("cache");
+        fleet.wait_for_agents();
+
+        let rollout = fleet.deploy("shop", SIZE, AT_ONCE);
+        fleet.finish(&rollout);
+        let is_named =
+            || fleet.swell(&format!("status {rollout}")).contains("dropped cache as a source, because it sent wrong bytes");
+        fleet.servers.wait_until("the status names the cache", |_| is_named());
+        assert_eq!(fleet.spread(&rollout)["cache_bytes"], 0);
+        assert_undisturbed(users);
+    }
+
+    #[test]
+    fn flood_of_the_peer_ports_disturbs_neither_users_nor_a_rollout() {
+        if !enter_network() {
+            return;
+        }
+        let fleet = Fleet::of_one_zone(one_server(), 4, "50MiB");
+        let (users, (keep_flooding, ended)) = (fleet.serve(), std::sync::mpsc::channel::<()>());
+        let ports: Vec<_> = fleet.machines.values().map(|machine| (machine.address, PEER_PORT).into()).collect();
+        let flood = std::thread::spawn(move || {
+            let (mut open, mut made) = (std::collections::VecDeque::new(), 0);
+            while ended.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
+                for mut stream in ports.iter().flat_map(|port| TcpStream::connect_timeout(port, Duration::from_millis(20))) {
+                    // The connections are silent, malformed, or in the middle of a handshake.
+                    stream.write_all([&b""[..], &[0xff; 1000], &[0x16, 3, 1, 0x3f, 0xff, 1]][made % 3]).ok();
+                    open.push_front(stream);
+                    open.truncate(800);
+                    made += 1;
+                }
+            }
+            made
+        });
+        let rollout = fleet.deploy("shop", SIZE, CANARY);
+        fleet.wait_for_complete(&rollout, 4);
+        fleet.finish(&rollout);
+        drop(keep_flooding);
+        assert!(flood.join().unwrap() > 2000 && fleet.spread(&rollout)["peer_bytes"].as_u64() > Some(0));
         assert_undisturbed(users);
     }
 

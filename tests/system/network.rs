@@ -47,6 +47,12 @@ impl Machine {
         unsafe { command.pre_exec(move || Ok(setns(&namespace, CloneFlags::CLONE_NEWNET)?)) };
     }
 
+    /// Calls `work` on this machine. The sockets that it makes stay there.
+    pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let entered = || setns(&self.namespace, CloneFlags::CLONE_NEWNET).map(|()| work());
+        std::thread::scope(|scope| scope.spawn(entered).join().unwrap().unwrap())
+    }
+
     /// Lets connections to `port` go unanswered, as a firewall does that drops packets.
     pub fn block(&self, port: u16) {
         self.ip(&format!("rule add ipproto tcp sport {port} blackhole"));

@@ -58,7 +58,8 @@ impl SpreadView {
     /// The view of `rollout`, whose agents reported `spread`.
     pub fn of<T: ReadTables>(tables: &T, rollout: &Rollout, spread: Option<Spread>) -> Result<Self, TablesError> {
         let (is_known, spread, planned) = (spread.is_some(), spread.unwrap_or_default(), rollout.plan.targets());
-        let (targets, complete) = (planned.len(), planned.intersection_len(&spread.complete));
+        // A target that runs the release has its artifact, even if its report went to a server that has restarted since.
+        let (targets, complete) = (planned.len(), planned.intersection_len(&(&spread.complete | &rollout.sets.healthy)));
         let FetchedBytes { servers, caches, peers } = spread.bytes;
         let sources =
             [(servers, "the servers"), (caches, "caches"), (peers, "peers")].into_iter().filter(|(bytes, _)| *bytes > 0);

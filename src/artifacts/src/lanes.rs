@@ -5,14 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hyper::HeaderMap;
 
+use swell_model::distribution::early_requests_max;
+
 /// The header with which an agent says that nothing waits for its request: the lowest urgency of RFC 9218.
 pub const EARLY_HEADER: (&str, &str) = ("priority", "u=7");
-
-/// Early requests that are served at once while nothing else is.
-const EARLY_MAX: usize = 32;
-
-/// Early requests that are served at once beside urgent ones. It is not zero, so that a busy cluster still fetches early.
-const EARLY_BESIDE_URGENT_MAX: usize = 2;
 
 /// Whether a request has [`EARLY_HEADER`].
 pub fn is_early(headers: &HeaderMap) -> bool {
@@ -40,7 +36,7 @@ impl Lanes {
     /// Admits every urgent request. None for an early one that must come back later.
     pub fn enter(&self, is_early: bool) -> Option<Lane> {
         let mut running = self.running();
-        if is_early && running.early >= if running.urgent > 0 { EARLY_BESIDE_URGENT_MAX } else { EARLY_MAX } {
+        if is_early && running.early >= early_requests_max(running.urgent) {
             return None;
         }
         *running.of(is_early) += 1;
@@ -74,10 +70,10 @@ mod tests {
         let all_early = || std::iter::from_fn(|| lanes.enter(true)).collect::<Vec<_>>();
         let early = all_early();
         let urgent = lanes.enter(false);
-        assert!(early.len() == EARLY_MAX && urgent.is_some());
+        assert!(early.len() == 32 && urgent.is_some());
         drop(early);
-        assert_eq!(all_early().len(), EARLY_BESIDE_URGENT_MAX);
+        assert_eq!(all_early().len(), 2);
         drop(urgent);
-        assert_eq!(all_early().len(), EARLY_MAX);
+        assert_eq!(all_early().len(), 32);
     }
 }

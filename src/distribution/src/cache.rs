@@ -19,16 +19,17 @@ use super::{
     state::State,
 };
 use swell_artifacts::manifest::Manifest;
-use swell_model::{digest::Digest, distribution::ArtifactRef, units::ByteSize};
+use swell_model::{
+    digest::Digest,
+    distribution::{ArtifactRef, evicted},
+    units::ByteSize,
+};
 
 /// Time for which a server's permission is believed. A revoked agent gets pieces for at most this long after its session has ended.
 const PERMITTED_FOR: Duration = Duration::from_secs(2);
 
 /// Questions for permission that are open at the servers at once.
 const ASKING_MAX: usize = 32;
-
-/// An artifact that was used this recently is not removed for another, so that two rollouts do not pull the same bytes in turns.
-const IN_USE_FOR: Duration = Duration::from_secs(30);
 
 /// The most artifacts of a store. Each keeps a file open.
 const ARTIFACTS_MAX: usize = 1024;
@@ -163,9 +164,11 @@ impl Cache {
     /// Removes the artifact that was used longest ago. Returns false if all are in use.
     fn remove_oldest(&self) -> bool {
         let mut entries = lock(&self.entries);
-        let ages = entries.iter().map(|(digest, entry)| (entry.used.as_ref().map(|(at, _)| *at), entry.written_at, *digest));
-        let oldest = ages.min().filter(|(used_at, ..)| used_at.is_none_or(|at| at.elapsed() >= IN_USE_FOR));
-        let Some((.., digest)) = oldest else { return false };
+        let idle_time = |entry: &Entry| match &entry.used {
+            Some((at, _)) => at.elapsed(),
+            None => entry.written_at.elapsed().unwrap_or_default(),
+        };
+        let Some(digest) = evicted(entries.iter().map(|(digest, entry)| (*digest, idle_time(entry)))) else { return false };
         entries.remove(&digest);
         drop(entries);
         self.folder.remove(digest);

@@ -1,7 +1,7 @@
 //! The task that fetches one artifact: at once if a pipeline waits for it, and otherwise only while no pipeline waits for another.
 //! Must not know where pieces come from.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::timeout};
 
@@ -11,29 +11,11 @@ use super::{
     exchange,
     state::{Download, State},
 };
-use swell_model::{digest::Digest, distribution::ArtifactRef};
+use swell_model::distribution::{ArtifactRef, Urgency};
 use swell_system::error_chain::chain;
 
 /// The pause after an early fetch failed, unless a pipeline comes to need the artifact sooner.
 const EARLY_RETRY_AFTER: Duration = Duration::from_secs(15);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Urgency {
-    Needed,
-    Early,
-    /// A pipeline waits for another artifact, which gets the whole link.
-    Yielding,
-}
-
-impl Urgency {
-    fn of(digest: Digest, needs: &BTreeMap<Digest, usize>) -> Self {
-        match needs.contains_key(&digest) {
-            true => Self::Needed,
-            false if needs.is_empty() => Self::Early,
-            false => Self::Yielding,
-        }
-    }
-}
 
 /// Starts the task for `artifact`.
 pub(crate) fn start(state: &Arc<State>, artifact: ArtifactRef) -> Arc<Download> {
@@ -46,10 +28,10 @@ pub(crate) fn start(state: &Arc<State>, artifact: ArtifactRef) -> Arc<Download> 
 async fn run(state: Arc<State>, download: Arc<Download>) -> Infallible {
     let (digest, mut needs) = (download.artifact.digest, state.needs.subscribe());
     loop {
-        let urgency = Urgency::of(digest, &needs.borrow_and_update());
+        let urgency = Urgency::of(&digest, needs.borrow_and_update().keys());
         let error = tokio::select! {
             Err(error) = keep_complete(&state, &download, urgency == Urgency::Needed), if urgency != Urgency::Yielding => error,
-            () = async { drop(needs.wait_for(|needs| Urgency::of(digest, needs) != urgency).await) } => continue,
+            () = async { drop(needs.wait_for(|needs| Urgency::of(&digest, needs.keys()) != urgency).await) } => continue,
         };
         if urgency == Urgency::Needed {
             download.failure.send_replace(Some(Arc::new(error)));

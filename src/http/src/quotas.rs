@@ -211,6 +211,12 @@ mod tests {
     }
 
     #[test]
+    fn cache_has_no_rate_since_it_asks_for_a_whole_region() {
+        let (quotas, now, cache) = (quotas(2, 0), Instant::now(), Principal::new(Role::Agent, "cache"));
+        assert!((0..9999).all(|_| quotas.admit_cache(Some(&cache), now).is_ok()));
+    }
+
+    #[test]
     fn nobody_takes_a_whole_class() {
         let (quotas, now, eve) = (quotas(0, 5), Instant::now(), viewer("eve"));
         let held = |sender, class| (0..99).filter_map(|_| quotas.admit(sender, class, now).ok()).collect::<Vec<_>>();

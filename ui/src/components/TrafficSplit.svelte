@@ -15,9 +15,9 @@
     <span class="truncate"><strong>{percent(100 - split.share)}</strong> <span class="muted">to {split.old_release}</span></span>
     <span class="swatch" data-tone="idle"></span>
   </div>
-  <div class="bar" aria-hidden="true">
-    {#if split.share > 0}<i class="new" style:flex-grow={split.share}></i>{/if}
-    {#if split.share < 100}<i style:flex-grow={100 - split.share}></i>{/if}
+  <div class="shares" aria-hidden="true">
+    {#if split.share > 0}<i data-tone="busy" style:flex-grow={split.share}></i>{/if}
+    {#if split.share < 100}<i data-tone="idle" style:flex-grow={100 - split.share}></i>{/if}
   </div>
   {#if regions.length > 0}
     <p class="row wrap">
@@ -25,20 +25,3 @@
     </p>
   {/if}
 </div>
-
-<style>
-  .bar {
-    display: flex;
-    gap: 3px;
-  }
-  i {
-    min-width: 4px;
-    height: 10px;
-    border-radius: 3px;
-    background: var(--line-strong);
-    transition: flex-grow 0.5s;
-  }
-  .new {
-    background: var(--accent-fill);
-  }
-</style>

@@ -4,12 +4,14 @@
 //! - `plan`: what a server tells an agent, and the rule for a target's role
 //! - `neighbors`: the targets of a zone that exchange pieces
 //! - `selector`, `piece_set`: the next piece to ask for
+//! - `priority`: which fetch gives way to which
 //! - `ledger`: how far artifacts have spread, by the agents' reports
 
 mod ledger;
 mod neighbors;
 mod piece_set;
 mod plan;
+mod priority;
 mod selector;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -23,5 +25,6 @@ pub use self::{
         ArtifactRef, CACHE_UPLOAD_RATE, DistributionPlan, FetchRole, Participant, Peer, PlannedArtifact, Swarm, UPLOAD_RATE,
         fetch_role, is_fetched_by_all, spread_time, stall_spread_ms,
     },
+    priority::{Urgency, early_requests_max, evicted},
     selector::{ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, Outcome, Request, Selector, Source, UPLOAD_WAIT_MS, UPLOADS_MAX},
 };

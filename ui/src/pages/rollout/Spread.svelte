@@ -25,7 +25,7 @@
   {const { complete, targets, ports } = $derived(spread.data)}
   <Card title="Artifact" note="on {number(complete)} of {plural(targets, 'target')}">
     <div class="padded stack tight">
-      <div class="bar" aria-hidden="true">
+      <div class="shares" aria-hidden="true">
         {#each sources.filter(({ size }) => size > 0) as { name, tone, size } (name)}
           <i data-tone={tone} style:flex-grow={size}></i>
         {/each}
@@ -40,16 +40,3 @@
     </div>
   </Card>
 {/if}
-
-<style>
-  .bar {
-    display: flex;
-    gap: 3px;
-  }
-  i {
-    min-width: 4px;
-    height: 10px;
-    border-radius: 3px;
-    background: var(--fill);
-  }
-</style>
