@@ -43,7 +43,7 @@ pub async fn run(setup: &Setup, report: &Report) -> Result<()> {
     let aria2 = installed("aria2c", "aria2")?;
     report.versions(&[("aria2", version(&aria2, &["--version"]).await?)]);
     network::enter();
-    let (agents, size, large) = if setup.quick { (5, 3_000_000, 3_000_000) } else { (40, 50_000_000, 200_000_000) };
+    let (agents, size, large): (u8, usize, usize) = if setup.quick { (5, 3_000_000, 3_000_000) } else { (40, 50_000_000, 200_000_000) };
     let (origin, machines) = (Machine::new(250), Vec::from_iter((1..=agents).map(Machine::new)));
     few_targets(setup, report, &machines[..3], large).await?;
 
