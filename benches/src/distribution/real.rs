@@ -1,6 +1,10 @@
 //! Real agents in network namespaces, whose links `tc` shapes. The origin is one server, with a link like any target's.
 
-use std::{net::Ipv4Addr, path::Path, time::Duration};
+use std::{
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -36,14 +40,15 @@ pub const WAIT_MAX: Duration = Duration::from_secs(600);
 /// The size from which the time of the origin alone is extrapolated. The whole artifact would take a quarter of an hour.
 const ORIGIN_ALONE_BYTES: usize = 2_500_000;
 
-const AT_ONCE: &str = "strategy = 'blue-green'\nbake = '0s'\nkeep_warm = '0s'";
+const AT_ONCE: &str = "strategy = 'rolling'\nmax_unavailable = '100%'";
 
 /// Call it on a runtime with one thread, which it moves into a network of its own.
 pub async fn run(setup: &Setup, report: &Report) -> Result<()> {
     let aria2 = installed("aria2c", "aria2")?;
     report.versions(&[("aria2", version(&aria2, &["--version"]).await?)]);
     network::enter();
-    let (agents, size, large): (u8, usize, usize) = if setup.quick { (5, 3_000_000, 3_000_000) } else { (40, 50_000_000, 200_000_000) };
+    let (agents, size, large): (u8, usize, usize) =
+        if setup.quick { (5, 3_000_000, 3_000_000) } else { (40, 50_000_000, 200_000_000) };
     let (origin, machines) = (Machine::new(250), Vec::from_iter((1..=agents).map(Machine::new)));
     few_targets(setup, report, &machines[..3], large).await?;
 
@@ -124,7 +129,7 @@ async fn few_targets(setup: &Setup, report: &Report, machines: &[Machine], size:
     for number in 1..=machines.len() {
         system(None, &format!("tc qdisc delete dev to{number} root")).await?;
     }
-    fleet.stop().await
+    Ok(())
 }
 
 /// Seconds from a deploy until the last of the agents, which are started with `flags`, has an artifact of `size` bytes.
@@ -136,7 +141,7 @@ async fn spread_time(setup: &Setup, machines: &[Machine], size: usize, flags: &s
     let seconds = began.elapsed().as_secs_f64();
     eprintln!("after {seconds:.1} s: {}", spread["summary"]);
     fleet.server.ended(&rollout, WAIT_MAX).await?;
-    fleet.stop().await.map(|()| seconds)
+    Ok(seconds)
 }
 
 struct Fleet {
@@ -176,7 +181,7 @@ impl Fleet {
             agent.stop().await?;
         }
         for machine in machines {
-            remove_large(&self.folder.path().join(name_of(machine.address)).join("artifacts"))?;
+            remove_large(&self.folder.path().join(name_of(machine.address)).join("pipelines/shop/releases"))?;
         }
         self.start_agents(setup, machines, "").await
     }
@@ -198,16 +203,18 @@ impl Fleet {
             sleep(Duration::from_millis(100)).await;
         }
     }
+}
 
+impl Drop for Fleet {
     /// Ends the services too, which would outlive their agents.
-    async fn stop(self) -> Result<()> {
-        let line = "undeploy shop --env=production --why=done --yes";
-        let output = self.server.client()?.args(line.split(' ')).output().await?;
-        ensure!(output.status.success(), "swell undeploy failed: {}", String::from_utf8_lossy(&output.stderr));
-        for agent in self.agents {
-            agent.stop().await?;
+    fn drop(&mut self) {
+        self.agents.iter().for_each(|agent| drop(agent.halt(false)));
+        let listed = |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        for shim in listed(self.folder.path().to_owned()).flat_map(|agent| listed(agent.join("pipelines/shop/instances"))) {
+            if let Err(error) = swell_sandbox::shim::reap(&shim) {
+                eprintln!("failed to end {}: {error}", shim.display());
+            }
         }
-        self.server.stop().await
     }
 }
 

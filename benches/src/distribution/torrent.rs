@@ -48,7 +48,11 @@ pub async fn spread_time(aria2: &Path, origin: &Machine, machines: &[Machine], c
         let (mut command, name) = (Command::new(aria2), machine.address.to_string());
         let flags =
             "--no-conf --enable-dht=false --check-integrity --seed-ratio=0 --file-allocation=none --show-console-readout=false";
-        command.env_clear().args(flags.split(' ')).arg(format!("--listen-port={PORT}")).arg("--on-bt-download-complete=/bin/echo");
+        command
+            .env_clear()
+            .args(flags.split(' '))
+            .arg(format!("--listen-port={PORT}"))
+            .arg("--on-bt-download-complete=/bin/echo");
         command.arg("--dir").arg(root.join(&name)).arg("--torrent-file").arg(root.join("torrent"));
         machine.host(command.as_std_mut());
         Process::start("aria2", command, &root.join(format!("{name}.log")))

@@ -31,6 +31,9 @@ const PERMITTED_FOR: Duration = Duration::from_secs(2);
 /// Questions for permission that are open at the servers at once.
 const ASKING_MAX: usize = 32;
 
+/// An artifact that nobody has asked for since this agent started counts as idle for at least this long.
+const UNUSED_FOR: Duration = Duration::from_secs(86_400);
+
 /// The most artifacts of a store. Each keeps a file open.
 const ARTIFACTS_MAX: usize = 1024;
 
@@ -166,7 +169,7 @@ impl Cache {
         let mut entries = lock(&self.entries);
         let idle_time = |entry: &Entry| match &entry.used {
             Some((at, _)) => at.elapsed(),
-            None => entry.written_at.elapsed().unwrap_or_default(),
+            None => UNUSED_FOR + entry.written_at.elapsed().unwrap_or_default(),
         };
         let Some(digest) = evicted(entries.iter().map(|(digest, entry)| (*digest, idle_time(entry)))) else { return false };
         entries.remove(&digest);
