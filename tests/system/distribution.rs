@@ -231,7 +231,7 @@ mod full {
         drop(keep_flooding);
         let made = flood.join().unwrap();
         assert!(made > 2000, "{made} connections are no flood");
-        println!("{made} connections; {}", fleet.spread(&rollout)["summary"]);
+        assert!(fleet.spread(&rollout)["peer_bytes"].as_u64() > Some(0), "{}", fleet.spread(&rollout)["summary"]);
         assert_undisturbed(users);
     }
 

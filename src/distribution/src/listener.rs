@@ -40,20 +40,25 @@ const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// The pause after the port could not be opened.
 const LISTEN_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// The pause after a connection could not be accepted or was refused. It keeps a flood from taking a processor.
+/// After so many connections that were refused, or could not be accepted, comes a pause. That keeps a flood from taking a processor. With
+/// a pause after each, honest neighbors would wait in the kernel behind the flood until they give up.
+const REFUSALS_AT_ONCE: u32 = 32;
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(1);
 
 /// Serves `address` until it is dropped.
 pub(crate) async fn serve(address: SocketAddr, options: &Options, answers: Arc<Answers>) -> Infallible {
     let (listener, tls) = (listen(address).await, TlsAcceptor::from(Arc::new(options.key.server_config())));
     let connections_max = if options.cache.is_some() { CONNECTIONS_MAX.1 } else { CONNECTIONS_MAX.0 };
-    let (mut connections, each_address) = (JoinSet::new(), Quota::new(CONNECTIONS_EACH_MAX));
+    let (mut connections, each_address, mut refusals) = (JoinSet::new(), Quota::new(CONNECTIONS_EACH_MAX), 0);
     loop {
         let accepted = listener.accept().await.ok();
         while connections.try_join_next().is_some() {}
         let accepted = accepted.filter(|_| connections.len() < connections_max);
         let Some((stream, place)) = accepted.and_then(|(stream, from)| Some((stream, each_address.take(from.ip())?))) else {
-            sleep(ACCEPT_AGAIN_AFTER).await;
+            refusals = (refusals + 1) % REFUSALS_AT_ONCE;
+            if refusals == 0 {
+                sleep(ACCEPT_AGAIN_AFTER).await;
+            }
             continue;
         };
         let served = serve_connection(stream, tls.clone(), Arc::clone(&answers));
