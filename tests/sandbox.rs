@@ -82,6 +82,8 @@ impl Place {
             read_only: vec![],
             hidden: vec![],
             writable: [(self.root.path().to_owned(), self.root.path().canonicalize().unwrap())].into(),
+            release: None,
+            image: None,
         };
         self.spec(Isolation::Process(process), script)
     }
@@ -259,7 +261,7 @@ async fn the_sandbox_is_closed() {
     has("Groups:");
     // The shim has turned huge pages off for itself alone.
     fs::read_to_string("/proc/self/status").unwrap().lines().filter(|line| line.starts_with("THP_enabled")).for_each(has);
-    has("uid: 0 host: build map: 0 100000 65536");
+    has("uid: 1000 host: build map: 0 99000 65535");
     has("unshare: unshare failed: Operation not permitted");
     assert!(printed.contains("personality"), "randomisation was not refused by the filter: {printed}");
     has("told");

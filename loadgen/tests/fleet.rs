@@ -91,6 +91,8 @@ impl FakeServer {
             manifest: Digest::of(b"m"),
             services: [("web".parse().unwrap(), DesiredService { settings, ports: Default::default() })].into(),
             beside: None,
+            chosen: Vec::new(),
+            is_healing: false,
         };
         self.release.send_replace(Some((index, desired)));
         release.parse().unwrap()

@@ -1,6 +1,7 @@
 //! `swell gateway`: the proxy, connected to the servers.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use listenfd::ListenFd;
 use swell_gateway::{Gateway, GatewayConfig, GatewayError};
 use tokio_util::sync::CancellationToken;
 
@@ -12,10 +13,20 @@ pub async fn run(config: GatewayConfig, machine: Machine, stop: CancellationToke
     // Before a use of the join token is spent.
     config.check().map_err(GatewayError::Configured)?;
     let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else { return Ok(()) };
-    let gateway = Gateway::bind(GatewayConfig { servers: Some(servers), ..config }).await?;
+    let gateway =
+        Gateway::bind(GatewayConfig { servers: Some(servers), inherited: inherited_sockets()?.into(), ..config }).await?;
     for address in gateway.addresses() {
         tracing::info!(%address, "gateway is ready");
     }
     gateway.run(stop).await;
     Ok(())
+}
+
+/// The sockets that a service manager keeps open across restarts, as sd_listen_fds(3) describes.
+fn inherited_sockets() -> Result<Vec<std::net::TcpListener>> {
+    let mut passed = ListenFd::from_env();
+    let sockets = (0..passed.len()).filter_map(|index| passed.take_tcp_listener(index).transpose());
+    sockets
+        .collect::<Result<_, _>>()
+        .context("failed to use a socket of the service manager; its unit needs `ListenStream` and `Accept=no`")
 }

@@ -184,8 +184,11 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
     config.name = name(&args.upstream)?;
     config.table_file.get_or_insert_with(|| data.join("routes"));
     if !args.listen.is_empty() {
-        config.listeners = args.listen.into_iter().map(|address| Listener { address, service: None }).collect();
+        config.listeners = args.listen.into_iter().map(|address| Listener { address, service: None, tls: false }).collect();
     }
+    config.listeners.extend(args.https.into_iter().map(|address| Listener { address, service: None, tls: true }));
+    config.certificate_files = args.certs.into_iter().map(|(chain, key)| (chain.into(), key.into())).collect();
+    (config.redirects, config.access_log, config.data_dir) = (!args.no_redirect, args.access_log, Some(data.clone()));
     if let Some(service) = args.service {
         config.listeners.iter_mut().for_each(|listener| listener.service = Some(service.clone()));
     }

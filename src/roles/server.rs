@@ -152,6 +152,10 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         remotes,
         receivers,
         gates,
+        certificates: Some(Arc::new(swell_integrations::Acme {
+            seal_key: member.identity.seal_key.clone(),
+            secrets: secrets.clone(),
+        })),
         archive: ArchiveSettings::default(),
     })
     .await?;

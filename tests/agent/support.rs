@@ -497,6 +497,8 @@ pub fn release(pipeline: &str, number: u64, packed: &Packed, services: &[(&str, 
         manifest: Digest::of(&packed.manifest.to_bytes()),
         services: services.iter().map(|(name, service)| (name.parse().unwrap(), service.clone())).collect(),
         beside: None,
+        chosen: Vec::new(),
+        is_healing: false,
     }
 }
 

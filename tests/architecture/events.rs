@@ -35,7 +35,7 @@ const NOUNS: &[&str] = &[
 
 /// Ends of file names, which have the shape of an event's kind: `cluster.toml`.
 const FILE_ENDS: &[&str] =
-    &["db", "json", "lock", "log", "md", "pid", "rs", "service", "sh", "sock", "tmp", "toml", "txt", "zst"];
+    &["db", "js", "json", "lock", "log", "md", "pid", "rs", "service", "sh", "sock", "tmp", "toml", "txt", "zst"];
 
 /// Modules of `model` that may write kinds as text: the table, and the pipeline file, whose keys look alike (`build.image`).
 const EXEMPT: &[&str] = &["event", "event_kind", "pipeline_file"];

@@ -62,7 +62,7 @@ fn cache_lies_unchanged_under_the_checkout_and_is_kept_from_other_branches() {
     }
     let mut shop = Shop::on(Dev::start(1));
     let fill = "mkdir deps; awk 'BEGIN { srand(1); while (n++ < 2e6) print rand() }' > deps/big; echo main > deps/by; touch -d @7 deps/by; cksum deps/big > deps/sum";
-    let intact = "grep main deps/by; test $(stat -c %u:%Y deps/by) = 0:7; cksum deps/big | cmp - deps/sum";
+    let intact = "grep main deps/by; test $(stat -c %u:%Y deps/by) = $(id -u):7; cksum deps/big | cmp - deps/sum";
     let whole = shop.build("main", "1", "miss", fill)["uploaded_bytes"].as_u64().unwrap();
     let wreck = "grep '^overlay /workspace ' /proc/mounts; echo other > deps/by; mv deps gone; rm -r gone; mkdir deps";
     assert!(shop.build("main", "1", "hit", &format!("{intact}; {wreck}"))["uploaded_bytes"].is_null());

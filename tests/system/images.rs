@@ -30,7 +30,7 @@ const IN_THE_IMAGE: &str = r#"set -x
     test "$(echo $(stat -c %u:%g:%a:%Y /home/ada /home/far /bin/tool))" = "1000:50:750:1234 65534:0:755:1234 0:0:755:1234"
     test "$PATH $FLAVOR $SIZE $OUT $HOME" = "/bin image file /out /tmp"
     test ! -e /usr/bin/git
-    case $(cat /proc/self/status) in *CapBnd:?0000000000000000*NoNewPrivs:?1*Seccomp:?2*) ;; *) exit 1 ;; esac
+    case $(cat /proc/self/status) in *CapBnd:?00000000000000eb*NoNewPrivs:?1*Seccomp:?2*) ;; *) exit 1 ;; esac
     if (echo x > /proc/sys/kernel/hostname); then exit 1; fi
     test ! -e /written
     echo changed >> /opt/both

@@ -161,14 +161,19 @@ impl Servers {
 
     /// Starts the agent `web-NUMBER`, at most the thirteenth.
     pub fn add_agent(&self, number: u16, pinned: Option<u64>) {
+        self.add_agent_with(number, &[], pinned);
+    }
+
+    /// The same with `labels`, each as `--label=NAME=VALUE`.
+    pub fn add_agent_with(&self, number: u16, labels: &[&str], pinned: Option<u64>) {
         let (name, first, data) = (format!("web-{number}"), self.client.first_port + number * PORTS_EACH, self.client.data());
         let ports = format!("--ports={first}-{}", first + PORTS_EACH - 2);
         let peer_port = format!("--peer-port={}", first + PORTS_EACH - 1);
         let service_data = format!("--service-data={}/services/{name}", data.display());
         self.add_machine(
             &name,
-            &["agent", &ports, &peer_port, &service_data, &format!("--id-claims={}/ids", data.display())],
-            &[],
+            &[&["agent", &ports, &peer_port, &service_data, &format!("--id-claims={}/ids", data.display())], labels].concat(),
+            labels,
             pinned,
         );
     }
@@ -184,7 +189,8 @@ impl Servers {
         self.add_machine(name, &arguments, &["--all-envs"], pinned);
     }
 
-    fn add_machine(&self, name: &str, arguments: &[&str], grant: &[&str], pinned: Option<u64>) {
+    /// Starts a machine whose role is the first of `arguments`, with a join token for `grant`.
+    pub fn add_machine(&self, name: &str, arguments: &[&str], grant: &[&str], pinned: Option<u64>) {
         let token = self.join_token(&[&["--role", arguments[0]], grant].concat());
         let mut command = self.command(name, arguments);
         command.args(["--config", "/dev/null", "--join", &token]);

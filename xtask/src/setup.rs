@@ -99,6 +99,14 @@ const FULL_TEST_NEEDS: &[Need] = &[
     Need { package: "binutils", why: "strips the program for it", sign: Sign::Program("strip") },
     Need { package: "dpkg-dev", why: "unpacks Debian's sources in tests", sign: Sign::Program("dpkg-source") },
     Need { package: "redis-tools", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "redis-check-rdb") },
+    Need { package: "pebble", why: "the ACME authority of tests", sign: Sign::Program("pebble") },
+    Need { package: "umoci", why: "makes images that tests deploy", sign: Sign::Program("umoci") },
+    Need { package: "golang-go", why: "builds a project that tests deploy", sign: Sign::File(&["/usr/bin"], "go") },
+    Need {
+        package: "postgresql",
+        why: "a database that a test's build starts",
+        sign: Sign::File(&["/usr/lib/postgresql/*"], "bin"),
+    },
     Need { package: "lighttpd", why: "a service that tests deploy", sign: Sign::File(&["/usr/sbin"], "lighttpd") },
     Need { package: "nodejs", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "node") },
     Need {

@@ -44,6 +44,8 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
         manifest: Digest::of(b"m"),
         services: [("web".parse().unwrap(), DesiredService { settings, ports })].into(),
         beside: None,
+        chosen: Vec::new(),
+        is_healing: false,
     };
     DesiredTarget {
         state_version: StateVersion { cluster: 1, index },

@@ -8,10 +8,12 @@ use super::{
     archiver::Archiver,
     build::BuildReconciler,
     bundles::BundlesTask,
+    certificates::CertificatesTask,
     cleanup::CleanupReconciler,
     commit_statuses::StatusReconciler,
     cron::CronReconciler,
     failing_requests::FailingRequestsTask,
+    instances::InstancesTask,
     leader_context::LeaderContext,
     membership::{ChainsTask, MembershipReconciler},
     notifier::NotifierTask,
@@ -43,6 +45,8 @@ pub(super) enum Controller {
     Sweep,
     Bundles,
     FailingRequests,
+    Instances,
+    Certificates,
     /// By its place in [`LeaderContext::receivers`].
     Notifier(usize),
     Pipeline(PipelineName),
@@ -67,6 +71,8 @@ impl Controller {
             | Controller::Sweep
             | Controller::Bundles
             | Controller::FailingRequests
+            | Controller::Instances
+            | Controller::Certificates
             | Controller::Notifier(_) => Subject::Cluster,
             Controller::Cron(name) | Controller::Pipeline(name) | Controller::Trigger(name) | Controller::Statuses(name) => {
                 Subject::Pipeline(name.clone())
@@ -96,6 +102,8 @@ impl Controller {
             Controller::FailingRequests => {
                 reconciler::spawn(Periodic::new(FailingRequestsTask::default()), context, supervisor).await
             }
+            Controller::Instances => reconciler::spawn(Periodic::new(InstancesTask::default()), context, supervisor).await,
+            Controller::Certificates => reconciler::spawn(Periodic::new(CertificatesTask::default()), context, supervisor).await,
             Controller::Notifier(place) => {
                 let task = NotifierTask::new(Arc::clone(&context.receivers[*place]));
                 reconciler::spawn(Periodic::new(task), context, supervisor).await

@@ -358,6 +358,8 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         Controller::Sweep,
         Controller::Bundles,
         Controller::FailingRequests,
+        Controller::Instances,
+        Controller::Certificates,
     ];
     view.for_each(Scan::all(), |pipeline: Pipeline| {
         controllers.extend(pipeline.cron.is_some().then(|| Controller::Cron(pipeline.name.clone())));

@@ -18,7 +18,7 @@ use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
     command::{Action, Outcome},
-    interfaces::{GateClient, NotificationReceiver, Proposal, ProposeError, Proposer},
+    interfaces::{CertificateOrders, GateClient, NotificationReceiver, Proposal, ProposeError, Proposer},
     principal::Principal,
 };
 use swell_raft::{Node, View};
@@ -48,6 +48,7 @@ pub(super) struct LeaderArguments {
     pub remotes: Arc<Remotes>,
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     pub gates: Arc<dyn GateClient>,
+    pub certificates: Option<Arc<dyn CertificateOrders>>,
     pub archive: ArchiveSettings,
 }
 
@@ -75,6 +76,7 @@ pub(super) struct LeaderContext {
     pub archive: ArchiveSettings,
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     pub gates: Arc<dyn GateClient>,
+    pub certificates: Option<Arc<dyn CertificateOrders>>,
     projections: RwLock<LeaderProjections>,
     /// Log index of the projections.
     applied: watch::Sender<u64>,
@@ -95,6 +97,7 @@ impl LeaderContext {
             commits,
             receivers,
             gates,
+            certificates,
             archive,
         } = arguments;
         Ok(Self {
@@ -118,6 +121,7 @@ impl LeaderContext {
             archive,
             receivers,
             gates,
+            certificates,
         })
     }
 
@@ -198,7 +202,7 @@ pub(crate) mod tests {
     struct NoGates;
 
     impl GateClient for NoGates {
-        fn check(&self, _: std::net::SocketAddr, _: &str) -> BoxFuture<'static, Result<(), String>> {
+        fn check(&self, _: std::net::SocketAddr, _: &str, _: &str) -> BoxFuture<'static, Result<(), String>> {
             Box::pin(future::err("connection refused".to_owned()))
         }
 
@@ -226,6 +230,7 @@ pub(crate) mod tests {
             archive: ArchiveSettings::default(),
             receivers: Vec::new(),
             gates: Arc::new(NoGates),
+            certificates: None,
             content,
             node,
         }

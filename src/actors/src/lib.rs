@@ -16,6 +16,8 @@
 //!    ├─ Sweep                deletes content that no record names
 //!    ├─ Bundles              merges the bundles of hosted repositories
 //!    ├─ FailingRequests      records which deployments fail their users' requests
+//!    ├─ Instances            moves the instances of lost targets, and has unhealthy ones replaced
+//!    ├─ Certificates         orders and renews the certificates of hosts
 //!    ├─ Notifier × n         delivers notifications to one receiver
 //!    ├─ Pipeline × n         pushes to look at, targets that missed a rollout, the end of a warm time
 //!    ├─ Cron × n             requests the scheduled builds of a pipeline
@@ -30,6 +32,7 @@ mod archiver;
 mod awake_clock;
 mod build;
 mod bundles;
+mod certificates;
 mod cleanup;
 mod commit_statuses;
 mod controller;
@@ -38,6 +41,7 @@ mod disconnect_reason;
 mod failing_requests;
 mod fleet_check;
 mod gateway_sessions;
+mod instances;
 mod leader;
 mod leader_context;
 mod leader_projections;

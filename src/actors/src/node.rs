@@ -21,7 +21,7 @@ use swell_artifacts::store::ContentStore;
 use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
-    interfaces::{GateClient, NotificationReceiver},
+    interfaces::{CertificateOrders, GateClient, NotificationReceiver},
 };
 use swell_raft::{Leadership, Node};
 use swell_repositories::{Commits, HostedRepositories};
@@ -47,6 +47,8 @@ pub struct Options {
     pub receivers: Vec<Arc<dyn NotificationReceiver>>,
     /// Makes the requests of HTTP and Prometheus gates.
     pub gates: Arc<dyn GateClient>,
+    /// Without it, no certificate of a host is ordered.
+    pub certificates: Option<Arc<dyn CertificateOrders>>,
     /// When events and records go to the archive.
     pub archive: ArchiveSettings,
 }
@@ -225,6 +227,7 @@ impl NodeState {
             remotes: Arc::clone(&self.options.remotes),
             receivers: self.options.receivers.clone(),
             gates: Arc::clone(&self.options.gates),
+            certificates: self.options.certificates.clone(),
             archive: self.options.archive,
         };
         let (leader, _) = Actor::spawn_linked(None, Leader, arguments, myself.get_cell()).await?;

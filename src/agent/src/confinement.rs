@@ -13,17 +13,19 @@ use super::{
     data_dirs::{self, Owner},
     id_claims::IdClaims,
     journal::Instance,
+    layers::{self, Layers},
     options::{AgentError, AgentOptions},
     policy::Policy,
     refusal::Refusal,
 };
 use swell_model::{
     ids::{PipelineName, ServiceName},
+    image::{Image, architecture},
     pipeline_file::Service,
     rollout::assignment::DesiredRelease,
     units::ByteSize,
 };
-use swell_sandbox::shim::{Account, Isolation, ProcessSpec};
+use swell_sandbox::shim::{Account, Isolation, ProcessSpec, ServiceImage};
 use swell_system::{files::failed, memory::memory_bytes};
 
 /// The policy of this target, with the places that it is about.
@@ -64,7 +66,24 @@ impl Confinement {
     }
 
     fn admit(&self, pipeline: &PipelineName, name: &ServiceName, service: &Service) -> Result<(), Refusal> {
+        if let Some(image) = &service.pinned {
+            self.admit_image(name, service, image)?;
+        }
         self.policy.admit(pipeline, name, service, &self.data_of(pipeline))
+    }
+
+    fn admit_image(&self, name: &ServiceName, service: &Service, image: &Image) -> Result<(), Refusal> {
+        let own = architecture(std::env::consts::ARCH);
+        let (why, hint) = if self.ids.is_none() {
+            ("cannot run on a target without isolation".to_owned(), "run the agent as root")
+        } else if image.architecture != own {
+            (format!("is for {}, and this target is {own}", image.architecture), "import the image with another `--arch`")
+        } else if image.command.is_empty() && service.command.is_empty() {
+            ("has no entry point".to_owned(), "give the service a `command`")
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::new(format!("the image of service {name} {why}"), hint))
     }
 
     /// Claims the id and makes the data folders of `instance`. The agent keeps its pipeline in `folder` and its files in `release`.
@@ -72,7 +91,7 @@ impl Confinement {
         &self,
         pipeline: &PipelineName,
         folder: &Path,
-        release: PathBuf,
+        (release, layers): (PathBuf, &Layers),
         instance: &Instance,
     ) -> Result<Isolation, Refusal> {
         let service = &instance.settings.settings;
@@ -96,7 +115,12 @@ impl Confinement {
             capabilities: grant.capabilities,
             syscalls: grant.syscalls,
             ports: instance.ports.values().copied().collect(),
-            read_only: grant.read_only.into_iter().chain([release]).collect(),
+            read_only: grant.read_only,
+            release: Some(release),
+            image: service
+                .pinned
+                .as_ref()
+                .map(|image| ServiceImage { layers: layers.stack(&layers::names(image)), user: image.user.clone() }),
             hidden: self.hidden.clone(),
             writable: self.make_data(pipeline, service, Some(owner))?,
         }))

@@ -5,7 +5,8 @@ use std::{path::PathBuf, time::Instant};
 use tokio::sync::watch;
 
 use super::{
-    data_folder::Identity, deliver::Origin, launch::HostInfo, options::Timing, ports_in_use::PortsInUse, reports::Reports,
+    data_folder::Identity, deliver::Origin, launch::HostInfo, layers::Layers, options::Timing, ports_in_use::PortsInUse,
+    reports::Reports,
 };
 use swell_distribution::Distributor;
 use swell_sandbox::runtime::ShimRuntime;
@@ -19,6 +20,7 @@ pub(super) struct Context {
     pub runtime: ShimRuntime,
     pub timing: Timing,
     pub distributor: Distributor,
+    pub layers: Layers,
     pub servers: Servers,
     /// The base address of the server of the present session.
     pub server: watch::Sender<Option<String>>,

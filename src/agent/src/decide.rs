@@ -107,14 +107,18 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     let candidate = |service: &ServiceName| view.staying().find(|instance| instance.service == *service && is_desired(instance));
     let mut ready = |service: &ServiceName| candidate(service).is_some_and(|instance| is_ready(view, instance, alarm));
     let ready: BTreeSet<&ServiceName> = release.services.keys().filter(|service| ready(service)).collect();
-    let is_complete = !release.services.is_empty() || view.on_disk.contains(&release.artifact);
+    let is_complete = !release.services.is_empty() || view.has_files(release);
     if ready.len() == release.services.len() && is_complete {
         // The secrets may show that an instance which was taken back is outdated.
         if view.lacks_secrets && !view.is_refused && view.staying().any(|instance| instance.is_kept() && is_desired(instance)) {
             return None;
         }
         let is_switched = view.assigned().all(|instance| instance.role == Role::Current && is_desired(instance));
-        let is_recorded = view.journal.active.as_ref().is_some_and(|active| active.is_of(release));
+        let is_recorded = view
+            .journal
+            .active
+            .as_ref()
+            .is_some_and(|active| active.is_of(release) && active.services.iter().eq(release.services.keys()));
         return (!is_switched || !is_recorded).then_some(Step::Switch);
     }
     let missing = || release.services.iter().filter(|(service, _)| candidate(service).is_none());
@@ -136,7 +140,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     if view.is_refused {
         return Some(Step::Refuse);
     }
-    if view.lacks_secrets || !view.on_disk.contains(&release.artifact) {
+    if view.lacks_secrets || !view.has_files(release) {
         return (!view.fetching).then_some(Step::Fetch);
     }
     for (service, settings) in missing().filter(|(_, settings)| starts_beside(settings)) {
@@ -176,7 +180,7 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
 /// Starts a service in place that has nothing in its way. No failure holds that back, since nothing serves in its place. It happens once:
 /// the instance stays when it fails, and `restarts` paces it.
 fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
-    if view.is_refused || view.lacks_secrets || !view.on_disk.contains(&release.artifact) {
+    if view.is_refused || view.lacks_secrets || !view.has_files(release) {
         return None;
     }
     release.services.iter().find_map(|(service, settings)| {

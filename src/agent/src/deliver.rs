@@ -3,6 +3,7 @@
 
 use std::{
     fs::{self, File},
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -10,9 +11,10 @@ use std::{
 use reqwest::StatusCode;
 use tokio_util::sync::CancellationToken;
 
+use super::layers::{self, Layers};
 use swell_artifacts::unpack::{Limits, UnpackError, unpack};
 use swell_distribution::{Distributor, FetchError, Obtained, SourceError};
-use swell_model::{digest::Digest, ids::PipelineName, rollout::assignment::DesiredRelease};
+use swell_model::{digest::Digest, distribution::ArtifactRef, ids::PipelineName, rollout::assignment::DesiredRelease};
 use swell_system::error_chain::chain;
 
 /// How long an upload of output may take.
@@ -52,19 +54,43 @@ pub(super) fn release_dir(data_dir: &Path, pipeline: &PipelineName, artifact: Di
     data_dir.join("pipelines").join(pipeline.as_str()).join("releases").join(artifact.hex())
 }
 
-/// Fetches `release`, unless that was done early, and unpacks it into `folder`. `stop` ends the fetching.
+/// Fetches and unpacks what this target lacks of `release`: the layers of its images, and its artifact into `folder`. `stop` ends the fetching.
 pub(super) async fn deliver(
     distributor: &Distributor,
+    layers: &Layers,
     release: &DesiredRelease,
     folder: PathBuf,
     stop: &CancellationToken,
 ) -> Result<(), DeliverError> {
-    let obtained = stop.run_until_cancelled(distributor.obtain(release.into())).await;
-    let obtained = obtained.ok_or_else(|| DeliverError::new("another release is desired now", "", true))?;
-    let obtained = obtained.map_err(|error| not_fetched(&error))?;
+    for image in release.images() {
+        for (index, _) in layers::names(image).iter().enumerate().filter(|(_, name)| !layers.has(name)) {
+            let (obtained, layers, image) =
+                (obtain(distributor, (&image.layers[index]).into(), stop).await?, layers.clone(), image.clone());
+            aside(move || layers.unpack(&image, index, obtained.path()).map_err(|error| not_unpacked(&error))).await?;
+        }
+    }
+    if folder.is_dir() {
+        return Ok(());
+    }
+    let obtained = obtain(distributor, release.into(), stop).await?;
     swell_system::crash::point("agent::fetched");
-    let unpacked = tokio::task::spawn_blocking(move || lay_out(&obtained, &folder)).await;
-    unpacked.unwrap_or_else(|_| Err(not_fetched(&FetchError::Stopping)))
+    aside(move || lay_out(&obtained, &folder)).await
+}
+
+async fn obtain(distributor: &Distributor, artifact: ArtifactRef, stop: &CancellationToken) -> Result<Obtained, DeliverError> {
+    let obtained = stop.run_until_cancelled(distributor.obtain(artifact)).await;
+    obtained.ok_or_else(|| DeliverError::new("another release is desired now", "", true))?.map_err(|error| not_fetched(&error))
+}
+
+async fn aside(work: impl FnOnce() -> Result<(), DeliverError> + Send + 'static) -> Result<(), DeliverError> {
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| Err(not_fetched(&FetchError::Stopping)))
+}
+
+fn not_unpacked(error: &io::Error) -> DeliverError {
+    let otherwise =
+        "make the image again and import it; the agent's data folder must be on a file system that can hold an overlay";
+    let hint = if error.kind() == io::ErrorKind::StorageFull { DISK_FULL } else { otherwise };
+    DeliverError::new(format!("failed to unpack a layer of the image: {error}"), hint, false)
 }
 
 fn not_fetched(error: &FetchError) -> DeliverError {

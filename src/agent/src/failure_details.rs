@@ -142,8 +142,8 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
             "raise its `limits.memory`, or find out why it needs more than before".to_owned(),
         ),
         (Fault::Died, None, Some(record)) => (
-            format!("service {service} of {release} ended by itself ({}) when it should run", exit_text(record)),
-            exit_hint(&seen.output).to_owned(),
+            format!("service {service} of {release} ended by itself ({})", exit_text(record)),
+            hint_of_output(instance, &seen.output).unwrap_or_else(|| "read the end of its output".to_owned()),
         ),
         (Fault::Died, None, None) if seen.disk_full => (
             format!("service {service} of {release} ended, and how could not be kept: this target's disk is full"),
@@ -155,11 +155,14 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
         ),
         (Fault::NeverAnswered, ..) => (
             format!("no probe of service {service} of {release} passed within {}: {answer}", health.start_timeout),
-            "read the end of its output; if it merely starts slowly, raise `health.start_timeout`".to_owned(),
+            hint_of_output(instance, &seen.output).unwrap_or_else(|| hint_of_answer(answer).to_owned()),
         ),
         (Fault::StoppedAnswering, ..) => (
             format!("service {service} of {release} answered its probes and then no longer: {answer}"),
-            "read the end of its output".to_owned(),
+            format!(
+                "read the end of its output; it is replaced after `health.restart_after`, or at once by `swell restart {}`",
+                release.pipeline
+            ),
         ),
         (Fault::Unsteady, ..) => (
             format!("service {service} of {release} did not pass its probes for {} on end: {answer}", health.min_healthy),
@@ -174,13 +177,41 @@ fn missing_program<'c>(command: &'c [String], why: &str) -> Option<&'c str> {
     command.first().map(String::as_str).filter(|program| is_missing && program.contains('/') && !program.starts_with('/'))
 }
 
-/// The hint for a process that ended by itself. A port that the sandbox denies shows only in the output.
-fn exit_hint(output: &[u8]) -> &'static str {
-    let text = short(output).to_lowercase();
-    if text.contains("permission denied") && (text.contains("bind") || text.contains("listen eacces")) {
-        return "read the end of its output; a service may bind only its `ports`: pass it a number such as `${port.http}`";
+/// The hint for an instance that was denied a port or a privilege, which only its output shows.
+fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
+    let (text, image) = (short(output).to_lowercase(), instance.settings.settings.pinned.as_deref());
+    let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
+    if says(&["requires elevated privileges"]) || says(&["permission denied", "eacces"]) && says(&["bind", "listen"]) {
+        let own = instance
+            .ports
+            .iter()
+            .next()
+            .map(|(name, port)| format!("it may listen only on its `ports`: pass it `${{port.{name}}}`, which was {port}"));
+        let fixed = image.and_then(|image| image.ports.first()).map(|port| {
+            let low = if *port < 1024 { " and the capability CAP_NET_BIND_SERVICE" } else { "" };
+            format!("; the image's own port {port} needs `ports = {{ http = {port} }}`, and a grant of that port{low} in the agent's file")
+        });
+        return Some(own.unwrap_or_else(|| "it may not listen, since it has no `ports`".to_owned()) + &fixed.unwrap_or_default());
     }
-    "read the end of its output"
+    let needs_root = says(&["operation not permitted", "as root", "be root", "requires root", "root privileges", "superuser"]);
+    let hint = "the image seems to need root, and services run as a user without privileges; use a variant that is made for that, set \
+                `command` to skip its setup, or ask the target's operator to grant `users` and `capabilities`";
+    image.filter(|_| needs_root).map(|_| hint.to_owned())
+}
+
+/// The hint for a probe that never passed, by its last answer.
+fn hint_of_answer(answer: &str) -> &'static str {
+    match answer.split_once(" answered ").and_then(|(_, status)| status.get(..3)) {
+        Some("400" | "403" | "421") => {
+            "it may refuse the probe's host, which is SERVICE.PIPELINE.ENVIRONMENT: allow that, or set `health.host`"
+        }
+        Some("401" | "404" | "405") => "set `health.http` to a path that answers a stranger's GET with 200",
+        Some(_) => "read the end of its output",
+        None if answer.contains(": redirects ") => {
+            "set `health.http` to a path that answers with 200, or `health.host` to the host that it wants"
+        }
+        None => "read the end of its output; if it merely starts slowly, raise `health.start_timeout`",
+    }
 }
 
 fn short(output: &[u8]) -> String {
@@ -217,9 +248,9 @@ mod tests {
     }
 
     #[test]
-    fn denied_port_in_the_output_adds_a_hint() {
-        assert!(exit_hint(b"self.socket.bind(address)\nPermissionError: [Errno 13] Permission denied").contains("`ports`"));
-        assert_eq!(exit_hint(b"open /etc/shadow: permission denied"), "read the end of its output");
+    fn refused_probe_is_not_blamed_on_a_slow_start() {
+        assert!(hint_of_answer("GET http://10.0.0.1:7712/up answered 400 Bad Request: no").contains("`health.host`"));
+        assert!(hint_of_answer("GET http://10.0.0.1:7712/up: Connection refused").contains("start_timeout"));
     }
 
     #[test]

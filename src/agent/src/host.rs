@@ -22,6 +22,7 @@ use super::{
     decide::Desired,
     deliver::release_dir,
     launch::HostInfo,
+    layers::Layers,
     options::{AgentError, AgentOptions},
     pipeline::{self, Assignment},
     ports_in_use::PortsInUse,
@@ -68,7 +69,8 @@ impl Agent {
         let folder = DataFolder::open(&options.data_dir)?;
         let confinement = Confinement::new(&options, is_isolated(options.allow_unisolated)?)?;
         let desired = folder.load_desired()?;
-        let distributor = open_distributor(&mut options, &folder, &servers)?;
+        let layers = Layers::new(&folder.path);
+        let distributor = open_distributor(&mut options, &folder, &servers, layers.clone())?;
         let context = Context {
             identity: folder.begin_incarnation()?,
             host: HostInfo { info: options.info, tag: folder.tag(), confinement },
@@ -79,7 +81,8 @@ impl Agent {
             servers,
             server: watch::Sender::new(None),
             reports: Reports::default(),
-            ports: recorded_ports(&folder)?,
+            ports: recorded_ports(&folder, &layers)?,
+            layers,
             clock: Instant::now(),
         };
         Ok(Self { context: Arc::new(context), folder, desired })
@@ -167,12 +170,21 @@ impl Agent {
     /// Tells each pipeline's task what is desired of it; `known` are those that need a task although nothing is desired.
     fn spread(&self, known: BTreeSet<PipelineName>, tasks: &mut BTreeMap<PipelineName, Task>, stop: &CancellationToken) {
         let releases = self.desired.iter().flat_map(|desired| &desired.deployments);
-        self.context.distributor.set_desired(releases.map(|(name, release)| (name.clone(), release.artifact)).collect());
+        let own: BTreeMap<_, _> = releases.map(|(name, release)| (name, release.for_target(&self.context.host.info))).collect();
+        let archives = own.iter().flat_map(|(name, release)| {
+            let layers = release.images().flat_map(|image| &image.layers).map(|layer| layer.digest);
+            layers.chain([release.artifact]).map(|digest| ((*name).clone(), digest))
+        });
+        self.context.distributor.set_desired(archives.collect());
         let assignment = |name: &PipelineName| match &self.desired {
-            None => Assignment { desired: Desired::Unknown, by: None },
+            None => Assignment { desired: Desired::Unknown, by: None, is_healing: false },
             Some(desired) => {
-                let release = desired.deployments.get(name).map(|release| Desired::Release(Box::new(release.clone())));
-                Assignment { desired: release.unwrap_or(Desired::Nothing), by: desired.assigned_by.get(name).copied() }
+                let release = own.get(name).map(|release| Desired::Release(Box::new(release.clone())));
+                Assignment {
+                    desired: release.unwrap_or(Desired::Nothing),
+                    by: desired.assigned_by.get(name).copied(),
+                    is_healing: desired.deployments.get(name).is_some_and(|release| release.is_healing),
+                }
             }
         };
         // A rollout that assigned nothing to run waits for an answer too.
@@ -215,7 +227,12 @@ async fn keep_running(context: Arc<Context>, name: PipelineName, wants: watch::R
 }
 
 /// Prepares the agent's part in distribution, and notes its peer key in `options.info`.
-fn open_distributor(options: &mut AgentOptions, folder: &DataFolder, servers: &Servers) -> Result<Distributor, AgentError> {
+fn open_distributor(
+    options: &mut AgentOptions,
+    folder: &DataFolder,
+    servers: &Servers,
+    layers: Layers,
+) -> Result<Distributor, AgentError> {
     let (key, port) = (PeerKey::open(&folder.path)?, Some(options.peer_port).filter(|port| *port != 0));
     options.info.peer = Some(PeerInfo { key: key.hash(), port });
     // Behind NAT, the address that others use belongs to no interface of this machine.
@@ -234,17 +251,20 @@ fn open_distributor(options: &mut AgentOptions, folder: &DataFolder, servers: &S
         listen: port.map(|port| (interface, port).into()),
         upload_rate: options.upload_rate.unwrap_or(if options.cache.is_some() { CACHE_UPLOAD_RATE } else { UPLOAD_RATE }),
         cache: options.cache,
-        is_unpacked: Box::new(move |pipeline, artifact| release_dir(&data_dir, pipeline, artifact).is_dir()),
+        is_unpacked: Box::new(move |pipeline, artifact| {
+            release_dir(&data_dir, pipeline, artifact).is_dir() || layers.has_content(artifact)
+        }),
     }))
 }
 
-/// The ports that instances had when the last agent ended, known before any pipeline starts another one.
-fn recorded_ports(folder: &DataFolder) -> Result<PortsInUse, AgentError> {
+/// The ports that instances had when the last agent ended, known before any pipeline starts another one. Also keeps their `layers`.
+fn recorded_ports(folder: &DataFolder, layers: &Layers) -> Result<PortsInUse, AgentError> {
     let ports = PortsInUse::default();
     for name in folder.pipelines()? {
         // Where it cannot be read, the task of the pipeline says so and tries again.
         if let Ok(journal) = load_journal(&folder.path.join("pipelines").join(name.as_str())) {
             ports.record(&name, &journal);
+            layers.keep(&name, journal.layers());
         }
     }
     Ok(ports)

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::layers;
 use swell_model::{
     digest::Digest,
     fleet::observation::{AssignedBy, TargetFailure},
@@ -27,6 +28,8 @@ pub(super) struct Journal {
     pub active: Option<Active>,
     /// The artifacts of the releases that were switched to, the latest first, each once.
     pub activated: Vec<Digest>,
+    /// The layers of the releases that were switched to, likewise.
+    pub activated_layers: Vec<BTreeSet<String>>,
     /// How the desired release failed.
     pub attempt: Option<Attempt>,
     /// The step that was followed last, which `attempt` answers.
@@ -184,6 +187,13 @@ impl Journal {
         self.instances.iter_mut().find(|instance| instance.id == id)
     }
 
+    /// The layers that its instances run in, or that a rollback may need.
+    pub fn layers(&self) -> BTreeSet<String> {
+        let running =
+            self.instances.iter().filter_map(|instance| instance.settings.settings.pinned.as_deref()).flat_map(layers::names);
+        running.chain(self.activated_layers.iter().flatten().cloned()).collect()
+    }
+
     /// The instances that are not leaving.
     pub fn staying(&self) -> Vec<u64> {
         self.instances.iter().filter(|instance| instance.role != Role::Leaving).map(|instance| instance.id).collect()
@@ -223,10 +233,10 @@ impl Journal {
         self.assigned_by = by;
     }
 
-    /// Begins the restart `number`, which outdates every instance.
-    pub fn begin_restart(&mut self, number: u64) {
+    /// Begins the restart `number`, which outdates the instances that it `replaces`.
+    pub fn begin_restart(&mut self, number: u64, replaces: impl Fn(&Instance) -> bool) {
         (self.restart, self.attempt) = (Some(number), None);
-        self.instances.iter_mut().for_each(|instance| instance.is_outdated = true);
+        self.instances.iter_mut().for_each(|instance| instance.is_outdated |= replaces(instance));
     }
 
     /// Gives an instance a new run.
@@ -280,7 +290,8 @@ impl Journal {
     pub fn switch(&mut self, release: &DesiredRelease, departure_of: impl Fn(&Instance) -> Departure) {
         for id in self.staying() {
             let Some(instance) = self.instance_mut(id) else { continue };
-            if instance.is_of(release) {
+            // A service of the same release may have moved to another target.
+            if instance.is_of(release) && release.services.contains_key(&instance.service) {
                 (instance.role, instance.served) = (Role::Current, true);
             } else if instance.is_kept_by(release) {
                 instance.role = Role::Warm;
@@ -298,6 +309,10 @@ impl Journal {
         self.activated.retain(|digest| *digest != release.artifact);
         self.activated.insert(0, release.artifact);
         self.activated.truncate(RELEASES_KEPT);
+        let layers: BTreeSet<String> = release.images().flat_map(layers::names).collect();
+        self.activated_layers.retain(|earlier| *earlier != layers);
+        self.activated_layers.insert(0, layers);
+        self.activated_layers.truncate(RELEASES_KEPT);
         self.attempt = None;
     }
 }

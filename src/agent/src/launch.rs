@@ -9,6 +9,7 @@ use super::{confinement::Confinement, journal::Instance, refusal::Refusal};
 use swell_model::{
     fleet::TargetInfo,
     ids::PipelineName,
+    image::IMAGES_ONLY_FILE,
     pipeline_file::{InterpolationError, Log, SecretUse, Variable, expand},
 };
 use swell_sandbox::{
@@ -46,12 +47,6 @@ impl Launch {
     /// Of the present run of `instance`, whose release is unpacked in `folder`.
     pub fn of(pipeline: &PipelineName, instance: &Instance, folder: &Path, host: &HostInfo) -> Result<Self, Refusal> {
         let service = &instance.settings.settings;
-        if let Some(unit) = &service.systemd {
-            return Err(Refusal::new(
-                format!("service {} is the systemd unit {unit}, which this agent cannot supervise", instance.service),
-                "give the service a `command` in place of `systemd`",
-            ));
-        }
         if service.log == Log::Journald {
             tracing::warn!(service = %instance.service, "keeping output in files, this agent does not write to journald");
         }
@@ -59,7 +54,9 @@ impl Launch {
         let lookup = |variable: &Variable| variable_of(variable, pipeline, instance, &id, host);
         let fill = |text: &String| expand(text, lookup).map_err(|error| not_filled(instance, text, &error));
         let fill_all = |texts: &[String]| texts.iter().map(fill).collect::<Result<Vec<_>, _>>();
-        let mut env = own_env(pipeline, instance, &id, &host.info);
+        let image = service.pinned.as_deref();
+        let mut env = image.map(|image| image.env.clone()).unwrap_or_default();
+        env.extend(own_env(pipeline, instance, &id, &host.info));
         for (name, value) in &service.env {
             env.insert(name.clone(), fill(value)?);
         }
@@ -68,9 +65,13 @@ impl Launch {
                 env.insert(variable.clone(), format!("{SECRETS_FOLDER}/{name}"));
             }
         }
+        // An entry point expects the image's own working directory, and so does a command that has no files of a build.
+        let own_folder = image.filter(|_| service.command.is_empty() || folder.join(IMAGES_ONLY_FILE).exists());
+        let folder = &own_folder.map_or_else(|| folder.to_owned(), |image| Path::new("/").join(&image.folder));
+        let entry_point = image.filter(|_| service.command.is_empty()).map(|image| Ok(image.command.clone()));
         let policy = &host.confinement.policy;
         Ok(Self {
-            command: in_folder(fill_all(&service.command)?, folder),
+            command: in_folder(entry_point.unwrap_or_else(|| fill_all(&service.command))?, folder),
             probe: in_folder(fill_all(&service.health.command)?, folder),
             env,
             folder: folder.to_owned(),
@@ -114,7 +115,6 @@ fn variable_of(variable: &Variable, pipeline: &PipelineName, instance: &Instance
         Variable::Release => instance.release.number.to_string(),
         Variable::Environment => instance.environment.to_string(),
         Variable::Target => info.name.to_string(),
-        Variable::Address if info.address.is_ipv6() => format!("[{}]", info.address),
         Variable::Address => info.address.to_string(),
         Variable::Region => info.region.clone(),
         Variable::Zone => info.zone.clone(),
@@ -135,7 +135,14 @@ fn own_env(pipeline: &PipelineName, instance: &Instance, id: &str, info: &Target
         ("SWELL_ZONE", info.zone.clone()),
         ("SWELL_INSTANCE", id.to_owned()),
     ];
-    own.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    // Most frameworks listen on this one.
+    let port = instance
+        .settings
+        .settings
+        .traffic_port()
+        .and_then(|port| instance.ports.get(port))
+        .map(|port| ("PORT", port.to_string()));
+    own.into_iter().chain(port).map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// A program with a slash in its name is in the release, unless it is absolute.

@@ -15,6 +15,7 @@
 //! - `failed_steps`: when they are taken again, and what is reported of them
 //! - `ballast`: space that is given back when the disk is full
 //! - `deliver`: brings a release to the disk
+//! - `layers`: the unpacked layers of images
 //! - `secrets`: fetches the secrets of a release, and keeps them sealed
 //! - `launch`: what an instance is started with: command, environment, limits
 //! - `policy`: what the operator lets services do
@@ -40,6 +41,7 @@
 //! | `ballast` | 1 MiB that is removed before a step back to an earlier release on a full disk, and made again before any step with space |
 //! | `archives/HEX` | compressed artifacts, from their first piece until they are unpacked and their rollout has ended |
 //! | `cache/HEX` | the store of a regional cache |
+//! | `layers/HEX-HEX` | layers of images, by their digest and their chain id |
 //! | `current/PIPELINE` | link to the folder of the release that is active |
 //! | `pipelines/PIPELINE/journal` | which instances there are and why |
 //! | `pipelines/PIPELINE/secrets` | sealed values of the releases that run or should |
@@ -68,6 +70,7 @@ mod host;
 mod id_claims;
 mod journal;
 mod launch;
+mod layers;
 mod log_answers;
 mod logs;
 mod options;

@@ -21,6 +21,7 @@ use super::{
     deliver::DeliverError,
     failure_details::{self, LastSeen, UploadedOutput},
     journal::{Journal, Role},
+    layers,
     options::backoff_ms,
     reports::Confirmed,
     secrets::{Delivery, Secrets},
@@ -28,7 +29,7 @@ use super::{
 };
 use swell_model::{
     digest::Digest,
-    fleet::observation::{AssignedBy, InstanceObserved, Report, TargetFailure},
+    fleet::observation::{AssignedBy, InstanceObserved, InstanceState, Report, TargetFailure},
     ids::{PipelineName, ReleaseId},
     rollout::assignment::DesiredRelease,
 };
@@ -73,6 +74,8 @@ pub(super) struct Assignment {
     pub desired: Desired,
     /// Step of a rollout that assigned it. Reports of the task answer that step.
     pub by: Option<AssignedBy>,
+    /// Whether a restart in `by` replaces only the instances that do not serve.
+    pub is_healing: bool,
 }
 
 /// The state of the task.
@@ -86,9 +89,12 @@ pub(super) struct Pipeline {
     pub(super) has_stop_marker: bool,
     pub(super) desired: Desired,
     pub(super) assigned_by: Option<AssignedBy>,
+    is_healing: bool,
     pub(super) secrets: Secrets,
     pub(super) journal: Journal,
     pub(super) on_disk: BTreeSet<Digest>,
+    /// Whether a layer of the desired release was missing when the present step was decided.
+    lacks_layers: bool,
     pub(super) observed: BTreeMap<u64, Observed>,
     /// Details of failures, by the ids of instances.
     pub(super) last: BTreeMap<u64, LastSeen>,
@@ -126,7 +132,7 @@ pub(super) async fn run(
     let (probe_events, mut probed) = mpsc::channel(EVENTS_MAX);
     let (events, mut happened) = mpsc::channel(EVENTS_MAX);
     let folder = context.data_dir.join("pipelines").join(name.as_str());
-    let Assignment { desired, by: assigned_by } = wants.borrow_and_update().clone();
+    let Assignment { desired, by: assigned_by, is_healing } = wants.borrow_and_update().clone();
     let mut pipeline = Pipeline {
         context,
         name,
@@ -135,9 +141,11 @@ pub(super) async fn run(
         has_stop_marker: false,
         desired,
         assigned_by,
+        is_healing,
         secrets: Secrets::default(),
         journal: Journal::default(),
         on_disk: BTreeSet::new(),
+        lacks_layers: false,
         observed: BTreeMap::new(),
         last: BTreeMap::new(),
         watchers: BTreeMap::new(),
@@ -202,6 +210,7 @@ impl Pipeline {
             journal: &self.journal,
             observed: &self.observed,
             on_disk: &self.on_disk,
+            lacks_layers: self.lacks_layers,
             is_refused: self.refusal().is_some(),
             lacks_secrets: self.desired.release().is_some_and(|release| self.secrets.lacks(release, self.assigned_by)),
             fetching: self.fetching.is_some(),
@@ -219,10 +228,14 @@ impl Pipeline {
             && self.journal.restart != Some(number)
         {
             let mut journal = self.journal.clone();
-            journal.begin_restart(number);
+            let view = self.view();
+            journal.begin_restart(number, |instance| {
+                !self.is_healing || decide::instance_state(&view, instance) != Some(InstanceState::Serving)
+            });
             self.commit_best_effort(journal).await;
         }
         for _ in 0..STEPS_MAX {
+            self.keep_layers();
             self.save_secrets().await;
             // Before the report: whoever hears that the pipeline has stopped finds nothing of it.
             let folder = self.reconcile_folder().await;
@@ -258,10 +271,25 @@ impl Pipeline {
         soon(self)
     }
 
-    fn assign(&mut self, Assignment { desired, by }: Assignment) {
+    /// Keeps the layers that this pipeline needs, has those removed that it gave up, and notes whether any is missing.
+    fn keep_layers(&mut self) {
+        let desired: Vec<String> =
+            self.desired.release().into_iter().flat_map(DesiredRelease::images).flat_map(layers::names).collect();
+        let (store, mut kept) = (self.context.layers.clone(), self.journal.layers());
+        kept.extend(desired.iter().cloned());
+        let has_given_up = store.keep(&self.name, kept);
+        self.lacks_layers = !desired.iter().all(|name| store.has(name));
+        if has_given_up {
+            tokio::task::spawn_blocking(move || {
+                store.sweep().inspect_err(|error| tracing::warn!(%error, "failed to remove unused layers"))
+            });
+        }
+    }
+
+    fn assign(&mut self, Assignment { desired, by, is_healing }: Assignment) {
         // A release that is deployed once more is tried once more, also where it failed before.
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
-        self.assigned_by = by;
+        (self.assigned_by, self.is_healing) = (by, is_healing);
         // On disk that goes with the next change; after a restart before that, `recover` does the same.
         self.journal.follow(desired.release(), by);
         if self.desired.is_same_release(&desired) && !is_new_attempt {

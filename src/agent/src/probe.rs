@@ -14,6 +14,7 @@ use nix::{
     sys::signal::{Signal, killpg},
     unistd::Pid,
 };
+use reqwest::Url;
 use tokio::{
     io::AsyncReadExt,
     net::TcpStream,
@@ -22,11 +23,13 @@ use tokio::{
 };
 
 use super::{journal::Instance, launch::Launch};
-use swell_model::pipeline_file::Probe;
+use swell_model::{pipeline_file::Probe, routing::table::ServiceKey};
 use swell_sandbox::runtime::ShimRuntime;
 
 /// Most bytes of an answer's body, or of a command's output, that are kept.
 const ANSWER_BYTES_MAX: usize = 200;
+const REDIRECTS_MAX: usize = 5;
+
 /// How long the output of a command that has ended is still read.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
@@ -37,8 +40,8 @@ pub(super) enum Question {
     Alive,
     /// Whether it takes a connection.
     Tcp(SocketAddr),
-    /// What it answers to a GET.
-    Http(SocketAddr, String),
+    /// What it answers to a visitor's GET.
+    Http { address: SocketAddr, host: String, path: String },
     /// Whether a command exits with 0, beside the instance whose shim is in `dir`.
     Command { runtime: ShimRuntime, dir: PathBuf, command: Vec<String> },
 }
@@ -47,10 +50,15 @@ impl Question {
     /// What `instance` is to be asked at `address`.
     pub fn of(instance: &Instance, address: IpAddr, launch: &Launch, runtime: &ShimRuntime, dir: &Path) -> Self {
         let at = |port| instance.ports.get(port).map(|port| SocketAddr::new(address, *port));
-        match instance.settings.settings.health.probe() {
+        let health = &instance.settings.settings.health;
+        match health.probe() {
             Probe::Alive => Question::Alive,
             Probe::Tcp { port } => at(port).map_or(Question::Alive, Question::Tcp),
-            Probe::Http { port, path } => at(port).map_or(Question::Alive, |at| Question::Http(at, path.to_owned())),
+            Probe::Http { port, path } => {
+                let Instance { release, environment, service, .. } = instance.clone();
+                let host = health.host_of(&ServiceKey { pipeline: release.pipeline, environment, service });
+                at(port).map_or(Question::Alive, |address| Question::Http { address, host, path: path.to_owned() })
+            }
             Probe::Command(_) => {
                 Question::Command { runtime: runtime.clone(), dir: dir.to_owned(), command: launch.probe.clone() }
             }
@@ -66,7 +74,7 @@ impl Question {
                 Ok(Err(error)) => Err(format!("connecting to {address}: {error}")),
                 Err(_) => Err(format!("connecting to {address}: no answer within {patience:?}")),
             },
-            Question::Http(address, path) => match timeout(patience, get(*address, path)).await {
+            Question::Http { address, host, path } => match timeout(patience, visit(*address, host, path)).await {
                 Ok(answer) => answer,
                 Err(_) => Err(format!("GET http://{address}{path}: no answer within {patience:?}")),
             },
@@ -78,12 +86,31 @@ impl Question {
     }
 }
 
-async fn get(address: SocketAddr, path: &str) -> Result<(), String> {
+/// Requests `path` as a gateway would, and follows redirects within `host`. A redirect alone shows little: middleware sends it before the
+/// application is asked.
+async fn visit(address: SocketAddr, host: &str, path: &str) -> Result<(), String> {
+    let invalid = |error: &dyn std::fmt::Display| format!("GET http://{address}{path}: {error}");
+    let mut url = Url::parse(&format!("http://{host}{path}")).map_err(|error| invalid(&error))?;
+    for _ in 0..=REDIRECTS_MAX {
+        let Some(location) = get(address, host, &url).await? else { return Ok(()) };
+        let next = url.join(&location).ok().filter(|next| next.host() == url.host());
+        url = next.ok_or_else(|| invalid(&format!("redirects to {}, which is not {host}", brief(location.as_bytes()))))?;
+    }
+    Err(invalid(&format!("redirects more than {REDIRECTS_MAX} times, at last to {url}")))
+}
+
+/// Makes one request. Returns the place that it is redirected to, if any.
+async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String>, String> {
+    let path = &format!("{}{}", url.path(), url.query().map(|query| format!("?{query}")).unwrap_or_default());
     let failed = |error: &dyn std::fmt::Display| format!("GET http://{address}{path}: {error}");
     let stream = TcpStream::connect(address).await.map_err(|error| failed(&error))?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
     let request = Request::get(path)
-        .header(header::HOST, address.to_string())
+        .header(header::HOST, host)
+        .header("x-forwarded-host", host)
+        .header("x-forwarded-proto", url.scheme())
+        .header("x-forwarded-for", address.ip().to_string())
+        .header(header::ACCEPT, "*/*")
         .header(header::USER_AGENT, "swell-agent")
         .header(header::CONNECTION, "close")
         .body(Empty::<Bytes>::new())
@@ -91,8 +118,13 @@ async fn get(address: SocketAddr, path: &str) -> Result<(), String> {
     let answer = async {
         let mut response = sender.send_request(request).await.map_err(|error| failed(&error))?;
         let status = response.status();
-        if (200..400).contains(&status.as_u16()) {
-            return Ok(());
+        let location = response
+            .headers()
+            .get(header::LOCATION)
+            .and_then(|location| location.to_str().ok())
+            .filter(|_| status.is_redirection());
+        if status.is_success() || location.is_some() {
+            return Ok(location.map(str::to_owned));
         }
         let mut body = Vec::new();
         while body.len() < ANSWER_BYTES_MAX

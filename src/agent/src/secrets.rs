@@ -224,6 +224,8 @@ mod tests {
             manifest: Digest::default(),
             services: [(name("api"), service)].into(),
             beside: None,
+            chosen: Vec::new(),
+            is_healing: false,
         }
     }
 

@@ -99,7 +99,9 @@ impl Pipeline {
     async fn prepare(&self, instance: &Instance) -> Result<Isolation, Refusal> {
         let (context, name, folder) = (self.context.clone(), self.name.clone(), self.folder.clone());
         let (release, instance) = (self.release_dir(instance.artifact), instance.clone());
-        let prepared = tokio::task::spawn_blocking(move || context.host.confinement.prepare(&name, &folder, release, &instance));
+        let prepared = tokio::task::spawn_blocking(move || {
+            context.host.confinement.prepare(&name, &folder, (release, &context.layers), &instance)
+        });
         prepared.await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
     }
 

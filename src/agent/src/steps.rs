@@ -61,6 +61,7 @@ impl Pipeline {
                 (journal.active, journal.attempt) = (None, None);
                 // No rollback leads back here: the releases are removed next.
                 journal.activated.clear();
+                journal.activated_layers.clear();
                 self.link(None).await?;
                 return self.commit(journal).await;
             }
@@ -84,7 +85,7 @@ impl Pipeline {
         }
         let (context, folder) = (self.context.clone(), self.release_dir(release.artifact));
         tokio::spawn(async move {
-            let result = deliver::deliver(&context.distributor, &release, folder, &stop).await;
+            let result = deliver::deliver(&context.distributor, &context.layers, &release, folder, &stop).await;
             // Nobody receives it once the pipeline's task has ended: the next one fetches on.
             events.send(Event::Fetched(release.artifact, result)).await.ok();
         });

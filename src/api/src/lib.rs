@@ -7,6 +7,7 @@ pub mod analysis;
 pub mod build;
 pub mod build_reason;
 pub mod cache;
+pub mod certificate;
 pub mod cluster;
 pub mod distribution;
 pub mod egress;

@@ -1,6 +1,9 @@
 //! Sentences of a plan about its steps, its checks, the capacity that it needs and what the judge can see. Pure: reads no state.
 
-use super::judgment::{bounds, forbidden, percent};
+use super::{
+    judgment::{bounds, forbidden, percent},
+    reason,
+};
 use swell_analysis::{Figures, REQUESTS_MIN, Shares, Weight, detectable_error_rate};
 use swell_model::{
     ids::EnvironmentName,
@@ -18,6 +21,7 @@ use swell_model::{
 
 /// A step of `wave`, whose targets have `deadline` to become healthy.
 pub fn step(step: &Step, wave: &PlannedWave, deadline: Millis, settings: &Settings) -> String {
+    let deadline = reason::rounded(deadline);
     let mut text = match (step.gate, wave.max_failures) {
         (Gate::Convergence, 0) => format!("convergence: healthy within {deadline}"),
         (Gate::Convergence, most) => format!("convergence: healthy within {deadline}, all but {most} of those changed by then"),

@@ -11,6 +11,7 @@ use swell_model::{
         BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason, Rollout, RolloutHead, StartReason,
         TargetSample, WaitReason,
     },
+    units::Millis,
 };
 
 /// What to do where only a person can go on.
@@ -233,10 +234,15 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
     }
 }
 
+/// A deadline as a person would say it: rounded up to seconds, and from a minute on to ten.
+pub(crate) fn rounded(deadline: Millis) -> Millis {
+    Millis(deadline.0.next_multiple_of(if deadline.0 > 60_000 { 10_000 } else { 1000 }))
+}
+
 fn because(cause: Option<&FailureCause>) -> String {
     match cause {
         Some(FailureCause::Reported(text)) => format!(": {text}"),
-        Some(FailureCause::Deadline(deadline)) => format!(": not healthy within {deadline}"),
+        Some(FailureCause::Deadline(deadline)) => format!(": not healthy within {}", rounded(*deadline)),
         None => String::new(),
     }
 }

@@ -22,6 +22,11 @@ pub fn summary(event: &Event) -> String {
         EventKind::BuildExhausted => build("lost all of its attempts"),
         EventKind::BuildCancelRequested => build("is being canceled"),
         EventKind::BuildCanceled => build("was canceled"),
+        EventKind::CertificateIssued => format!("A certificate for {name} was issued"),
+        EventKind::CertificateOrderFailed => format!("The order of a certificate for {name} failed"),
+        EventKind::EnvironmentInstancesMoved => {
+            format!("Service {} of {pipeline} in {name} got other targets", data(DataKey::Service))
+        }
         EventKind::ReleaseCreated => format!("Release {name} is ready"),
         EventKind::ReleaseDeploySkipped => format!("{name} was not deployed by itself"),
         EventKind::RolloutCreated if data(DataKey::Purpose) == "rollback" => {

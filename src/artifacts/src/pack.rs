@@ -70,7 +70,7 @@ pub enum PackError {
     #[error("failed to pack `{}`: {why}", path.display())]
     BadPath { path: PathBuf, why: &'static str },
     /// A symbolic link that leaves the artifact.
-    #[error("failed to pack the link `{}` to `{}`: {why}; link relatively, to something in the artifact", path.display(), target.display())]
+    #[error("failed to pack the link `{}` to `{}`: {why}; remove the link, or copy the file in its place", path.display(), target.display())]
     BadLink { path: PathBuf, target: PathBuf, why: &'static str },
     /// More entries than any artifact may have.
     #[error("`{}` holds more than 1,000,000 entries; package fewer files", .0.display())]
@@ -245,7 +245,8 @@ impl Walk<'_> {
         for entry in entries.iter() {
             let entry = entry.map_err(|error| list_error(error, prefix))?;
             let name = entry.file_name();
-            if name == c"." || name == c".." {
+            // A web server would hand out the repository, with all that was ever committed.
+            if [c".", c"..", c".git"].contains(&name) {
                 continue;
             }
             // Before it is kept: a build decides how much there is.

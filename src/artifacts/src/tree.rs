@@ -80,18 +80,22 @@ pub(super) fn check_path(path: &[u8]) -> Result<(), &'static str> {
     Ok(())
 }
 
+/// The folders into which a link may lead by an absolute path, as those of a virtualenv do. A service sees all of them anyway.
+const LINKED_FOLDERS: [&str; 7] = ["/usr/", "/bin/", "/lib/", "/opt/", "/etc/alternatives/", "/out/", "/workspace/"];
+
 /// Whether the symbolic link at `path` may point to `target`.
 ///
 /// `..` is allowed only at the beginning of a target, and at most as often as the link is deep. The folder of a link is a real folder,
 /// so these first steps go exactly where they seem to; the names after them lead into real folders or through links that obey the same
-/// rule. By induction no chain of links leaves the root. A `..` after a name is refused because that name may itself be a link
+/// rule. By induction no chain of links leaves the root, except into [`LINKED_FOLDERS`]. A `..` after a name is refused because that name may itself be a link
 /// to a shallower place, from which `..` would leave.
 pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str> {
     if target.is_empty() {
         return Err("its target is empty");
     }
-    if target.starts_with(b"/") {
-        return Err("its target is absolute");
+    let is_absolute = target.starts_with(b"/");
+    if is_absolute && !LINKED_FOLDERS.iter().any(|folder| target.starts_with(folder.as_bytes())) {
+        return Err("its target is absolute, and neither in the system's programs nor in $OUT");
     }
     if target.len() > PATH_BYTES_MAX {
         return Err("its target is longer than 3072 bytes");
@@ -99,7 +103,7 @@ pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str>
     if target.contains(&0) {
         return Err("its target contains a NUL byte");
     }
-    let depth = path.split(|byte| *byte == b'/').count() - 1;
+    let depth = if is_absolute { 0 } else { path.split(|byte| *byte == b'/').count() - 1 };
     let (mut ups, mut named) = (0, false);
     for part in target.split(|byte| *byte == b'/') {
         match part {
@@ -189,11 +193,20 @@ mod tests {
 
     #[test]
     fn links_stay_inside() {
-        for (path, target) in [("a", "b"), ("d/a", "../b"), ("d/e/a", "../../b/c"), ("a", "./b/"), ("d/a", "..")] {
+        for (path, target) in
+            [("a", "b"), ("d/a", "../b"), ("d/e/a", "../../b/c"), ("a", "./b/"), ("a", "/usr/bin/python3"), ("d/a", "..")]
+        {
             assert_eq!(check_link(path.as_bytes(), target.as_bytes()), Ok(()), "{path} -> {target}");
         }
-        for (path, target) in [("a", ""), ("a", "/etc/passwd"), ("a", ".."), ("d/a", "../../b"), ("d/a", "x/../y"), ("a", "b\0")]
-        {
+        for (path, target) in [
+            ("a", ""),
+            ("a", "/etc/passwd"),
+            ("a", "/usr/../etc/passwd"),
+            ("a", ".."),
+            ("d/a", "../../b"),
+            ("d/a", "x/../y"),
+            ("a", "b\0"),
+        ] {
             assert!(check_link(path.as_bytes(), target.as_bytes()).is_err(), "{path} -> {target}");
         }
     }

@@ -4,7 +4,7 @@ use clap::{Parser, Subcommand};
 
 use super::{
     commands::{
-        act, artifact, audit, backup, build, changes, cluster, completion, config, deploy, diff, env, events, fleet, forge,
+        act, artifact, audit, backup, build, cert, changes, cluster, completion, config, deploy, diff, env, events, fleet, forge,
         git_credential, history, image, init, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, secret,
         status, test_results, token, trigger, undeploy, upgrade, validate, why,
     },
@@ -124,7 +124,10 @@ pub enum Command {
     /// Manages artifacts: the output of builds
     #[command(subcommand)]
     Artifact(artifact::ArtifactCommand),
-    /// Manages the OCI images in which builds run
+    /// Manages the certificates that gateways serve HTTPS with
+    #[command(subcommand)]
+    Cert(cert::CertCommand),
+    /// Manages the OCI images in which builds and services run
     #[command(subcommand)]
     Image(image::ImageCommand),
     /// Manages targets: the machines that releases run on

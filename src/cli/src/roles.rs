@@ -295,7 +295,19 @@ pub struct GatewayArgs {
     /// Address to serve requests on, routed by host, such as 0.0.0.0:80; repeat it for each address
     #[arg(long, value_name = "ADDR")]
     pub listen: Vec<SocketAddr>,
-    /// Host name and its service, such as shop.example.com=shop/production/web; repeat it for each host
+    /// Address to serve HTTPS on, such as 0.0.0.0:443; repeat it for each address
+    #[arg(long, value_name = "ADDR")]
+    pub https: Vec<SocketAddr>,
+    /// PEM files of a certificate with its issuers, and of its key; repeat it for each certificate
+    #[arg(long = "cert", value_name = "CHAIN=KEY", value_parser = key_value)]
+    pub certs: Vec<(String, String)>,
+    /// Serve plain HTTP also for hosts that have a certificate, instead of redirecting to HTTPS
+    #[arg(long)]
+    pub no_redirect: bool,
+    /// File that gets a line of JSON for each request; - for standard output
+    #[arg(long, value_name = "FILE")]
+    pub access_log: Option<PathBuf>,
+    /// Host name, with or without a path, and its service, such as shop.example.com/api=shop/production/api; repeat it for each
     #[arg(long = "host", value_name = "HOST=SERVICE", value_parser = key_value)]
     pub hosts: Vec<(String, String)>,
     /// Environment whose services are all served, as SERVICE.PIPELINE.ENVIRONMENT; repeat it for each environment

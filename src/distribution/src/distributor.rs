@@ -1,7 +1,7 @@
 //! The agent's handle on distribution. It decides which archives exist, and must not know how their pieces arrive.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     path::{Path, PathBuf},
     sync::Arc,
@@ -153,6 +153,7 @@ fn sweep(state: &Arc<State>) {
     let awaited: BTreeSet<Digest> = awaited.map(|(_, digest)| digest).collect();
     let is_planned = |digest| plan.entries(digest).next().is_some();
     state.remove_unless(is_planned, |digest| is_planned(digest) || awaited.contains(&digest));
+    let mut complete = BTreeMap::new();
     for (_, planned) in plan.artifacts() {
         let (digest, is_unpacked) = (planned.artifact.digest, is_unpacked(&planned.pipeline, planned.artifact.digest));
         // An archive that is unpacked already is still offered to the neighbors.
@@ -160,9 +161,10 @@ fn sweep(state: &Arc<State>) {
         let mut downloads = lock(&state.downloads);
         let is_complete =
             is_wanted && downloads.entry(digest).or_insert_with(|| download::start(state, planned.artifact)).is_complete();
-        // Said again with every plan, since a new session may be with another server.
-        if is_unpacked || is_complete {
-            state.news.add(Some(planned.rollout), |report| report.is_complete = true);
-        }
+        *complete.entry(planned.rollout).or_insert(true) &= is_unpacked || is_complete;
+    }
+    // Said again with every plan, since a new session may be with another server.
+    for (rollout, _) in complete.into_iter().filter(|(_, is_complete)| *is_complete) {
+        state.news.add(Some(rollout), |report| report.is_complete = true);
     }
 }

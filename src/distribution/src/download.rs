@@ -51,7 +51,8 @@ async fn keep_complete(state: &Arc<State>, download: &Arc<Download>, is_needed: 
             let _turn = if is_needed { None } else { state.early_turns.acquire().await.ok() };
             exchange::complete(state, download, &archive, !is_needed).await?;
         }
-        state.report_complete(archive.artifact.digest);
+        // The sweep reports the rollouts that now lack nothing.
+        state.sweep_due.notify_one();
         drop(pieces.wait_for(|pieces| !pieces.is_complete()).await);
     }
 }

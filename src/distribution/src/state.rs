@@ -118,13 +118,6 @@ impl State {
         self.present_plan().entries(digest).next().map(|(_, planned)| planned.rollout)
     }
 
-    /// Reports for every rollout of `digest` that this target has the artifact.
-    pub fn report_complete(&self, digest: Digest) {
-        for (_, planned) in self.present_plan().entries(digest) {
-            self.news.add(Some(planned.rollout), |report| report.is_complete = true);
-        }
-    }
-
     /// Ends the downloads that nobody needs and that `is_planned` does not keep. Removes every archive that then has no download and is
     /// not `spared`. The caller holds `disk`. Blocking.
     pub fn remove_unless(&self, is_planned: impl Fn(Digest) -> bool, spared: impl Fn(Digest) -> bool) {

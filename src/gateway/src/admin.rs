@@ -12,6 +12,8 @@ use std::{
 use hyper::{Method, Response, StatusCode};
 
 use super::{
+    access_log::AccessLog,
+    certificates::{Certificates, Status},
     endpoint::{Endpoint, now_ms},
     measure::Meters,
     problem::{problem, text},
@@ -32,6 +34,8 @@ use swell_model::{
 pub struct Admin {
     pub table: TableHandle,
     pub meters: Arc<Meters>,
+    pub certificates: Arc<Certificates>,
+    pub access_log: Option<AccessLog>,
     /// Set once the gateway takes no new connections.
     pub stopping: Arc<AtomicBool>,
 }
@@ -109,6 +113,9 @@ impl Admin {
         }
 
         write_splits(out, &table)?;
+        write_certificates(out, &self.certificates.statuses())?;
+        writeln!(out, "# TYPE swell_gateway_access_log_dropped_total counter")?;
+        writeln!(out, "swell_gateway_access_log_dropped_total {}", self.access_log.as_ref().map_or(0, AccessLog::dropped))?;
         let now_ms = now_ms();
         write_instances(out, &table, "in_flight", Endpoint::in_flight)?;
         write_instances(out, &table, "ejected", |endpoint| usize::from(endpoint.is_ejected(now_ms)))
@@ -125,6 +132,23 @@ fn without_secrets(table: &RouteTable) -> RouteTable {
         (key.clone(), route)
     });
     RouteTable::new(table.state_version, services)
+}
+
+fn write_certificates(out: &mut String, statuses: &[Status]) -> std::fmt::Result {
+    writeln!(out, "# HELP swell_gateway_certificate_expiry_seconds End of the certificate in use, in seconds since 1970.")?;
+    writeln!(out, "# TYPE swell_gateway_certificate_expiry_seconds gauge")?;
+    for Status { source, not_after, .. } in statuses {
+        writeln!(out, "swell_gateway_certificate_expiry_seconds{{source={source:?}}} {}", not_after.0 / 1000)?;
+    }
+    writeln!(
+        out,
+        "# HELP swell_gateway_certificate_problem Whether its file cannot be used or it ends soon; the log says which."
+    )?;
+    writeln!(out, "# TYPE swell_gateway_certificate_problem gauge")?;
+    for Status { source, has_problem, .. } in statuses {
+        writeln!(out, "swell_gateway_certificate_problem{{source={source:?}}} {}", u8::from(*has_problem))?;
+    }
+    Ok(())
 }
 
 fn write_splits(out: &mut String, table: &LiveTable) -> std::fmt::Result {

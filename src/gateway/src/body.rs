@@ -5,7 +5,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU8, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -71,6 +71,7 @@ pub struct ClientBody {
     moved_ms: AtomicU64,
     waiting: Mutex<Waiting>,
     failure: AtomicU8,
+    is_read: AtomicBool,
 }
 
 /// The time that an upload has spent waiting for its client.
@@ -100,12 +101,18 @@ impl ClientBody {
             moved_ms: AtomicU64::new(now_ms()),
             waiting: Mutex::default(),
             failure: AtomicU8::new(0),
+            is_read: AtomicBool::new(false),
         })
     }
 
     /// Whether no attempt has read any of it.
     pub fn is_untouched(&self) -> bool {
         lock(&self.untouched).is_some()
+    }
+
+    /// Whether it was read to its end.
+    pub fn is_read(&self) -> bool {
+        self.is_read.load(Relaxed)
     }
 
     /// When the instance was last sent all that there is, as [`now_ms`]: the time of the last frame, or now while the client owes the next.
@@ -215,13 +222,14 @@ impl Streamed {
                 None => return Poll::Ready(Some(Err(BodyError::BrokenOff))),
             },
         };
-        let Poll::Ready(next) = Pin::new(body).poll_frame(cx) else {
+        let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) else {
             lock(&self.source.waiting).since_us.get_or_insert_with(now_us);
             ready!(self.idle.poll(cx));
             return Poll::Ready(Some(Err(self.source.fail(BodyError::Stalled))));
         };
         self.idle.reset();
         self.source.moved();
+        self.source.is_read.store(next.is_none() || body.is_end_stream(), Relaxed);
         Poll::Ready(next.map(|frame| {
             let frame = frame.map_err(|_| self.source.fail(BodyError::BrokenOff))?;
             self.passed += frame.data_ref().map_or(0, |data| data.len() as u64);

@@ -2,8 +2,9 @@
 //! Knows nothing of the command line or of files.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     path::PathBuf,
+    sync::Arc,
     time::Duration,
 };
 
@@ -42,6 +43,21 @@ pub struct GatewayConfig {
     /// Keep the `X-Forwarded-For`, `X-Forwarded-Proto`, `X-Forwarded-Host` and `Forwarded` of requests, for a gateway behind a load
     /// balancer that sets them. Otherwise they are replaced, since any client could have written them.
     pub trust_forwarded: bool,
+    /// PEM files of certificates, each with that of its key.
+    #[serde(skip)]
+    pub certificate_files: Vec<(PathBuf, PathBuf)>,
+    /// Folder in which the certificates in use are kept, sealed, for a restart. `None` to keep them in memory only.
+    #[serde(skip)]
+    pub data_dir: Option<PathBuf>,
+    /// Whether plain requests for a host that has a certificate are redirected to the first listener with TLS.
+    #[serde(skip)]
+    pub redirects: bool,
+    /// File of the access log, or `-` for standard output.
+    #[serde(skip)]
+    pub access_log: Option<PathBuf>,
+    /// Sockets that listen already. Each takes the place of the listener with its address.
+    #[serde(skip)]
+    pub inherited: Arc<[TcpListener]>,
     pub limits: Limits,
 }
 
@@ -51,12 +67,17 @@ impl Default for GatewayConfig {
             name: "gateway".into(),
             region: String::new(),
             zone: String::new(),
-            listeners: vec![Listener { address: (Ipv4Addr::LOCALHOST, 7480).into(), service: None }],
+            listeners: vec![Listener { address: (Ipv4Addr::LOCALHOST, 7480).into(), service: None, tls: false }],
             hosts: Hosts::default(),
             admin: Some((Ipv4Addr::LOCALHOST, 7481).into()),
             table_file: None,
             servers: None,
             trust_forwarded: false,
+            certificate_files: Vec::new(),
+            data_dir: None,
+            redirects: true,
+            access_log: None,
+            inherited: Arc::default(),
             limits: Limits::default(),
         }
     }
@@ -69,7 +90,7 @@ impl GatewayConfig {
             return ServedServices::All;
         }
         let pinned = self.listeners.iter().filter_map(|listener| listener.service.as_ref());
-        let services = pinned.chain(self.hosts.named.values());
+        let services = pinned.chain(self.hosts.named.values().flat_map(|paths| paths.values()));
         if self.hosts.environments.is_empty() {
             return ServedServices::Only(services.cloned().collect());
         }
@@ -95,6 +116,11 @@ impl GatewayConfig {
             (None, false) => return Err("hosts are named, but `service` takes every request; remove one of them".into()),
             _ => {}
         }
+        if !self.certificate_files.is_empty() && !self.listeners.iter().any(|listener| listener.tls) {
+            return Err(
+                "certificates are named, but no address serves HTTPS; add --https 0.0.0.0:443 (`https` in the file)".into()
+            );
+        }
         if self.limits.header_bytes_max.0 < 8 << 10 {
             return Err("`header_bytes_max` is below 8 KiB, the least".into());
         }
@@ -111,6 +137,9 @@ pub struct Listener {
     /// Service of every request to this address, whatever its host; `None` to route by host.
     #[serde(default)]
     pub service: Option<ServiceKey>,
+    /// Whether it speaks HTTPS.
+    #[serde(default)]
+    pub tls: bool,
 }
 
 /// Bounds of a gateway.
@@ -138,7 +167,7 @@ pub struct Limits {
     pub idle_timeout: Millis,
     /// Idle connections kept open to each instance. Each thread gets an equal share, rounded up.
     pub upstream_idle_max: usize,
-    /// Time that they are kept: less than the 5 s after which common servers (Node.js) close them, so that a request rarely meets
+    /// Time that they are kept: less than the 2 s after which gunicorn closes them (Node.js and uvicorn: 5 s), so that no request meets
     /// a connection that is being closed.
     pub upstream_idle_timeout: Millis,
     /// Attempts of one request, the first included.
@@ -162,7 +191,7 @@ impl Default for Limits {
             response_timeout: Millis::from_secs(60),
             idle_timeout: Millis::from_secs(300),
             upstream_idle_max: 256,
-            upstream_idle_timeout: Millis::from_secs(4),
+            upstream_idle_timeout: Millis::from_secs(1),
             attempts_max: 3,
             http2_streams_max: 256,
             drain_timeout: Millis::from_secs(30),
@@ -215,7 +244,7 @@ mod tests {
         let mut config = GatewayConfig::default();
         assert!(config.check().unwrap_err().starts_with("nothing would be served on 127.0.0.1:7480"));
         let [shop, blog]: [ServiceKey; 2] = ["shop/prod/web", "blog/test/web"].map(|key| key.parse().unwrap());
-        config.listeners.push(Listener { address: (Ipv4Addr::LOCALHOST, 0).into(), service: Some(shop.clone()) });
+        config.listeners.push(Listener { address: (Ipv4Addr::LOCALHOST, 0).into(), service: Some(shop.clone()), tls: false });
         config.hosts.name("blog.example", "blog/test/web").unwrap();
         assert_eq!((config.check(), config.serves()), (Ok(()), ServedServices::Only([shop, blog].into())));
         config.hosts.environments.insert("prod".parse().unwrap());

@@ -45,7 +45,9 @@ pub struct Host {
 /// The other end of a client's connection, with the values that are the same for all its requests.
 #[derive(Debug)]
 pub struct Peer {
-    ip: IpAddr,
+    pub ip: IpAddr,
+    /// Whether the connection has TLS.
+    pub is_secure: bool,
     /// The gateway's entry in `X-Forwarded-For`.
     address: Option<HeaderValue>,
     /// Later requests nearly always name the same host.
@@ -54,9 +56,9 @@ pub struct Peer {
 
 impl Peer {
     /// A client at `address`.
-    pub fn new(address: SocketAddr) -> Self {
+    pub fn new(address: SocketAddr, is_secure: bool) -> Self {
         let ip = address.ip().to_canonical();
-        Self { ip, address: ip.to_string().try_into().ok(), first_host: OnceLock::new() }
+        Self { ip, is_secure, address: ip.to_string().try_into().ok(), first_host: OnceLock::new() }
     }
 
     /// Reads the host of a request: the authority of its target if it has one, else its one `Host` field. `Ok(None)` without either,
@@ -101,10 +103,14 @@ impl Peer {
         })
     }
 
+    fn scheme(&self) -> &'static str {
+        if self.is_secure { "https" } else { "http" }
+    }
+
     fn forwarded(&self, host_parameter: &str) -> Option<HeaderValue> {
         let element = match self.ip {
-            IpAddr::V4(v4) => format!("for={v4}{host_parameter};proto=http"),
-            IpAddr::V6(v6) => format!("for=\"[{v6}]\"{host_parameter};proto=http"),
+            IpAddr::V4(v4) => format!("for={v4}{host_parameter};proto={}", self.scheme()),
+            IpAddr::V6(v6) => format!("for=\"[{v6}]\"{host_parameter};proto={}", self.scheme()),
         };
         element.try_into().ok()
     }
@@ -129,6 +135,18 @@ pub fn upgrade_wanted<B>(request: &Request<B>) -> Option<HeaderValue> {
     let refused =
         protocol.to_str().map_or(true, |p| p.split(',').any(|p| p.trim().get(..2).is_some_and(|h| h.eq_ignore_ascii_case("h2"))));
     (asked && one && !refused).then(|| protocol.clone())
+}
+
+/// Whether a request has no transfer coding, or only one `chunked` and no length. The gateway would pass any other on with another meaning.
+pub fn has_plain_framing(headers: &HeaderMap) -> bool {
+    let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
+    let Some(first) = codings.next() else { return true };
+    first.as_bytes().eq_ignore_ascii_case(b"chunked") && codings.next().is_none() && !headers.contains_key(header::CONTENT_LENGTH)
+}
+
+/// Whether a balancer in front says that the client used HTTPS.
+pub fn is_forwarded_https(headers: &HeaderMap) -> bool {
+    lists_token(headers, X_FORWARDED_PROTO, "https")
 }
 
 /// Whether the content is gRPC, which needs HTTP/2. gRPC-Web does not.
@@ -171,8 +189,11 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
 pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: &Peer, host: Option<&Host>, trust_forwarded: bool) {
     strip_hop_by_hop(headers);
     // The gateway answers `100-continue` itself, when it begins to read the body. No standard has `Proxy`, and CGI makes it
-    // `HTTP_PROXY`, through which a service would send its own requests (httpoxy).
-    let is_dropped = |name: &&HeaderName| matches!(name.as_str(), "expect" | "proxy") || !trust_forwarded && is_of_a_proxy(name);
+    // `HTTP_PROXY`, through which a service would send its own requests (httpoxy). WSGI would take the last two for the fields of framing.
+    let is_dropped = |name: &&HeaderName| {
+        matches!(name.as_str(), "expect" | "proxy" | "transfer_encoding" | "content_length")
+            || !trust_forwarded && is_of_a_proxy(name)
+    };
     for name in headers.keys().filter(is_dropped).cloned().collect::<Vec<_>>() {
         headers.remove(name);
     }
@@ -184,7 +205,7 @@ pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: &Peer, h
     if let Some(address) = &peer.address {
         append_to_list(headers, X_FORWARDED_FOR, address.clone());
     }
-    headers.entry(X_FORWARDED_PROTO).or_insert(const { HeaderValue::from_static("http") });
+    headers.entry(X_FORWARDED_PROTO).or_insert(HeaderValue::from_static(peer.scheme()));
     if let Some(host) = host {
         headers.insert(header::HOST, host.header.clone());
         headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.header.clone());
@@ -254,7 +275,7 @@ mod tests {
     }
 
     fn peer() -> Peer {
-        Peer::new("[::1]:5".parse().unwrap())
+        Peer::new("[::1]:5".parse().unwrap(), false)
     }
 
     fn host_of(request: &Request<()>) -> Result<Option<Host>, &'static str> {

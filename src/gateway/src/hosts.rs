@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swell_model::{ids::EnvironmentName, routing::table::ServiceKey};
+use swell_model::{certificate::HostName, ids::EnvironmentName, routing::table::ServiceKey};
 
 /// The services that a request can reach by its host. The default is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hosts {
-    /// Whole host names in lower case, each with its service.
-    pub named: BTreeMap<String, ServiceKey>,
+    /// Whole host names in lower case, each with its services by the paths below which they are. The path of the whole host is empty.
+    pub named: BTreeMap<String, BTreeMap<String, ServiceKey>>,
     /// Every service of these is served under its [`ServiceKey::host_prefix`].
     pub environments: BTreeSet<EnvironmentName>,
     /// The same for every environment, also those that are created later.
@@ -17,21 +17,33 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// Lets `host` lead to `service`, both as an operator wrote them.
+    /// Lets `host`, which a path may follow, lead to `service`, both as an operator wrote them.
     ///
     /// # Errors
     /// What is wrong, and what to write.
     pub fn name(&mut self, host: &str, service: &str) -> Result<(), String> {
-        let name = host.trim_end_matches('.').to_ascii_lowercase();
-        let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-        if !name.split('.').all(is_label) {
-            return Err(format!("`{host}` is not a host name; write one such as shop.example.com, without scheme, port or `*`"));
-        }
+        let (name, path) = host.split_at(host.find('/').unwrap_or(host.len()));
+        let (Ok(name), true) = (name.parse::<HostName>(), is_plain(path) && !path.contains(['*', '?', '%', ' '])) else {
+            return Err(format!(
+                "`{host}` is not a host name; write one such as shop.example.com or shop.example.com/api, without scheme, port or `*`"
+            ));
+        };
         let service = service.parse().map_err(|error| format!("the host {host} leads nowhere: {error}"))?;
-        match self.named.insert(name, service) {
+        match self.named.entry(name.to_string()).or_default().insert(path.trim_end_matches('/').to_owned(), service) {
             Some(_) => Err(format!("the host {host} is named twice; remove one")),
             None => Ok(()),
         }
+    }
+
+    /// The service that is named for the longest beginning of `path` at `host`. A path ends at a `/`: `/api` has `/api/x`, but not `/apis`.
+    ///
+    /// Where a host is divided by paths, a path with `..` leads nowhere. A service would resolve it to a place that is not its own here.
+    pub fn service_of(&self, host: &str, path: &str) -> Option<&ServiceKey> {
+        let is_below = |prefix: &str| {
+            prefix.is_empty() || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        let paths = self.named.get(host).filter(|paths| paths.keys().all(String::is_empty) || is_plain(path))?;
+        paths.iter().rev().find(|(prefix, _)| is_below(prefix)).map(|(_, service)| service)
     }
 
     /// Whether `service` is served under its [`ServiceKey::host_prefix`].
@@ -40,9 +52,30 @@ impl Hosts {
     }
 }
 
+/// Whether `path` has no segment `..`, in any spelling that a server may understand.
+fn is_plain(path: &str) -> bool {
+    let path = path.to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/").replace("%5c", "/");
+    !path.split(['/', '\\', ';']).any(|segment| segment == "..")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn longest_path_that_ends_at_a_slash_takes_the_request() {
+        let mut hosts = Hosts::default();
+        for (host, service) in [("a", "web"), ("a/api", "api"), ("a/api/v2/", "next"), ("b/public", "files")] {
+            hosts.name(host, &format!("shop/prod/{service}")).unwrap_or_default();
+        }
+        let of = |(host, path)| hosts.service_of(host, path).map_or("", |key| key.service.as_str());
+        assert_eq!(
+            ["/", "/apis", "/api", "/api/v1", "/api/v2"].map(|path| of(("a", path))),
+            ["web", "web", "api", "api", "next"]
+        );
+        let paths = ["/public/x", "/", "/public/../admin", "/public/%2E%2e%2Fadmin", "/public/..;/admin"];
+        assert_eq!(paths.map(|path| of(("b", path))), ["files", "", "", "", ""]);
+    }
 
     #[test]
     fn host_that_could_never_match_or_is_named_twice_is_refused() {

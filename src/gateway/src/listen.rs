@@ -5,7 +5,6 @@ use std::{
     io,
     net::SocketAddr,
     path::PathBuf,
-    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -15,29 +14,28 @@ use std::{
 
 use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::{
-        conn::auto,
-        graceful::{GracefulShutdown, Watcher},
-    },
+    rt::{TokioIo, TokioTimer},
+    server::graceful::GracefulShutdown,
 };
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     runtime::Handle,
     sync::{Semaphore, watch},
     task::JoinSet,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
+use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    activity::Activity,
+    access_log::AccessLog,
     admin::Admin,
     balance::Place,
-    body::BoxError,
-    config::{GatewayConfig, Limits},
+    certificates::{Certificates, keeper::Keeper},
+    config::GatewayConfig,
+    front::{Entrance, Front},
     measure::Meters,
-    proxy::{Inbound, Proxy},
+    proxy::{Https, Proxy},
     session::{self, Identity},
     table::TableHandle,
     table_file::{self, SavedTable, TableFile},
@@ -45,15 +43,16 @@ use super::{
     upstream::Upstream,
     workers::Workers,
 };
-use swell_model::{
-    rollout::assignment::StateVersion,
-    routing::{messages::GatewayId, table::ServiceKey},
-};
-use swell_system::sockets::{self, Speaks, prepare, speaks};
+use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
+use swell_security::site;
+use swell_system::sockets;
 
 /// How often a changing table is saved, and how long after a failure it is tried again. Instances that left the routes drain once that is on
 /// the disk, so this is also how long they may wait for it.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
+
+/// A gateway that stops leaves its newest connection so long to send a request. A client repeats none on a connection that it has just made.
+const FIRST_REQUEST_WITHIN: Duration = Duration::from_millis(500);
 
 /// Why a gateway did not start.
 #[derive(Debug, thiserror::Error)]
@@ -70,11 +69,14 @@ pub enum GatewayError {
 }
 
 /// A gateway that listens; it answers once it runs.
-#[derive(Debug)]
 pub struct Gateway {
     id: GatewayId,
     config: GatewayConfig,
-    listeners: Vec<(TcpListener, SocketAddr, Option<Arc<ServiceKey>>)>,
+    listeners: Vec<(TcpListener, SocketAddr, Entrance)>,
+    certificates: Arc<Certificates>,
+    /// None without a listener for HTTPS.
+    keeper: Option<Keeper>,
+    access_log: Option<AccessLog>,
     admin: Option<(TcpListener, SocketAddr)>,
     table: TableHandle,
     /// Follows the state version in force since the saved table was loaded.
@@ -108,17 +110,32 @@ impl Gateway {
         let (on_disk, _) = watch::channel(saved.as_ref().map(|saved| saved.table.state_version));
         let id = saved.map_or_else(new_id, |saved| saved.gateway);
         let unsaved = table.watch();
-        let mut listeners = Vec::new();
-        for wanted in &config.listeners {
-            let (listener, address) = listen(wanted.address)?;
-            listeners.push((listener, address, wanted.service.clone().map(Arc::new)));
-        }
+        let certificates = Arc::new(Certificates::default());
+        let has_tls = config.listeners.iter().any(|listener| listener.tls);
+        let keeper =
+            has_tls.then(|| Keeper::open(&config, Arc::clone(&certificates))).transpose().map_err(GatewayError::Configured)?;
+        let listeners = open_listeners(&config, &certificates)?;
+        let unwritable = |error| GatewayError::Configured(format!("failed to open the access log: {error}"));
+        let access_log = config.access_log.clone().map(AccessLog::open).transpose().map_err(unwritable)?;
         let admin = match config.admin {
             Some(address) => Some(listen(address)?),
             None => None,
         };
         let workers = Workers::start().await.map_err(GatewayError::Threads)?;
-        Ok(Self { id, config, listeners, admin, table, unsaved, saved: on_disk, meters, workers })
+        Ok(Self {
+            id,
+            config,
+            listeners,
+            certificates,
+            keeper,
+            access_log,
+            admin,
+            table,
+            unsaved,
+            saved: on_disk,
+            meters,
+            workers,
+        })
     }
 
     #[cfg(test)]
@@ -142,26 +159,38 @@ impl Gateway {
     }
 
     /// Serves until `shutdown`. Then it accepts no new connections, finishes requests in flight within
-    /// [`Limits::drain_timeout`], and closes what is left. The admin endpoints answer until the end.
+    /// [`crate::Limits::drain_timeout`], and closes what is left. The admin endpoints answer until the end.
     pub async fn run(self, shutdown: CancellationToken) {
         let addresses = self.addresses();
-        let Self { id, config, listeners, admin, table, unsaved, saved, meters, workers } = self;
+        let Self { id, config, listeners, certificates, keeper, access_log, admin, table, unsaved, saved, meters, workers } =
+            self;
         let serves = config.serves();
         let stopping = Arc::new(AtomicBool::new(false));
         let tunnels = Tunnels::default();
+        let secure = listeners.iter().filter(|(.., entrance)| entrance.tls.is_some() && config.redirects);
+        let redirects = secure.map(|(_, address, entrance)| (entrance.service.clone(), address.port())).collect();
+        let https = Https { certificates: Arc::clone(&certificates), redirects };
         let proxy_on = |runtime: &Handle| {
             let upstream = Upstream::new(config.limits.clone(), workers.runtimes().len());
             runtime.spawn(upstream.sweep());
-            (runtime.clone(), Arc::new(Proxy::new(table.clone(), &config, Arc::clone(&meters), upstream, tunnels.clone())))
+            let proxy = Proxy {
+                table: table.clone(),
+                limits: config.limits.clone(),
+                trust_forwarded: config.trust_forwarded,
+                meters: Arc::clone(&meters),
+                upstream,
+                tunnels: tunnels.clone(),
+                https: https.clone(),
+                access_log: access_log.clone(),
+            };
+            (runtime.clone(), Arc::new(proxy))
         };
         let proxies: Vec<_> = workers.runtimes().iter().map(proxy_on).collect();
         let permits = Arc::new(Semaphore::new(config.limits.connections_max));
 
         let mut accepting = JoinSet::new();
-        for (listener, _, service) in listeners {
-            let front = |(runtime, proxy)| {
-                Arc::new(Front::new(runtime, proxy, Arc::clone(&meters), service.clone(), config.limits.clone()))
-            };
+        for (listener, _, entrance) in listeners {
+            let front = |(runtime, proxy)| Arc::new(Front::new(runtime, proxy, entrance.clone()));
             let (fronts, drain_timeout) =
                 (proxies.iter().cloned().map(front).collect(), config.limits.drain_timeout.as_duration());
             accepting.spawn(accept(listener, fronts, Arc::clone(&permits), drain_timeout, shutdown.clone()));
@@ -169,8 +198,12 @@ impl Gateway {
         let until_end = CancellationToken::new();
         let mut beside = JoinSet::new();
         if let Some((listener, _)) = admin {
-            let admin = Admin { table: table.clone(), meters, stopping: Arc::clone(&stopping) };
+            let admin = Admin { table: table.clone(), meters, certificates, access_log, stopping: Arc::clone(&stopping) };
             beside.spawn(serve_admin(listener, admin, until_end.clone()));
+        }
+        if let Some(keeper) = keeper {
+            let kept = shutdown.clone().run_until_cancelled_owned(keeper.run(config.servers.clone(), table.clone()));
+            beside.spawn(async { kept.await.unwrap_or_default() });
         }
         if let Some(servers) = config.servers {
             let identity =
@@ -210,88 +243,47 @@ fn new_id() -> GatewayId {
     GatewayId(format!("{:032x}", fastrand::u128(..)))
 }
 
+/// Binds each address of `config`, or takes the inherited socket that has it.
+fn open_listeners(
+    config: &GatewayConfig,
+    certificates: &Arc<Certificates>,
+) -> Result<Vec<(TcpListener, SocketAddr, Entrance)>, GatewayError> {
+    let tls = site::server_config(certificates.clone()).map_err(|error| GatewayError::Configured(error.to_string()))?;
+    let tls = TlsAcceptor::from(Arc::new(tls));
+    let mut inherited: Vec<_> = config.inherited.iter().filter_map(|socket| Some((socket, socket.local_addr().ok()?))).collect();
+    let mut listeners = Vec::new();
+    for wanted in &config.listeners {
+        let is_wanted = |bound: SocketAddr| {
+            bound == wanted.address
+                || bound.port() == wanted.address.port() && bound.ip().is_unspecified() && wanted.address.ip().is_unspecified()
+        };
+        let (listener, address) =
+            match inherited.iter().position(|(_, bound)| is_wanted(*bound)).map(|place| inherited.remove(place)) {
+                Some((socket, address)) => {
+                    let own = socket.set_nonblocking(true).and_then(|()| TcpListener::from_std(socket.try_clone()?));
+                    (own.map_err(|source| GatewayError::Listen { address, source })?, address)
+                }
+                None => listen(wanted.address)?,
+            };
+        listeners.push((
+            listener,
+            address,
+            Entrance { service: wanted.service.clone().map(Arc::new), tls: wanted.tls.then(|| tls.clone()) },
+        ));
+    }
+    match inherited.first() {
+        Some((_, address)) => Err(GatewayError::Configured(format!(
+            "the service manager passed a socket for {address}; name it in `listen` or `https`"
+        ))),
+        None => Ok(listeners),
+    }
+}
+
 fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), GatewayError> {
     let error = |source| GatewayError::Listen { address, source };
     let listener = sockets::listen(address).map_err(error)?;
     let bound = listener.local_addr().map_err(error)?;
     Ok((listener, bound))
-}
-
-/// State shared by the connections of one listener on one thread.
-struct Front {
-    runtime: Handle,
-    proxy: Arc<Proxy>,
-    meters: Arc<Meters>,
-    service: Option<Arc<ServiceKey>>,
-    http1: auto::Builder<TokioExecutor>,
-    http2: auto::Builder<TokioExecutor>,
-    limits: Limits,
-}
-
-impl Front {
-    fn new(runtime: Handle, proxy: Arc<Proxy>, meters: Arc<Meters>, service: Option<Arc<ServiceKey>>, limits: Limits) -> Self {
-        let mut builder = auto::Builder::new(TokioExecutor::new());
-        builder
-            .http1()
-            .timer(TokioTimer::new())
-            .header_read_timeout(limits.header_read_timeout.as_duration())
-            .max_headers(limits.headers_max)
-            .max_buf_size(limits.header_bytes_max.0 as usize);
-        builder
-            .http2()
-            .timer(TokioTimer::new())
-            .keep_alive_interval(limits.header_read_timeout.as_duration())
-            .max_concurrent_streams(limits.http2_streams_max)
-            .max_header_list_size(u32::try_from(limits.header_bytes_max.0).unwrap_or(u32::MAX));
-        Self { runtime, proxy, meters, service, http1: builder.clone().http1_only(), http2: builder.http2_only(), limits }
-    }
-
-    async fn serve(
-        &self,
-        stream: std::net::TcpStream,
-        inbound: Arc<Inbound>,
-        graceful: Watcher,
-        stop: &CancellationToken,
-    ) -> Result<(), BoxError> {
-        let stream = TcpStream::from_std(stream)?;
-        prepare(&stream, self.limits.idle())?;
-        let limit = self.limits.header_read_timeout.as_duration();
-        match stop.run_until_cancelled(speaks(&stream, limit)).await.transpose()? {
-            Some(Speaks::Http1) => {
-                let service = service_fn(move |request: Request<Incoming>| {
-                    let (proxy, inbound) = (Arc::clone(&self.proxy), Arc::clone(&inbound));
-                    async move { Ok::<_, Infallible>(proxy.answer(request, &inbound).await) }
-                });
-                graceful.watch(self.http1.serve_connection_with_upgrades(TokioIo::new(stream), service)).await
-            }
-            // `graceful` is held meanwhile, so a gateway that stops waits for it.
-            Some(Speaks::Http2) => Box::pin(self.serve_http2(stream, inbound, stop)).await,
-            // It has sent nothing yet, so nothing of it is in flight.
-            None => Ok(()),
-        }
-    }
-
-    /// Tells the client to go away at `stop` or once it does not use the connection, and closes that if it stays unused.
-    async fn serve_http2(&self, stream: TcpStream, inbound: Arc<Inbound>, stop: &CancellationToken) -> Result<(), BoxError> {
-        let activity = Arc::new(Activity::default());
-        let service = service_fn(|request: Request<Incoming>| {
-            let (proxy, inbound, open) = (Arc::clone(&self.proxy), Arc::clone(&inbound), activity.begin());
-            async move { Ok::<_, Infallible>(proxy.answer(request, &inbound).await.map(|body| open.answer(body))) }
-        });
-        let mut connection = pin!(self.http2.serve_connection(TokioIo::new(stream), service));
-        let idle = self.limits.idle();
-        tokio::select! {
-            ended = &mut connection => return ended,
-            () = stop.cancelled() => {}
-            () = activity.until_unused(self.limits.header_read_timeout.as_duration(), idle) => {}
-        }
-        connection.as_mut().graceful_shutdown();
-        tokio::select! {
-            ended = connection => ended,
-            // Also without requests: the end of the last answer may still be on its way.
-            () = activity.until_unused(idle, idle) => Ok(()),
-        }
-    }
 }
 
 /// Accepts connections and hands each to one of `fronts` until `stop`, then lets open ones finish within `drain_timeout`.
@@ -303,7 +295,7 @@ async fn accept(
     stop: CancellationToken,
 ) {
     let graceful = GracefulShutdown::new();
-    let mut connections = JoinSet::new();
+    let (mut connections, closing, mut closes_at) = (JoinSet::new(), CancellationToken::new(), Instant::now());
     loop {
         let next = async {
             let permit = Arc::clone(&permits).acquire_owned().await;
@@ -323,8 +315,9 @@ async fn accept(
         };
         // Each connection holds a reference, so this is the thread with the fewest.
         let Some(least_used) = fronts.iter().min_by_key(|front| Arc::strong_count(front)) else { break };
-        let (front, watcher, stop) = (Arc::clone(least_used), graceful.watcher(), stop.clone());
-        let inbound = Inbound::new(peer, front.service.clone(), Arc::clone(&front.meters), permit);
+        let (front, watcher, stop) = (Arc::clone(least_used), graceful.watcher(), closing.clone());
+        let inbound = front.inbound(peer, permit);
+        closes_at = Instant::now() + FIRST_REQUEST_WITHIN;
         let serve = async move {
             if let Err(error) = front.serve(stream, Arc::new(inbound), watcher, &stop).await {
                 tracing::debug!(%peer, %error, "connection broke");
@@ -333,6 +326,8 @@ async fn accept(
         connections.spawn_on(serve, &least_used.runtime);
     }
     drop(listener);
+    sleep_until(closes_at).await;
+    closing.cancel();
     if timeout(drain_timeout, graceful.shutdown()).await.is_err() {
         tracing::warn!(connections = connections.len(), "drain timed out, closing connections with requests in flight");
     }

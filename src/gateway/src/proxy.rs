@@ -3,7 +3,10 @@
 use std::{
     borrow::Cow,
     net::SocketAddr,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use http_body_util::BodyExt;
@@ -17,15 +20,18 @@ use hyper::{
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::{
+    access_log::{AccessLog, Line},
     balance::Candidate,
     body::{BodyError, ClientBody},
-    config::{GatewayConfig, Limits},
+    certificates::{CHALLENGE_PATH, Certificates},
+    conditional,
+    config::Limits,
     endpoint::{InFlight, now_ms},
     headers::{self, Host, Peer},
     measure::Meters,
     outgoing::{Outgoing, OutgoingBody},
     pools::Wanted,
-    problem::problem,
+    problem::{problem, text},
     response_body::ResponseBody,
     retry::{self, Failure},
     table::{LiveService, LiveTable, TableHandle},
@@ -39,18 +45,30 @@ use swell_model::{rollout::assignment::StateVersion, routing::table::ServiceKey}
 /// Forwards requests; one for each thread.
 #[derive(Debug)]
 pub struct Proxy {
-    table: TableHandle,
-    limits: Limits,
-    trust_forwarded: bool,
-    meters: Arc<Meters>,
-    upstream: Upstream,
-    tunnels: Tunnels,
+    pub table: TableHandle,
+    pub limits: Limits,
+    pub trust_forwarded: bool,
+    pub meters: Arc<Meters>,
+    pub upstream: Upstream,
+    pub tunnels: Tunnels,
+    pub https: Https,
+    pub access_log: Option<AccessLog>,
+}
+
+/// The part that plain requests have in HTTPS: challenges and redirects.
+#[derive(Debug, Clone)]
+pub struct Https {
+    pub certificates: Arc<Certificates>,
+    /// The listeners with TLS to which requests for a host with a certificate are redirected, each with its pinned service and its port.
+    pub redirects: Vec<(Option<Arc<ServiceKey>>, u16)>,
 }
 
 /// A client's connection, counted while it or its tunnel is open.
 #[derive(Debug)]
 pub struct Inbound {
     peer: Peer,
+    /// Whether its last request has a body that was not read to its end.
+    pub is_uploading: Arc<AtomicBool>,
     pinned: Option<Arc<ServiceKey>>,
     meters: Arc<Meters>,
     _permit: OwnedSemaphorePermit,
@@ -58,9 +76,9 @@ pub struct Inbound {
 
 impl Inbound {
     /// A connection from `peer` to a listener for `pinned`, or for any service. Holds `permit` until it ends.
-    pub fn new(peer: SocketAddr, pinned: Option<Arc<ServiceKey>>, meters: Arc<Meters>, permit: OwnedSemaphorePermit) -> Self {
+    pub fn new(peer: Peer, pinned: Option<Arc<ServiceKey>>, meters: Arc<Meters>, permit: OwnedSemaphorePermit) -> Self {
         meters.connections.fetch_add(1, Relaxed);
-        Self { peer: Peer::new(peer), pinned, meters, _permit: permit }
+        Self { peer, is_uploading: Arc::default(), pinned, meters, _permit: permit }
     }
 }
 
@@ -92,30 +110,68 @@ impl Refusal {
 }
 
 impl Proxy {
-    /// A proxy that routes by `table`, sends through `upstream` and counts in `meters`.
-    pub fn new(table: TableHandle, config: &GatewayConfig, meters: Arc<Meters>, upstream: Upstream, tunnels: Tunnels) -> Self {
-        Self { table, limits: config.limits.clone(), trust_forwarded: config.trust_forwarded, meters, upstream, tunnels }
-    }
-
     /// Answers one request of a client.
     pub async fn answer(&self, mut request: Request<Incoming>, inbound: &Arc<Inbound>) -> Answer {
-        let version = request.version();
-        let mut visitor = Visitor::take_from(request.headers_mut());
-        let answer = match self.outgoing(request, inbound).await {
-            Ok((service, outgoing, upgrade)) => self.forward(service, outgoing, upgrade, &mut visitor).await,
-            Err(refusal) => Err(refusal),
+        let mut line = self.access_log.as_ref().map(|_| Box::new(Line::begin(&request, inbound.peer.ip)));
+        let (version, mut is_uploading) = (request.version(), !request.body().is_end_stream());
+        let (mut visitor, date) =
+            (Visitor::take_from(request.headers_mut()), conditional::take_date(&request.method().clone(), request.headers_mut()));
+        let answer = match self.own_answer(&request, inbound) {
+            Some(answer) => Ok(answer),
+            None => match self.outgoing(request, inbound).await {
+                Ok((service, mut outgoing, upgrade)) => {
+                    if let Some(line) = &mut line {
+                        (line.client, line.service) =
+                            (headers::client_address(&outgoing.headers).unwrap_or(line.client), Some(service.key.clone()));
+                    }
+                    let answer = self.forward(service, &mut outgoing, upgrade, &mut visitor, line.as_deref_mut()).await;
+                    is_uploading = outgoing.body.upload().is_some_and(|upload| !upload.is_read());
+                    answer
+                }
+                Err(refusal) => Err(refusal),
+            },
         };
+        // After a request that the gateway finds malformed, what follows on the connection may not be a request of its own.
+        let closes = is_uploading
+            || answer.as_ref().is_err_and(|refusal| {
+                matches!(refusal.status, StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
+            });
         let mut answer = answer.unwrap_or_else(|refusal| {
             self.meters.refused(refusal.status.as_u16());
-            let mut answer = problem(refusal.status, &refusal.detail);
-            if refusal.status == StatusCode::BAD_REQUEST && version != Version::HTTP_2 {
-                // What follows on the connection may not be a request of its own.
-                answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-            }
-            answer
+            problem(refusal.status, &refusal.detail)
         });
+        if version != Version::HTTP_2 && answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+            inbound.is_uploading.store(is_uploading, Relaxed);
+            answer.headers_mut().extend(closes.then_some((header::CONNECTION, const { HeaderValue::from_static("close") })));
+        }
+        date.inspect(|date| conditional::apply(date, &mut answer));
         visitor.amend(answer.headers_mut());
+        if let Some((log, line)) = self.access_log.as_ref().zip(line) {
+            log.add(*line, &answer);
+        }
         answer
+    }
+
+    /// The answer to the challenge of a certificate authority, or the redirect to HTTPS.
+    fn own_answer(&self, request: &Request<Incoming>, inbound: &Inbound) -> Option<Answer> {
+        let (Https { certificates, redirects }, peer, path) = (&self.https, &inbound.peer, request.uri().path());
+        let redirect_port = redirects.iter().find(|(pinned, _)| *pinned == inbound.pinned).map(|(_, port)| *port);
+        let is_secure = peer.is_secure || self.trust_forwarded && headers::is_forwarded_https(request.headers());
+        // A service may answer the challenges of an order of its own, such as the one for a certificate file.
+        let is_challenge = path.starts_with(CHALLENGE_PATH);
+        if !is_challenge && (is_secure || redirect_port.is_none()) {
+            return None;
+        }
+        let host = peer.host_of(request).ok()??;
+        if is_challenge {
+            return Some(text(StatusCode::OK, "application/octet-stream", certificates.challenge_answer(&host.name, path)?));
+        }
+        certificates.of(&host.name)?;
+        let port = redirect_port.filter(|port| *port != 443).map(|port| format!(":{port}")).unwrap_or_default();
+        let rest = request.uri().path_and_query().map(PathAndQuery::as_str).filter(|rest| rest.starts_with('/')).unwrap_or("/");
+        let mut answer = text(StatusCode::PERMANENT_REDIRECT, "text/plain", String::new());
+        answer.headers_mut().insert(header::LOCATION, format!("https://{}{port}{rest}", host.name).try_into().ok()?);
+        Some(answer)
     }
 
     /// Finds the service and turns the client's request into one for an instance.
@@ -134,7 +190,16 @@ impl Proxy {
                 "CONNECT is not supported: the gateway forwards requests to services only",
             ));
         }
-        let service = self.service(host.as_deref(), inbound.pinned.as_deref())?;
+        // hyper bounds only its buffer, which may hold more than it was asked to.
+        let header_bytes: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        if header_bytes as u64 > self.limits.header_bytes_max.0 {
+            return Err(Refusal::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the request's headers are too large"));
+        }
+        if !headers::has_plain_framing(request.headers()) {
+            let detail = "the request has a `Transfer-Encoding` other than one `chunked`, or a `Content-Length` besides";
+            return Err(Refusal::new(StatusCode::BAD_REQUEST, detail));
+        }
+        let service = self.service(host.as_deref(), request.uri().path(), inbound)?;
         let content_length = request.body().size_hint().exact();
         if content_length.is_some_and(|length| length > self.limits.request_body_max.0) {
             return Err(self.too_long());
@@ -165,9 +230,9 @@ impl Proxy {
         ))
     }
 
-    fn service(&self, host: Option<&Host>, pinned: Option<&ServiceKey>) -> Result<Arc<LiveService>, Refusal> {
+    fn service(&self, host: Option<&Host>, path: &str, inbound: &Inbound) -> Result<Arc<LiveService>, Refusal> {
         let table = self.table.load();
-        let wanted = pinned.or_else(|| table.key_for_host(&host?.name));
+        let wanted = inbound.pinned.as_deref().or_else(|| table.key_for(&host?.name, path));
         if let Some(service) = wanted.and_then(|key| table.service(key)) {
             return Ok(Arc::clone(service));
         }
@@ -177,7 +242,10 @@ impl Proxy {
         }
         Err(match wanted {
             Some(key) => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("the service {key} is not deployed; deploy it")),
-            None => Refusal::new(StatusCode::NOT_FOUND, unknown_host(host.map_or("", |host| host.name.as_str()), &table)),
+            None => Refusal::new(
+                StatusCode::NOT_FOUND,
+                unknown_host(host.map_or("", |host| host.name.as_str()), &table, &inbound.peer),
+            ),
         })
     }
 
@@ -206,9 +274,10 @@ impl Proxy {
     async fn forward(
         &self,
         mut service: Arc<LiveService>,
-        mut outgoing: Outgoing,
+        outgoing: &mut Outgoing,
         upgrade: Option<Upgrade>,
         visitor: &mut Visitor,
+        mut line: Option<&mut Line>,
     ) -> Result<Answer, Refusal> {
         let mut tried: Vec<SocketAddr> = Vec::new();
         service.budget.earn();
@@ -220,7 +289,10 @@ impl Proxy {
         while let Some((candidate, in_flight)) = instance {
             let now = Instant::now();
             tally.begin(Arc::clone(&candidate), now.into_std());
-            let failure = match self.upstream.send(&candidate.endpoint, &mut outgoing, now).await {
+            if let Some(line) = &mut line {
+                (line.release, line.instance) = (Some((*candidate.release).clone()), Some(candidate.endpoint.address));
+            }
+            let failure = match self.upstream.send(&candidate.endpoint, outgoing, now).await {
                 Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS && upgrade.is_none() => Failure::Garbled,
                 Ok(response) => return Ok(self.pass_on(response, &candidate, in_flight, tally, upgrade)),
                 Err(failure) => failure,
@@ -235,7 +307,7 @@ impl Proxy {
                 && retry::may_retry(failure, &outgoing.method, outgoing.body.left())
                 && service.budget.spend(now_ms());
             if !again {
-                return Err(self.gave_up(failure, &service, &outgoing));
+                return Err(self.gave_up(failure, &service, outgoing));
             }
             self.meters.retries.fetch_add(1, Relaxed);
             (_, instance) = self.table.begin(&mut service, visitor, &outgoing.headers, &tried);
@@ -331,12 +403,13 @@ fn count_failure(service: &LiveService, candidate: &Candidate, failure: Failure,
     }
 }
 
-/// The same words whether or not the cluster has such a service.
-fn unknown_host(host: &str, table: &LiveTable) -> String {
-    let known = if table.examples.is_empty() {
-        "none, nothing is deployed in its environments".to_owned()
-    } else {
-        table.examples.join(", ")
-    };
-    format!("no service has the host {host}; known: {known}; `host` and `env` in this gateway's file say what it serves")
+/// The same words whether or not the cluster has such a service. Only a developer's own gateway lists its hosts, and only to that machine.
+fn unknown_host(host: &str, table: &LiveTable, peer: &Peer) -> String {
+    match table.examples.as_ref().filter(|_| peer.ip.is_loopback()) {
+        Some(known) if known.is_empty() => {
+            format!("no service has the host {host}; known: none, nothing is deployed in its environments")
+        }
+        Some(known) => format!("no service has the host {host}; known: {}", known.join(", ")),
+        None => format!("no service has the host {host}, or this path of it"),
+    }
 }

@@ -77,8 +77,8 @@ impl LiveService {
 pub struct LiveTable {
     pub state_version: StateVersion,
     pub hash: RoutesHash,
-    /// The first hosts that are served, and `…` if there are more than [`EXAMPLES_MAX`].
-    pub examples: Vec<String>,
+    /// The first hosts that are served, and `…` if there are more than [`EXAMPLES_MAX`]. None unless it serves all environments, as for `swell dev`.
+    pub examples: Option<Vec<String>>,
     by_key: SharedMap<ServiceKey, Arc<LiveService>>,
     trials: SharedMap<ServiceKey, Arc<LiveTrial>>,
     hosts: Arc<Hosts>,
@@ -93,10 +93,15 @@ impl LiveTable {
         self.by_key.get(key)
     }
 
-    /// Looks up the service of a host (lower case, without port): by configured host names first, then by
+    /// Looks up the service of a host (lower case, without port) and a path: by configured host names first, then by
     /// [`ServiceKey::host_prefix`].
-    pub fn key_for_host(&self, host: &str) -> Option<&ServiceKey> {
-        self.hosts.named.get(host).or_else(|| host_candidates(host).find_map(|name| self.by_prefix.get(name)?.first()))
+    pub fn key_for(&self, host: &str, path: &str) -> Option<&ServiceKey> {
+        self.hosts.service_of(host, path).or_else(|| host_candidates(host).find_map(|name| self.by_prefix.get(name)?.first()))
+    }
+
+    /// Whether any path of `host` leads to a service.
+    pub fn serves(&self, host: &str) -> bool {
+        self.hosts.named.contains_key(host) || self.key_for(host, "/").is_some()
     }
 
     /// Returns all services, in no order.
@@ -359,12 +364,12 @@ impl Source {
 }
 
 /// Returns the host names of some services, for answers to requests for unknown ones.
-fn examples(hosts: &Hosts, routes: &RouteTable) -> Vec<String> {
+fn examples(hosts: &Hosts, routes: &RouteTable) -> Option<Vec<String>> {
     let prefixes = routes.services().keys().filter(|key| hosts.serves_prefix_of(key)).map(ServiceKey::host_prefix);
     let mut served = hosts.named.keys().cloned().chain(prefixes);
     let mut examples: Vec<String> = served.by_ref().take(EXAMPLES_MAX).collect();
     examples.extend(served.next().map(|_| "…".to_owned()));
-    examples
+    hosts.all_environments.then_some(examples)
 }
 
 /// By address, with the release last seen there: another release gets a clean record.

@@ -23,6 +23,7 @@ use tokio::{
 
 use super::{
     body::RequestBody,
+    closing::Answerable,
     config::Limits,
     endpoint::{Endpoint, now_ms},
     measure::lock,
@@ -126,7 +127,7 @@ impl Upstream {
     async fn connect(&self, address: SocketAddr, due: Instant) -> io::Result<Connection> {
         let stream = timeout(self.limits.connect_timeout.as_duration(), TcpStream::connect(address)).await??;
         prepare(&stream, self.limits.idle())?;
-        let handshake = http1::Builder::new().max_headers(ANSWER_HEADERS_MAX).handshake(TokioIo::new(stream));
+        let handshake = http1::Builder::new().max_headers(ANSWER_HEADERS_MAX).handshake(TokioIo::new(Answerable(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         // Its errors also reach the request or the body that they concern.
         tokio::spawn(connection.with_upgrades());

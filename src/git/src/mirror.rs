@@ -377,6 +377,30 @@ impl Mirror {
         self.copy_commit(commit, dest).await
     }
 
+    /// Adds the earlier commits of `commit`, and their tags as the remote has them now, to its checkout in `dest`.
+    pub async fn add_history(&self, commit: &CommitId, dest: &Path) -> Result<(), GitError> {
+        self.fetch().await?;
+        let dest = &tokio::fs::canonicalize(dest).await.map_err(GitError::io("locate", dest))?;
+        let list = ["for-each-ref", "--format=%(objectname) %(refname)", "--merged", commit.as_str(), "refs/tags"];
+        let tags = String::from_utf8_lossy(&self.local("listing tags").args(list).run_ok().await?).into_owned();
+        let ids = tags.lines().filter_map(|line| line.split(' ').next()).chain([commit.as_str()]);
+        files::remove(&dest.join(".git/shallow")).await?;
+        self.copy_objects(ids.map(|id| format!("{id}\n")).collect(), dest).await?;
+        let refs = dest.join(".git/packed-refs");
+        files::append(&refs, tags).await?;
+        self.git.hand_over(&refs)
+    }
+
+    /// Packs the objects that the lines of `ids` lead to into the repository at `dest`. Returns the path of the pack within it.
+    async fn copy_objects(&self, ids: String, dest: &Path) -> Result<String, GitError> {
+        let objects = [("GIT_ALTERNATE_OBJECT_DIRECTORIES", quoted(&self.git_dir.join("objects")))];
+        let copy = self.git.command("copying a commit").writing(dest).timeout(NETWORK_TIMEOUT).args(["-C"]).args([dest]);
+        let copy = copy.reading(&self.git_dir).envs(objects).stdin(ids);
+        // The files that are checked out are not synced either.
+        let copy = copy.args(["-c", "core.fsync=none", "pack-objects", "--quiet", "--revs", "--window=0", COPIED_PACK]);
+        Ok(format!("{COPIED_PACK}-{}.pack", String::from_utf8_lossy(&copy.run_ok().await?).trim_end()))
+    }
+
     /// Takes few commands in a row, as each takes milliseconds to start: a shallow fetch alone would be seven.
     async fn copy_commit(&self, id: &CommitId, dest: &Path) -> Result<Checkout, GitError> {
         let at = |what: &str| self.git.command(what).writing(dest).timeout(NETWORK_TIMEOUT).args(["-C"]).args([dest]);
@@ -387,11 +411,7 @@ impl Mirror {
         let shallow = dest.join(".git/shallow");
         files::append(&shallow, format!("{commit}\n")).await?;
         self.git.hand_over(&shallow)?;
-        let objects = [("GIT_ALTERNATE_OBJECT_DIRECTORIES", quoted(&self.git_dir.join("objects")))];
-        let copy = at("copying a commit").reading(&self.git_dir).envs(objects).stdin(format!("{commit}\n"));
-        // The files that are checked out are not synced either.
-        let copy = copy.args(["-c", "core.fsync=none", "pack-objects", "--quiet", "--revs", "--window=0", COPIED_PACK]);
-        let pack = format!("{COPIED_PACK}-{}.pack", String::from_utf8_lossy(&copy.run_ok().await?).trim_end());
+        let pack = self.copy_objects(format!("{commit}\n"), dest).await?;
         // Neither of the other two commands compares what an object holds with its id.
         let verify = at("verifying a commit").args(["index-pack", "--verify", &pack]);
         let checkout = at("checking out").args(["checkout", "--quiet", "--force", "--detach", commit.as_str()]);

@@ -133,11 +133,14 @@ async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Princip
     if !needed.iter().any(|needed| role.allows(*needed)) {
         app.denials.record(sender, Denial::Forbidden, &line(&request.method, &request.uri));
         let names: Vec<_> = needed.iter().map(|role| role.name()).collect();
-        let action = match (rule.needs, needed) {
-            (Needs::Git, [Role::Developer]) => "a push".to_owned(),
+        let action = match (rule.needs, needed, &request.uri.path().split('/').collect::<Vec<_>>()[..]) {
+            (Needs::Git, [Role::Developer], _) => "a push".to_owned(),
+            (_, _, ["", "v1", _, name, verb]) if request.method == Method::POST && !verb.ends_with('s') => {
+                format!("to {verb} {name}, a token")
+            }
             _ => format!("{} {}", request.method, request.uri.path()),
         };
-        let detail = format!("the token's role is {role}; {action} needs the role {}", names.join(" or "));
+        let detail = format!("{action} needs the role {}, and yours is {role}", names.join(" or "));
         return Err(Problem::new(
             StatusCode::FORBIDDEN,
             "forbidden",

@@ -27,6 +27,7 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("builds", "state") => states(&BuildState::ALL.map(BuildState::name)),
         ("rollouts", "state") => states(&RolloutState::ALL.map(RolloutState::name)),
         ("forges", "provider") => json!({ "enum": Provider::ALL.map(Provider::name) }),
+        ("certificates", "host") => json!({ "pattern": r"^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$", "maxLength": 254 }),
         ("artifacts", "prefix") => pattern("[0-9a-f]{0,63}"),
         ("events", "after") => pattern(&format!(r"{NUMBER}\.[0-9]{{1,9}}")),
         ("events", "subject") => pattern(&format!("{SUBJECT}(,{SUBJECT}){{0,31}}")),

@@ -14,9 +14,9 @@ use super::{
     request_classes::RequestClass,
     resources::{
         analysis, artifact_imports, artifacts, attempt_logins, attempts, audit, authority, backup, blobs, builds, caches,
-        cluster, commits, dashboard, discovery, distribution, environments, events, fleet_map, forges, gateways, git, health,
-        hooks, images, joins, lifecycle, log_excerpts, log_lines, logs, members, overview, pipelines, placements, plans,
-        previews, provenance, reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners,
+        certificates, cluster, commits, dashboard, discovery, distribution, environments, events, fleet_map, forges, gateways,
+        git, health, hooks, images, joins, lifecycle, log_excerpts, log_lines, logs, members, overview, pipelines, placements,
+        plans, previews, provenance, reconfigurations, releases, repositories, restarts, rollbacks, rollouts, runners,
         secret_deliveries, secrets, service_logs, sessions, sign_in, targets, test_results, tokens, triggers, why,
     },
 };
@@ -137,6 +137,10 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(releases::get)),
         of(READ, routes!(provenance::get)),
         of(READ, routes!(provenance::public_key)),
+        of(READ, routes!(certificates::list)),
+        of(READ, routes!(certificates::get)),
+        of(ADMIN, routes!(certificates::request)),
+        of(ADMIN, routes!(certificates::remove)),
         of(READ, routes!(images::list)),
         // An image runs with the secrets of every pipeline that names it.
         streaming(RequestClass::Transfer, ADMIN, routes!(images::import)),
@@ -242,6 +246,14 @@ pub fn undocumented() -> Vec<Undocumented> {
             streams: true,
             class: RequestClass::Watch,
             routes: routing::post(service_logs::answer),
+        },
+        Undocumented {
+            methods: &[Method::POST],
+            path: "/v1/gateways/certificates",
+            needs: Needs::OneOf(&[Role::Gateway]),
+            streams: false,
+            class: RequestClass::Secrets,
+            routes: routing::post(certificates::to_gateway),
         },
         Undocumented {
             methods: GET,

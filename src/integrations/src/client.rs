@@ -14,8 +14,8 @@ pub(crate) enum Destination {
     Https,
     /// https, verified by these authorities alone.
     HttpsVerifiedBy(Vec<Certificate>),
-    /// The https API of a forge, reached through the same proxy as its repositories.
-    HttpsForge,
+    /// The https of a forge or a public certificate authority, reached through `https_proxy`.
+    HttpsPublic,
 }
 
 impl Destination {
@@ -37,7 +37,7 @@ pub(crate) fn build(destination: Destination, timeout: Duration) -> reqwest::Res
         Destination::Http => client.no_proxy().tls_certs_only([]),
         Destination::Https => client.no_proxy(),
         Destination::HttpsVerifiedBy(authorities) => client.no_proxy().tls_certs_only(authorities),
-        Destination::HttpsForge => client,
+        Destination::HttpsPublic => client,
     };
     client.timeout(timeout).user_agent(concat!("swell/", env!("CARGO_PKG_VERSION"))).build()
 }

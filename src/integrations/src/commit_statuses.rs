@@ -44,7 +44,7 @@ impl CommitStatuses {
         let (path, body) = request(forge, repository, status);
         let url = format!("{}/{path}", forge.api());
         let is_https = url.starts_with("https:");
-        let destination = if is_https { Destination::HttpsForge } else { Destination::Http };
+        let destination = if is_https { Destination::HttpsPublic } else { Destination::Http };
         let build = || async move { client::build(destination, ANSWER_WITHIN) };
         let client = self.clients[usize::from(is_https)].get_or_try_init(build).await.map_err(failed)?;
         let request = client.post(&url).json(&body);

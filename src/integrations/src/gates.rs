@@ -47,9 +47,10 @@ impl Gates {
 }
 
 impl GateClient for Gates {
-    fn check(&self, instance: SocketAddr, path: &str) -> BoxFuture<'static, Result<(), String>> {
+    fn check(&self, instance: SocketAddr, host: &str, path: &str) -> BoxFuture<'static, Result<(), String>> {
         // The slash ends the host, so that a path such as `@other/` cannot name another one.
-        let request = self.instances.get(format!("http://{instance}/{}", path.strip_prefix('/').unwrap_or(path)));
+        let request =
+            self.instances.get(format!("http://{instance}/{}", path.strip_prefix('/').unwrap_or(path))).header("host", host);
         Box::pin(async move {
             match request.send().await.map_err(|error| client::describe(error, CHECK_TIMEOUT))?.status().as_u16() {
                 200..400 => Ok(()),

@@ -140,7 +140,9 @@ pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, 
     tables.for_each(Scan::all(), |release: Release| {
         content.extend(release.provenance.filter(|_| needed.contains(&release.artifact)));
     })?;
-    tables.for_each(Scan::all(), |stored: StoredImage| content.extend(stored.image.layers.iter().map(|layer| layer.digest)))?;
+    tables.for_each(Scan::all(), |stored: StoredImage| {
+        content.extend(stored.image.layers.iter().flat_map(|layer| [layer.digest, layer.manifest]))
+    })?;
     tables.for_each(Scan::all(), |bundle: Bundle| content.extend([bundle.digest]))?;
     tables.for_each(Scan::all(), |segment: ArchiveSegment| content.extend([segment.summary.digest]))?;
     Ok(content)

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     archive::{ArchiveEntry, SealedEntry, SegmentSummary},
     build::{AttemptEnd, Cause, PhaseRecord, Resources, cache::CacheAction, messages::RunnerInfo},
+    certificate::CertificateAction,
     clock::MonotonicTime,
     digest::Digest,
     event::{EventSeq, Subject},
@@ -24,7 +25,10 @@ use crate::{
     principal::Principal,
     rejection::Rejection,
     repository::{BundleRange, CommitId, RefUpdate},
-    rollout::{Evidence, FailingRequests, Gate, Purpose, Verdict, plan::Plan, planning::PlanBasis},
+    rollout::{
+        Evidence, FailingRequests, Gate, Purpose, Verdict,
+        plan::{Plan, PlanBasis},
+    },
     routing::service::ServedServices,
     secret::SecretAction,
     server::ServerAction,
@@ -91,6 +95,7 @@ pub enum Action {
     Cache(CacheAction),
     Artifact(ArtifactAction),
     Image(ImageAction),
+    Certificate(CertificateAction),
     Archive(ArchiveAction),
     Environment(EnvironmentAction),
     /// Targets and runners.
@@ -354,6 +359,11 @@ pub enum EnvironmentAction {
     /// Asks for new instances of a pipeline on one target, or on all that are not cordoned: `environment.restart-requested`. Proposed by
     /// people. Rejected while a rollout or another restart is under way there.
     Restart { name: EnvironmentName, pipeline: PipelineName, target: Option<TargetName>, why: Option<String> },
+    /// Begins a restart of some of `targets`, whose instances keep failing their probes: `environment.restart-requested`. Proposed by the
+    /// leader. Changes nothing where [`crate::rollout::healing`] says to wait.
+    Heal { name: EnvironmentName, pipeline: PipelineName, targets: RoaringBitmap },
+    /// Chooses the targets of services with a number of `instances` again: `environment.instances-moved`. Proposed by the leader.
+    MoveInstances { name: EnvironmentName, pipeline: PipelineName },
     /// Takes the next step of a restart, if one is due: `environment.restart-advanced`, `environment.restart-ended`. Proposed by the
     /// pipeline's actor.
     AdvanceRestart {
@@ -524,6 +534,7 @@ into_action!(
     CacheAction => Cache,
     ArtifactAction => Artifact,
     ImageAction => Image,
+    CertificateAction => Certificate,
     ArchiveAction => Archive,
     EnvironmentAction => Environment,
     FleetAction => Fleet,

@@ -163,6 +163,10 @@ names! {
     ArtifactDeleted => "artifact.deleted",
     ImageImported => "image.imported",
     ImageRemoved => "image.removed",
+    CertificateRequested => "certificate.requested",
+    CertificateIssued => "certificate.issued",
+    CertificateOrderFailed => "certificate.order-failed",
+    CertificateRemoved => "certificate.removed",
     ReleaseCreated => "release.created",
     /// An automatic rollout could not start.
     ReleaseDeploySkipped => "release.deploy-skipped",
@@ -181,6 +185,8 @@ names! {
     EnvironmentTargetsCaughtUp => "environment.targets-caught-up",
     /// A person asked for new instances of the release that runs.
     EnvironmentRestartRequested => "environment.restart-requested",
+    /// A service with a number of `instances` got other targets.
+    EnvironmentInstancesMoved => "environment.instances-moved",
     /// The next targets of a restart replace their instances.
     EnvironmentRestartAdvanced => "environment.restart-advanced",
     EnvironmentRestartEnded => "environment.restart-ended",

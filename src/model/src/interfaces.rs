@@ -10,6 +10,7 @@ use futures::{Sink, future::BoxFuture, stream::BoxStream};
 pub use crate::{build::messages::LogChunk, rollout::QueryError};
 use crate::{
     build::messages::{RunnerToServer, ServerToRunner},
+    certificate::{Account, Authority, HostName, Issued, OrderError},
     cluster::Epoch,
     command::{Action, Outcome},
     digest::Digest,
@@ -169,11 +170,20 @@ pub trait LogSource: Send + Sync {
 
 /// Makes the requests of HTTP and Prometheus gates. Each call bounds its own time and the size of the answer.
 pub trait GateClient: Send + Sync {
-    /// Sends `GET path` to an instance. Succeeds with a status from 200 to 399; the error says in a few words what came instead.
-    fn check(&self, instance: std::net::SocketAddr, path: &str) -> BoxFuture<'static, Result<(), String>>;
+    /// Sends `GET path` for `host` to an instance. Succeeds with a status from 200 to 399; the error says in a few words what came instead.
+    fn check(&self, instance: std::net::SocketAddr, host: &str, path: &str) -> BoxFuture<'static, Result<(), String>>;
 
     /// Evaluates a PromQL query that must give one number, `ago` before the present.
     fn query(&self, query: &str, ago: crate::units::Millis) -> BoxFuture<'static, Result<f64, QueryError>>;
+}
+
+/// Speaks ACME with authorities. Each call ends within a few minutes.
+pub trait CertificateOrders: Send + Sync {
+    /// Makes an account, and agrees to the authority's terms.
+    fn register(&self, authority: &Authority) -> BoxFuture<'static, Result<Account, OrderError>>;
+
+    /// Orders a certificate for a new key. The gateways answer the challenge.
+    fn order(&self, host: &HostName, account: &Account, authority: &Authority) -> BoxFuture<'static, Result<Issued, OrderError>>;
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ pub mod archive;
 pub mod attention;
 pub mod backup;
 pub mod build;
+pub mod certificate;
 pub mod change;
 mod check;
 pub mod clock;

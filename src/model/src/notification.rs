@@ -37,7 +37,7 @@ pub enum Topic {
     FailingRequests,
     LostTarget,
     /// A server stepped aside for a full disk, or has other events than the rest; events are lost; the content store passed a water mark;
-    /// or an actor of the leader keeps failing.
+    /// an order for a certificate failed; or an actor of the leader keeps failing.
     FailedServer,
     /// A rollout waits until a person promotes or aborts it.
     Approval,
@@ -74,6 +74,7 @@ impl Topic {
             EventKind::ServerSteppedAside
             | EventKind::ServerDiverged
             | EventKind::ClusterEventsLost
+            | EventKind::CertificateOrderFailed
             | EventKind::ClusterContentLevelChanged => &[Self::FailedServer],
             // Any developer can make the schedule of a pipeline fail.
             EventKind::ActorFailed if !matches!(event.subject, Subject::Pipeline(_)) => &[Self::FailedServer],

@@ -324,6 +324,7 @@ impl Rejection {
             Rejection::Identity(rejection) => rejection.hint(),
             Rejection::TokenRevoked(_) => "an administrator makes a new one with `swell token create`".into(),
             Rejection::NotFound(Subject::Environment(_)) => "`swell env ls` lists them; `swell env create` makes one".into(),
+            Rejection::NotFound(Subject::Certificate(_)) => "`swell cert ls` lists them".into(),
             Rejection::NotFound(Subject::Image(_)) => "`swell image ls` lists them".into(),
             Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
             Rejection::NotFound(Subject::Repository(_)) => "`swell repo ls` lists them; `swell repo create` makes one".into(),

@@ -29,6 +29,8 @@ pub enum Subject {
     Artifact(Digest),
     /// An image, by name or digest.
     Image(String),
+    /// The certificate of a host name.
+    Certificate(String),
     Release(ReleaseId),
     Environment(EnvironmentName),
     Target(TargetName),
@@ -51,6 +53,7 @@ impl fmt::Display for Subject {
             Subject::Pipeline(name) => write!(f, "pipeline/{name}"),
             Subject::Build(id) => write!(f, "build/{id}"),
             Subject::Artifact(digest) => write!(f, "artifact/{digest}"),
+            Subject::Certificate(host) => write!(f, "certificate/{host}"),
             Subject::Image(name) => write!(f, "image/{name}"),
             Subject::Release(id) => write!(f, "release/{id}"),
             Subject::Environment(name) => write!(f, "environment/{name}"),
@@ -87,6 +90,7 @@ fn parse(text: &str) -> Option<Subject> {
         ("pipeline", name) => Subject::Pipeline(name.parse().ok()?),
         ("build", id) => Subject::Build(id.parse().ok()?),
         ("artifact", digest) => Subject::Artifact(digest.parse().ok()?),
+        ("certificate", host) => Subject::Certificate(host.to_owned()),
         ("image", name) => Subject::Image(name.to_owned()),
         ("release", id) => Subject::Release(id.parse().ok()?),
         ("environment", name) => Subject::Environment(name.parse().ok()?),

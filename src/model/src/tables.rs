@@ -75,6 +75,7 @@ pub enum Table {
     Images,
     /// Digests of images, by name.
     ImagesByName,
+    HostCertificates,
     Releases,
     Environments,
     /// Members of environments, by chunk of targets.
@@ -159,7 +160,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 73] = [
+    pub const ALL: [Table; 74] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
@@ -191,6 +192,7 @@ impl Table {
         Table::Artifacts,
         Table::Images,
         Table::ImagesByName,
+        Table::HostCertificates,
         Table::Releases,
         Table::Environments,
         Table::EnvironmentMembers,
@@ -269,6 +271,7 @@ impl Table {
             Table::Artifacts => "artifacts",
             Table::Images => "images",
             Table::ImagesByName => "images_by_name",
+            Table::HostCertificates => "host_certificates",
             Table::Releases => "releases",
             Table::Environments => "environments",
             Table::EnvironmentMembers => "environment_members",

@@ -22,7 +22,7 @@ use swell_model::{
     release::{Artifact, Release, release_key},
     rollout::{
         ChunkSets, Deployment, OpenRollout, Rollout, RolloutHead,
-        assignment::{self, Beside, DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion, assigned_sets},
+        assignment::{self, DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion, assigned_sets},
     },
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
@@ -480,12 +480,15 @@ impl Assignments {
         let mut changed = RoaringBitmap::new();
         for (release, targets) in &sets {
             changed |= deployment.sets.get(release).map_or_else(|| targets.clone(), |before| before ^ targets);
-            let beside = deployment.record.beside(release);
-            let is_outdated =
-                |known: &Option<Arc<AssignedRelease>>| known.as_ref().is_some_and(|known| known.release.beside != beside);
+            let added = (&deployment.record.beside(release), &deployment.record.chosen, deployment.record.is_healing());
+            let is_outdated = |known: &Option<Arc<AssignedRelease>>| {
+                known
+                    .as_ref()
+                    .is_some_and(|known| (&known.release.beside, &known.release.chosen, known.release.is_healing) != added)
+            };
             if deployment.releases.get(release).is_none_or(is_outdated) {
                 changed |= targets;
-                deployment.releases.insert(release.clone(), describe(tables, environment_name, release, beside)?);
+                deployment.releases.insert(release.clone(), describe(tables, &deployment.record, release)?);
             }
         }
         for (_, targets) in deployment.sets.iter().filter(|(release, _)| !sets.contains_key(release)) {
@@ -509,13 +512,12 @@ fn find_leases(kept: &[Arc<PortLeases>], wanted: (&str, &str, &str)) -> Result<u
 
 fn describe<T: ReadTables>(
     tables: &T,
-    environment: &EnvironmentName,
+    deployment: &Deployment,
     id: &ReleaseId,
-    beside: Option<Beside>,
 ) -> Result<Option<Arc<AssignedRelease>>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(None) };
     let Some(artifact) = tables.get::<Artifact>(&key(release.artifact.hex().as_str()))? else { return Ok(None) };
-    let release = DesiredRelease { beside, ..DesiredRelease::new(environment, &release, &artifact) };
+    let release = DesiredRelease::new(&deployment.environment, &release, &artifact).as_in(deployment);
     let hash = release.shared_hash();
     Ok(Some(Arc::new(AssignedRelease { release, hash })))
 }

@@ -12,6 +12,7 @@ use roaring::RoaringBitmap;
 use crate::{assignments::Assignments, targets::Targets};
 use swell_model::{
     change::{AppliedBatch, Change},
+    digest::Digest,
     distribution::{
         ArtifactRef, DistributionPlan, Neighborhood, Participant, Peer, PlannedArtifact, Swarm, fetch_role, is_fetched_by_all,
         stall_spread_ms,
@@ -48,9 +49,10 @@ struct Environment {
     rollouts: BTreeMap<RolloutId, Fetching>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 struct Fetching {
-    artifact: ArtifactRef,
+    /// The release's own artifact, and the layers of its images.
+    artifacts: Vec<ArtifactRef>,
     is_for_all: bool,
 }
 
@@ -137,9 +139,15 @@ impl Distribution {
                     environment_size: environment.members.len(),
                 };
                 let role = fetch_role(rollout, participant)?;
-                Some(PlannedArtifact { rollout: *id, pipeline: rollout.pipeline.clone(), artifact: fetching.artifact, role })
+                let planned = |artifact: &ArtifactRef| PlannedArtifact {
+                    rollout: *id,
+                    pipeline: rollout.pipeline.clone(),
+                    artifact: *artifact,
+                    role,
+                };
+                Some(fetching.artifacts.iter().map(planned).collect::<Vec<_>>())
             };
-            let artifacts: Vec<PlannedArtifact> = environment.rollouts.iter().filter_map(planned).collect();
+            let artifacts: Vec<PlannedArtifact> = environment.rollouts.iter().filter_map(planned).flatten().collect();
             (!artifacts.is_empty()).then(|| Swarm {
                 neighbors: neighbors.iter().copied().filter_map(peer).collect(),
                 stall_spread_ms: stall_spread_ms(zone.map_or(0, Neighborhood::size)),
@@ -211,15 +219,15 @@ impl Distribution {
     fn follow_rollout<T: ReadTables>(&mut self, tables: &T, rollout: &RolloutHead) -> Result<RoaringBitmap, TablesError> {
         let Some(environment) = self.environments.get_mut(&rollout.environment) else { return Ok(RoaringBitmap::new()) };
         let before = environment.rollouts.remove(&rollout.id);
-        let artifact = match before {
+        let artifacts = match &before {
             _ if !rollout.state.is_forward() => None,
-            Some(before) => Some(before.artifact),
-            None => artifact_of(tables, rollout)?,
+            Some(before) => Some(before.artifacts.clone()),
+            None => artifacts_of(tables, rollout)?,
         };
-        let after = artifact.map(|artifact| Fetching { artifact, is_for_all: is_fetched_by_all(rollout) });
-        environment.rollouts.extend(after.map(|after| (rollout.id, after)));
+        let after = artifacts.map(|artifacts| Fetching { artifacts, is_for_all: is_fetched_by_all(rollout) });
+        environment.rollouts.extend(after.clone().map(|after| (rollout.id, after)));
         // At the start only the first wave is concerned, and its assignments change.
-        let is_start = before.is_none() && after.is_some_and(|after| !after.is_for_all);
+        let is_start = before.is_none() && after.as_ref().is_some_and(|after| !after.is_for_all);
         Ok(if before == after || is_start { RoaringBitmap::new() } else { environment.members.clone() })
     }
 }
@@ -249,7 +257,8 @@ impl Environment {
     }
 }
 
-fn artifact_of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Option<ArtifactRef>, TablesError> {
+fn artifacts_of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Option<Vec<ArtifactRef>>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(&rollout.release))? else { return Ok(None) };
-    Ok(tables.get::<Artifact>(&key(release.artifact.hex().as_str()))?.as_ref().map(ArtifactRef::from))
+    let find = |digest: Digest| Ok(tables.get::<Artifact>(&key(digest.hex().as_str()))?.as_ref().map(ArtifactRef::from));
+    release.artifacts().into_iter().map(find).collect()
 }

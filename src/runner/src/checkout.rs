@@ -51,7 +51,8 @@ impl Run {
         Box::pin(self.find_earlier_work(&root.mirror, &file, &text)).await?;
         let granted = self.inner.options.caps.grant(&file);
         self.resize_disk(default_disk.ok(), granted.disk).await?;
-        let checkout = self.unless_stopped(self.within(granted, Box::pin(self.lay_out(&mirrors, root)))).await??;
+        let checkout =
+            self.unless_stopped(self.within(granted, Box::pin(self.lay_out(&mirrors, root, file.build.history)))).await??;
         self.restore_caches(&file).await?;
         let done = CheckedOut { committed_at_s: checkout.committed_at_s, file, text };
         swell_system::crash::point("attempt::checked_out");
@@ -128,7 +129,7 @@ fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
         failure(format!("`{path}` cannot be used{first}"), hint, render_all(problems, path, text))
     };
     let file = PipelineFile::parse_supported(text).map_err(|problems| with(&problems))?;
-    if file.package.is_none() {
+    if !file.can_be_built() {
         let hint = "add `[package]` with a `run` that puts what is to be deployed under $OUT, and push again";
         return Err(failure(format!("`{path}` has no [package], so there would be nothing to deploy"), hint, String::new()));
     }

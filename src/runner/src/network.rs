@@ -97,7 +97,8 @@ impl Run {
     /// Adds to a failure what the build could not reach: its programs see no more than a connection that ends.
     pub(super) fn with_refusals(&self, mut end: AttemptEnd) -> AttemptEnd {
         if let AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) = &mut end {
-            failure.hint.extend(self.record.facts.egress.entries.iter().rev().filter_map(refusal).take(NAMED_MAX));
+            let refusals: String = self.record.facts.egress.entries.iter().rev().filter_map(refusal).take(NAMED_MAX).collect();
+            failure.hint.insert_str(0, &refusals);
         }
         end
     }
@@ -116,7 +117,7 @@ fn refusal(entry: &EgressEntry) -> Option<String> {
         EgressOutcome::ProxyFailed => "was not reached through the runner's proxy, which is down or refuses CONNECT to it",
     };
     let host = if entry.host == "*" { "a name that it looked up" } else { entry.host.as_str() };
-    Some(format!("; {host}{} {why}", entry.port.map(|port| format!(":{port}")).unwrap_or_default()))
+    Some(format!("{host}{} {why}; ", entry.port.map(|port| format!(":{port}")).unwrap_or_default()))
 }
 
 /// Reads the site's authorities.

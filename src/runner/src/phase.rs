@@ -25,7 +25,10 @@ use swell_model::{
 use swell_sandbox::{
     cgroup::Limits,
     runtime::{self, ShimHandle, ShimStatus, is_disk_full},
-    shim::{Bind, ContainerSpec, DEFAULT_PATH, ExitRecord, Isolation, SECRETS_FOLDER, ShimSecrets, ShimSpec, StopPolicy},
+    shim::{
+        BUILD_FOLDERS, Bind, ContainerSpec, DEFAULT_PATH, ExitRecord, Isolation, SECRETS_FOLDER, ShimSecrets, ShimSpec,
+        StopPolicy,
+    },
 };
 
 /// How long a phase may take to end when it is asked to, before it is killed.
@@ -34,9 +37,8 @@ const STOP_WITHIN: Millis = Millis::from_secs(3);
 /// Open files of each process of a phase.
 const OPEN_FILES_MAX: u64 = 65_536;
 
-/// Where the workspace and `$OUT` are inside a container: the same on every runner, since paths find their way into artifacts.
-const WORKSPACE: &str = "/workspace";
-const OUT: &str = "/out";
+const WORKSPACE: &str = BUILD_FOLDERS[0];
+const OUT: &str = BUILD_FOLDERS[1];
 
 /// How long a shim that was being started when the runner died may take to show itself.
 const APPEAR_WITHIN: Duration = Duration::from_secs(10);

@@ -127,9 +127,7 @@ pub(super) fn phase_outcome(
         }
         (Outcome::Signaled(_), _) => "the phase's last output says more",
         (_, Phase::Test) => "a test failed: the phase's last output says which",
-        _ => {
-            "the phase's last output says why; run the same script in a clean checkout to repeat it, offline but for the hosts of [build].network"
-        }
+        _ => "the phase's last output says why; a build reaches only the hosts that [build].network lists",
     };
     Some(AttemptEnd::Failed(failure(format!("{script} {}", how_it_ended(&exit.outcome)), hint)))
 }

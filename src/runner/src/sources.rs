@@ -74,8 +74,11 @@ impl Run {
     }
 
     /// Checks `root` out, with all that it names.
-    pub(super) async fn lay_out(&self, mirrors: &Mirrors, root: Tree) -> Result<Checkout, Stop> {
+    pub(super) async fn lay_out(&self, mirrors: &Mirrors, root: Tree, with_history: bool) -> Result<Checkout, Stop> {
         let checkout = root.mirror.checkout(&root.commit, &root.folder).await.map_err(stop_for)?;
+        if with_history {
+            root.mirror.add_history(&root.commit, &root.folder).await.map_err(stop_for)?;
+        }
         // A stranger chose these addresses.
         let mirrors = &if self.job.build.is_of_fork() { mirrors.anonymous() } else { mirrors.clone() };
         let (mut parents, mut count, mut bytes) = (vec![root], 0, 0);

@@ -32,6 +32,7 @@ use swell_model::{
     build::{AttemptEnd, BuildFailure, Phase, PhaseRecord, report::UploadKind},
     command::StoredArtifact,
     digest::Digest,
+    image::IMAGES_ONLY_FILE,
     pipeline_file::{Image, PipelineFile},
     units::{ByteSize, Millis, Timestamp},
 };
@@ -73,6 +74,11 @@ impl Run {
     }
 
     async fn pack_and_store(&mut self, file: &PipelineFile, committed_at_s: u64) -> Result<StoredArtifact, Stop> {
+        if file.package.is_none() {
+            // An artifact is never empty. An earlier phase may have put a link there, which is not followed.
+            let path = self.folder.out().join(IMAGES_ONLY_FILE);
+            self.aside(move || drop(std::fs::File::create_new(path))).await?;
+        }
         self.acknowledged().await?;
         let mut begun = self.record.phase(Phase::Upload).cloned().unwrap_or_else(|| new_phase(Phase::Upload));
         // Before state is told that the phase began: an artifact that cannot be is the fault of [package].

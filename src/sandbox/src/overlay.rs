@@ -52,8 +52,14 @@ pub struct Overlay<'a> {
 impl Overlay<'_> {
     /// Mounts it on `target`, which may be the upper folder itself.
     pub fn mount(&self, target: &Path) -> Result<(), FileError> {
+        let map = format!("0 {} {ID_COUNT}", self.id_base);
+        self.mount_mapped(target, [&map, &map])
+    }
+
+    /// The same, but the ids of users and of groups in the layers appear as `maps` say, in the form of user_namespaces(7).
+    pub(crate) fn mount_mapped(&self, target: &Path, maps: [&str; 2]) -> Result<(), FileError> {
         hand_over(self.upper, self.id_base).map_err(failed("hand over", self.upper))?;
-        let ids = user_namespace(self.id_base).map_err(failed("map user ids for", target))?;
+        let ids = user_namespace(maps).map_err(failed("map user ids for", target))?;
         // A new one: mounting empties a work folder, which a mount from before a restart may still use.
         let own =
             mkdtemp(&self.scratch.join("overlay-XXXXXX")).map_err(io::Error::from).map_err(failed("write", self.scratch))?;
@@ -109,15 +115,14 @@ impl Drop for ShiftedLayer {
     }
 }
 
-/// A user namespace with a container's ids. Only a process can make one; this one ends with its input.
-fn user_namespace(id_base: u32) -> io::Result<File> {
+/// A user namespace with these ids. Only a process can make one; this one ends with its input.
+fn user_namespace(maps: [&str; 2]) -> io::Result<File> {
     let mut command = Command::new("/bin/sh");
     command.env_clear().stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     // SAFETY: one system call, which neither allocates nor locks.
     let mut child = unsafe { command.pre_exec(|| Ok(unshare(CloneFlags::CLONE_NEWUSER)?)) }.spawn()?;
     let process = PathBuf::from(format!("/proc/{}", child.id()));
-    let mapped =
-        ["uid_map", "gid_map"].iter().try_for_each(|map| fs::write(process.join(map), format!("0 {id_base} {ID_COUNT}")));
+    let mapped = ["uid_map", "gid_map"].iter().zip(maps).try_for_each(|(file, map)| fs::write(process.join(file), map));
     let namespace = mapped.and_then(|()| File::open(process.join("ns/user")));
     child.wait()?;
     namespace

@@ -89,13 +89,13 @@ impl Volume {
         (own != above).then_some(own)
     }
 
-    /// The first of [`ContainerSpec::ID_COUNT`] user and group ids that no other volume of this machine has while this one is
+    /// A [`ContainerSpec::id_base`], whose user and group ids no other volume of this machine has while this one is
     /// mounted. They follow from the number of its loop device, so runners need not know of each other.
     pub fn id_base(&self) -> Result<u32, FileError> {
         let number = self.device().map(minor).filter(|number| *number < ID_RANGES);
         let error = || io::Error::other(format!("it is not on one of the first {ID_RANGES} loop devices"));
         let number = number.ok_or_else(error).map_err(failed("find user ids for", &self.folder))?;
-        Ok(FIRST_ID + number as u32 * ContainerSpec::ID_COUNT)
+        Ok(FIRST_ID + ContainerSpec::HOST_USER + number as u32 * (ContainerSpec::HOST_USER + ContainerSpec::ID_COUNT))
     }
 
     /// The bound that made a writer fail, whose last words were `output`. Those count too, because the space of a file that was

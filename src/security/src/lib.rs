@@ -15,6 +15,7 @@ pub mod provenance;
 pub mod running_server;
 mod seal;
 mod server_identity;
+pub mod site;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

@@ -26,10 +26,10 @@ const HalfFull: IconNode = [
 ];
 
 const looks: [Tone, IconNode, string][] = [
-  ["good", CircleCheck, "healthy deployed ready-to-deploy passed pass succeeded connected serving ready restarted hit reached"],
+  ["good", CircleCheck, "healthy deployed ready-to-deploy passed pass succeeded connected serving ready restarted hit reached valid"],
   ["busy", HalfFull, "building testing packaging uploading deploying canary-check rolling-out active running"],
-  ["busy", HalfFull, "starting fetching restarting"],
-  ["bad", OctagonAlert, "broken down degraded unhealthy unknown"],
+  ["busy", HalfFull, "starting fetching restarting ordering"],
+  ["bad", OctagonAlert, "broken down degraded unhealthy unknown failing"],
   ["warn", CircleX, "build-failed test-failed timed-out exhausted failed fail"],
   ["warn", Undo2, "rolling-back rolled-back"],
   ["warn", CirclePause, "paused needs-decision"],

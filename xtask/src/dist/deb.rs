@@ -26,6 +26,7 @@ pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path, is_un
         install(&format!("config/{role}.toml"), &format!("etc/swell/{role}.toml"))?;
         install(&format!("config/systemd/swell-{role}.service"), &format!("usr/lib/systemd/system/swell-{role}.service"))?;
     }
+    install("config/systemd/swell-gateway.socket", "usr/lib/systemd/system/swell-gateway.socket")?;
     steps::run(inside("cp -r -t usr/share/doc/swell").args(DOCUMENTS.map(|name| folder.join(name))))?;
     steps::run(inside("cp -r").arg(steps::root().join("xtask/debian")).arg("DEBIAN"))?;
     fs::write(root.join("DEBIAN/conffiles"), steps::output(&mut inside(r"find etc -type f -printf /%p\n"))? + "\n")?;

@@ -44,7 +44,7 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
         sh("dpkg-deb -R out/*.deb root; root/usr/bin/swell; dpkg-deb -f out/*.deb Version"),
         "swell 1.2.0-rc.1\n1.2.0~rc.1"
     );
-    assert_eq!(sh("ls root/usr/lib/systemd/system | wc -l; wc -l < root/DEBIAN/conffiles"), "4\n5");
+    assert_eq!(sh("ls root/usr/lib/systemd/system | wc -l; wc -l < root/DEBIAN/conffiles"), "5\n5");
     assert_eq!(sh("cd root/etc/swell; find . -name '*.toml' -perm /077"), "./gateway.toml");
     let licenses = sh("cat root/usr/share/doc/swell/THIRD-PARTY-LICENSES");
     let texts = ["own terms", "terms of C", "Version 2.1, February 1999", "terms of the font", "fn x", "icon x", "xtask-dist"];

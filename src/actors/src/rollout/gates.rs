@@ -18,6 +18,7 @@ use swell_model::{
         checks::{GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times, query_interval},
         instances,
     },
+    routing::table::ServiceKey,
     tables::{ReadTables as _, TablesError},
     units::Millis,
 };
@@ -48,7 +49,18 @@ impl GateTasks {
             let task = match (&gate.http, release.file.service_of(&gate), head.stable.as_ref().filter(|_| gate.compare.is_some()))
             {
                 (Some(path), Some(service), _) => {
-                    tokio::spawn(check(client, instances::checked(&view, &rollout, &release, service)?, path.clone(), latest))
+                    let key = ServiceKey {
+                        pipeline: head.pipeline.clone(),
+                        environment: head.environment.clone(),
+                        service: service.clone(),
+                    };
+                    let host = release.file.service[service].health.host_of(&key);
+                    tokio::spawn(check(
+                        client,
+                        instances::checked(&view, &rollout, &release, service)?,
+                        (host, path.clone()),
+                        latest,
+                    ))
                 }
                 (_, _, Some(old)) => {
                     // With all traffic on the new release, the old one is compared as it was before the switch.
@@ -77,11 +89,11 @@ impl GateTasks {
 }
 
 /// Requests `path` from `instances` in turn. The next second's requests wait for the answers to this one's.
-async fn check(client: Arc<dyn GateClient>, instances: Vec<SocketAddr>, path: String, latest: Latest) {
+async fn check(client: Arc<dyn GateClient>, instances: Vec<SocketAddr>, (host, path): (String, String), latest: Latest) {
     let (mut reading, mut turn) = (HttpReading::default(), 0);
     loop {
         let chosen = (turn..turn + HTTP_REQUESTS_PER_SECOND as usize).filter_map(|turn| turn.checked_rem(instances.len()));
-        let requests: Vec<_> = chosen.map(|place| client.check(instances[place], &path)).collect();
+        let requests: Vec<_> = chosen.map(|place| client.check(instances[place], &host, &path)).collect();
         let next_second = sleep(Duration::from_secs(1));
         join_all(requests).await.into_iter().for_each(|result| reading.record(result));
         latest.send_replace(Some(GateReading::Http(reading.clone())));

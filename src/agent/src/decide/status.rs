@@ -141,7 +141,7 @@ pub(in super::super) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
         return (progress, alarm.at);
     }
     let failed = view.journal.attempt.as_ref().is_some_and(|attempt| attempt.failed && attempt.is_of(release));
-    let progress = match (failed, view.on_disk.contains(&release.artifact) && !view.lacks_secrets) {
+    let progress = match (failed, view.has_files(release) && !view.lacks_secrets) {
         (true, _) => Progress::Failed,
         (false, false) => Progress::Fetching,
         (false, true) => Progress::Starting,

@@ -55,6 +55,8 @@ fn release(number: u64, with_worker: bool) -> DesiredRelease {
         manifest: Digest([0; 32]),
         services,
         beside: None,
+        chosen: Vec::new(),
+        is_healing: false,
     }
 }
 
@@ -130,6 +132,7 @@ impl World {
             desired: &self.desired,
             journal: &self.journal,
             observed: &self.observed,
+            lacks_layers: false,
             on_disk: &self.on_disk,
             is_refused: false,
             lacks_secrets: self.lacks_secrets,

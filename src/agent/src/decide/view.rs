@@ -117,6 +117,8 @@ pub(in super::super) struct View<'a> {
     pub observed: &'a BTreeMap<u64, Observed>,
     /// The releases that are unpacked.
     pub on_disk: &'a BTreeSet<Digest>,
+    /// Whether a layer of the desired release's images is not unpacked.
+    pub lacks_layers: bool,
     /// Whether the desired release is being fetched.
     pub fetching: bool,
     /// Before this nothing is fetched, started beside, or stopped for a successor in place.
@@ -128,6 +130,11 @@ pub(in super::super) struct View<'a> {
 }
 
 impl<'a> View<'a> {
+    /// Whether all files of `release`, the desired one, are on the disk.
+    pub fn has_files(&self, release: &DesiredRelease) -> bool {
+        self.on_disk.contains(&release.artifact) && !self.lacks_layers
+    }
+
     /// The instances that are not leaving.
     pub fn staying(&self) -> impl Iterator<Item = &'a Instance> + use<'a> {
         self.journal.instances.iter().filter(|instance| instance.role != Role::Leaving)

@@ -1,8 +1,12 @@
 //! The JSON of images, in OCI's and Docker's forms: indexes, manifests and configurations. Knows nothing of where they come from.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt::Display};
 
-use serde::{Deserialize, de::DeserializeOwned};
+use futures::TryStreamExt as _;
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 
 use super::{
     error::{ImageError, invalid},
@@ -10,15 +14,22 @@ use super::{
 };
 use crate::{
     blocking_read::read_blocking,
-    store::{ContentStore, Stored, read_small},
+    manifest::{Manifest, Origin},
+    pack::Packed,
+    pieces::{Content, ContentHasher},
+    store::{ContentStore, Stored, read_small, stream_of},
 };
 use swell_model::{
     digest::Digest,
     image::{ENV_BYTES_MAX, Image, LAYERS_MAX, Layer},
+    units::Timestamp,
 };
 
 /// The largest document, in bytes, as in the distribution specification.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
+
+/// The most exposed ports that are kept. They are only used in hints.
+const PORTS_MAX: usize = 16;
 
 /// The most indexes above a manifest.
 const INDEXES_MAX: usize = 3;
@@ -56,10 +67,15 @@ struct Configuration {
     rootfs: RootFs,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 struct Execution {
-    #[serde(rename = "Env")]
     env: Option<Vec<String>>,
+    entrypoint: Option<Vec<String>>,
+    cmd: Option<Vec<String>>,
+    working_dir: Option<String>,
+    user: Option<String>,
+    exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 #[derive(Deserialize)]
@@ -116,22 +132,43 @@ pub(super) async fn assemble(store: &dyn ContentStore, blobs: &[Stored], wanted:
     if rootfs.diff_ids.len() != stored.len() {
         return Err(invalid("its configuration has another number of layers than its manifest"));
     }
-    let env = environment(&config.and_then(|config| config.env).unwrap_or_default())?;
     let mut layers = Vec::new();
-    for (&Stored { digest, size }, diff_id) in stored.iter().zip(rootfs.diff_ids) {
-        let checked =
-            read_blocking(store.get_range(digest, 0..size).await?, move |layer| LayerPlan::read(layer, diff_id)).await?;
-        checked.map_err(|error| invalid(format!("layer {}: {error}", digest.short())))?;
-        layers.push(Layer { digest, size, diff_id });
+    for (&stored, diff_id) in stored.iter().zip(rootfs.diff_ids) {
+        layers.push(describe_layer(store, stored, diff_id).await?);
     }
-    Ok(Image { digest: first.digest, architecture, env, layers })
+    config.unwrap_or_default().add_to(Image { digest: first.digest, architecture, layers, ..Image::default() })
 }
 
-fn environment(variables: &[String]) -> Result<BTreeMap<String, String>, ImageError> {
-    let all = variables.concat();
-    if all.len() > ENV_BYTES_MAX || all.contains('\0') {
-        return Err(invalid(format!("its environment exceeds {ENV_BYTES_MAX} bytes, or has a zero byte")));
+/// Checks a layer, and stores the manifest by which targets fetch it. The same layer always gets the same manifest.
+async fn describe_layer(store: &dyn ContentStore, Stored { digest, size }: Stored, diff_id: Digest) -> Result<Layer, ImageError> {
+    let wrong = |error: &dyn Display| invalid(format!("layer {}: {error}", digest.short()));
+    let checked = read_blocking(store.get_range(digest, 0..size).await?, move |layer| LayerPlan::read(layer, diff_id)).await?;
+    let unpacked_size = checked.map_err(|error| wrong(&error))?.disk_bytes.max(1);
+    let (mut hasher, mut chunks) = (ContentHasher::new(size), store.get_range(digest, 0..size).await?);
+    while let Some(chunk) = chunks.try_next().await? {
+        hasher.update(&chunk).map_err(|error| wrong(&error))?;
     }
-    let pairs = variables.iter().filter_map(|variable| variable.split_once('=')).filter(|(name, _)| !name.is_empty());
-    Ok(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    let Content { piece_length, pieces, .. } = hasher.finish();
+    let packed = Packed { digest, size, piece_length, pieces, unpacked_digest: diff_id, unpacked_size, files: 0 };
+    let pipeline = "image".parse().map_err(invalid)?;
+    let origin =
+        Origin { pipeline, build: None, commit: String::new(), git_ref: None, created_at: Timestamp(0), host_fingerprint: None };
+    let manifest = store.put(stream_of(Manifest::new(packed, origin).to_bytes()), None).await?.digest;
+    Ok(Layer { digest, size, diff_id, manifest, unpacked_size })
+}
+
+impl Execution {
+    fn add_to(self, image: Image) -> Result<Image, ImageError> {
+        let command: Vec<String> = [self.entrypoint, self.cmd].into_iter().flatten().flatten().collect();
+        let (variables, folder, user) =
+            (self.env.unwrap_or_default(), self.working_dir.unwrap_or_default(), self.user.unwrap_or_default());
+        let all = [variables.join(" "), command.join(" "), folder.clone(), user.clone()].concat();
+        if all.len() > ENV_BYTES_MAX || all.contains('\0') {
+            return Err(invalid(format!("its environment and command exceed {ENV_BYTES_MAX} bytes, or have a zero byte")));
+        }
+        let pairs = variables.iter().filter_map(|variable| variable.split_once('=')).filter(|(name, _)| !name.is_empty());
+        let env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let ports = self.exposed_ports.into_iter().flatten().filter_map(|(port, _)| port.split('/').next()?.parse().ok());
+        Ok(Image { env, command, folder, user, ports: ports.take(PORTS_MAX).collect(), ..image })
+    }
 }

@@ -22,6 +22,8 @@ pub(super) type Entry<'a> = tar::Entry<'a, Metered>;
 pub(super) struct Metered {
     inner: Box<dyn Read>,
     allowed: Rc<Cell<u64>>,
+    /// The place at which the last entry's content ends.
+    content_end: Rc<Cell<u64>>,
     total: u64,
     hash: Sha256,
 }
@@ -29,6 +31,13 @@ pub(super) struct Metered {
 impl Read for Metered {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
+        if count == 0 && self.total == self.content_end.get() {
+            // umoci ends a tar without padding its last file to a whole block, and Go's reader accepts that.
+            let padding = buffer.len().min((self.total.next_multiple_of(512) - self.total) as usize);
+            buffer[..padding].fill(0);
+            self.total += padding as u64;
+            return Ok(padding);
+        }
         self.total += count as u64;
         let left = self.allowed.get().checked_sub(count as u64).filter(|_| self.total <= CONTENT_BYTES_MAX);
         self.allowed.set(left.ok_or_else(|| io::Error::other("the tar exceeds 64 GiB, or one of its headers 2 MiB"))?);
@@ -42,9 +51,14 @@ pub(super) fn for_each<E: From<io::Error>>(
     bytes: impl Read + 'static,
     mut each: impl FnMut(PathBuf, &mut Entry<'_>) -> Result<(), E>,
 ) -> Result<Digest, E> {
-    let allowed = Rc::new(Cell::new(HEADER_BYTES_MAX));
-    let mut archive =
-        tar::Archive::new(Metered { inner: decompress(bytes)?, allowed: allowed.clone(), total: 0, hash: Sha256::new() });
+    let (allowed, content_end) = (Rc::new(Cell::new(HEADER_BYTES_MAX)), Rc::new(Cell::new(0)));
+    let mut archive = tar::Archive::new(Metered {
+        inner: decompress(bytes)?,
+        allowed: allowed.clone(),
+        content_end: content_end.clone(),
+        total: 0,
+        hash: Sha256::new(),
+    });
     for entry in archive.entries()? {
         let mut entry = entry?;
         let is_header = entry.header().entry_type().is_pax_global_extensions();
@@ -53,6 +67,7 @@ pub(super) fn for_each<E: From<io::Error>>(
             let path = rooted(&entry.path()?)?;
             each(path, &mut entry)?;
             io::copy(&mut entry, &mut io::sink())?;
+            content_end.set(entry.raw_file_position().saturating_add(entry.size()));
         }
         allowed.set(HEADER_BYTES_MAX);
     }

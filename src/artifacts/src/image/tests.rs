@@ -45,6 +45,13 @@ fn hostile_layer_is_refused_before_anything_is_written() {
 }
 
 #[test]
+fn layer_may_end_right_after_its_last_file_but_not_within_it() {
+    let tar = file("a", "12345");
+    assert!(plan(&tar[..517]).is_ok());
+    assert!(plan(&tar[..516]).is_err());
+}
+
+#[test]
 fn folders_without_entries_count_toward_the_size_of_a_layer() {
     assert_eq!(plan(&[file("a/b/c", "12"), file("a/b/d", "3")].concat()).unwrap().disk_bytes, 4 * 4096 + 3);
 }

@@ -84,6 +84,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
             Check::passed("targets", seen)
         });
         checks.extend(distribution::checks(client).await);
+        checks.extend(super::cert::checks(client).await);
         checks.extend(services(client).await);
         checks.extend(backup::checks(context, client).await);
         let runners = cluster.runners;

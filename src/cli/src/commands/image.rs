@@ -1,4 +1,4 @@
-//! `swell image`: the OCI images in which builds run.
+//! `swell image`: the OCI images in which builds and services run.
 
 use std::{fs::File, path::PathBuf};
 
@@ -47,7 +47,7 @@ pub struct ImageChoice {
     /// Name for `image` in swell.toml; it moves from the image that has it [default: the image's own]
     #[arg(long, value_name = "NAME")]
     name: Option<ImageName>,
-    /// Kind of CPU of the runners, such as arm64 [default: that of the server]
+    /// Kind of CPU of the runners and targets, such as arm64 [default: that of the server]
     #[arg(long, value_name = "ARCH")]
     arch: Option<String>,
 }

@@ -62,6 +62,7 @@ pub mod login;
 pub mod version;
 pub mod whoami;
 
+pub mod cert;
 mod change;
 mod choose;
 mod finish;

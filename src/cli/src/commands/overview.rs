@@ -231,7 +231,11 @@ impl Overview {
             let share = split.filter(|split| traffic::is_on_trial(split)).map(|split| format!("{}; ", traffic::sentence(split)));
             let warm = split.and_then(|split| traffic::warm(split, now)).map(|warm| format!("; {warm}"));
             let [requests, errors] = traffic::columns(deployment);
-            let quarantined: Vec<&str> = deployment.quarantined.iter().map(|kept| kept.release.as_str()).collect();
+            let newest =
+                deployment.quarantined.iter().max_by_key(|kept| kept.at).map(|kept| match deployment.quarantined.len() - 1 {
+                    0 => kept.release.clone(),
+                    older => format!("{} and {older} older", kept.release),
+                });
             let [releases, state, restarts] = health::columns(context, deployment);
             [
                 deployment.environment.clone(),
@@ -243,7 +247,7 @@ impl Overview {
                 restarts,
                 or_dash(Some(share.unwrap_or_default() + &open.join("; then "))),
                 or_dash(last) + &warm.unwrap_or_default(),
-                or_dash(Some(quarantined.join(" "))),
+                or_dash(newest),
             ]
         };
         let header = [
@@ -258,7 +262,13 @@ impl Overview {
             "LAST ROLLOUT",
             "QUARANTINED",
         ];
-        table(header, self.deployments.iter().map(row), &self.nothing)
+        // After `swell undeploy`, a deployment only remembers what is quarantined.
+        let is_undeployed = |one: &DeploymentView| {
+            !one.quarantined.is_empty()
+                && one.history.is_empty()
+                && [&one.stable, &one.rollout, &one.next].iter().all(|id| id.is_none())
+        };
+        table(header, self.deployments.iter().filter(|one| !is_undeployed(one)).map(row), &self.nothing)
     }
 }
 

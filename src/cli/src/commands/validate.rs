@@ -34,7 +34,7 @@ pub fn run(context: &Context, args: ValidateArgs) -> Result<Exit> {
     };
     let value = json!({ "file": name, "valid": file.is_some(), "problems": problems });
     context.output.result(&value, || match &file {
-        Some(file) if file.package.is_none() => {
+        Some(file) if !file.can_be_built() => {
             format!("{name} is valid for `swell artifact push`; builds need a [package] section as well\n")
         }
         Some(_) => format!("{name} is valid\n"),

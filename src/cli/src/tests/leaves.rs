@@ -41,6 +41,10 @@ pub fn fine(seen: &Seen) -> Reply {
         json!({ "seq": "4.0", "at": 1, "by": "developer:ada", "subject": "build/b3", "kind": "build.queued", "to": "queued" });
     let value = match (seen.method.as_str(), parts.as_slice()) {
         ("GET", ["v1", "whoami"]) => json!({ "role": "developer", "name": "ada" }),
+        ("GET", ["v1", "certificates"]) => json!({ "items": [], "next": null }),
+        (_, ["v1", "certificates", ..]) => {
+            json!({ "host": "shop.example.com", "environment": "production", "gateways": [], "authority": "", "state": "valid", "next_order_at": 1 })
+        }
         ("GET", ["v1", "cluster"]) => {
             json!({ "server": 1, "leader": 1, "last_event": "9.0", "event_head": DIGEST, "runners": 1, "version": env!("CARGO_PKG_VERSION") })
         }
@@ -199,6 +203,9 @@ const RUNS: &[&[&str]] = &[
     &["image", "import", "@/built", "--name", "debian:13"],
     &["image", "pull", "registry.example/debian:13", "--arch", "arm64"],
     &["image", "ls"],
+    &["cert", "add", "shop.example.com", "--env", "production"],
+    &["cert", "ls"],
+    &["cert", "rm", "shop.example.com"],
     &["image", "rm", "debian:13"],
     &["runner", "ls"],
     &["runner", "label", "r1", "pool=large"],

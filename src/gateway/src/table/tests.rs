@@ -70,7 +70,7 @@ fn host_leads_to_its_service() {
     let handle = TableHandle::new(Place::default(), hosts, Arc::default());
     handle.apply(&table(1, vec![route("shop/prod/web", vec![]), route("blog/prod/web", vec![])])).unwrap();
     let live = handle.load();
-    let found = |host: &str| live.key_for_host(host).map(ServiceKey::to_string);
+    let found = |host: &str| live.key_for(host, "/").map(ServiceKey::to_string);
     assert_eq!(found("blog.example").as_deref(), Some("blog/prod/web"));
     assert_eq!(found("web.shop.prod").as_deref(), Some("shop/prod/web"));
     assert_eq!(found("web.shop.prod.lan.example").as_deref(), Some("shop/prod/web"));
@@ -86,7 +86,7 @@ fn dots_in_the_name_of_a_service_take_no_host_from_another() {
         let handle = TableHandle::new(Place::default(), Hosts { all_environments: true, ..Hosts::default() }, Arc::default());
         for (index, services) in (1..).zip(tables) {
             handle.apply(&table(index, services.iter().map(|service| route(service, vec![])).collect())).unwrap();
-            let found = handle.load().key_for_host("api.v2.shop.prod").map(ServiceKey::to_string);
+            let found = handle.load().key_for("api.v2.shop.prod", "/").map(ServiceKey::to_string);
             assert_eq!(found.as_deref(), Some(if services.contains(&owner) { owner } else { other }), "{services:?}");
         }
     }

@@ -44,7 +44,11 @@ async fn request_is_routed_by_host() {
     let (shop, blog) = (Upstream::named("shop").await, Upstream::named("blog").await);
     let mut config = config();
     config.hosts.name("blog.example", "blog/prod/web").unwrap();
-    config.listeners.push(Listener { address: "127.0.0.1:0".parse().unwrap(), service: Some("blog/prod/web".parse().unwrap()) });
+    config.listeners.push(Listener {
+        address: "127.0.0.1:0".parse().unwrap(),
+        service: Some("blog/prod/web".parse().unwrap()),
+        tls: false,
+    });
     let gateway = Running::with(config).await;
     let no_table = gateway.get("/").await;
     assert!(no_table.0 == 503 && no_table.1.contains("no routes yet"), "{no_table:?}");
@@ -92,7 +96,7 @@ async fn service_outside_the_configuration_is_neither_served_nor_named_whatever_
     };
     assert_eq!([ask("web.shop.prod").await.0, ask("preview.example").await.0, ask("soon.example").await.0], [200, 200, 503]);
     let unknown = ask("no.such.thing").await;
-    assert!(unknown.0 == 404 && unknown.1.contains("known: preview.example, soon.example, web.shop.prod;"), "{unknown:?}");
+    assert!(unknown.0 == 404 && !["preview", "soon", "shop"].iter().any(|name| unknown.1.contains(name)), "{unknown:?}");
     for hidden in ["admin.internal.staging", "admin.internal.staging.prod", "web.shop.staging", "preview.example.org"] {
         assert_eq!(ask(hidden).await, unknown, "{hidden}");
     }

@@ -4,6 +4,8 @@
 mod clients;
 mod connections;
 mod correctness;
+mod framing;
+mod https;
 mod resilience;
 mod split;
 mod state;

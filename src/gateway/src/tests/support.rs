@@ -222,7 +222,7 @@ pub fn config() -> GatewayConfig {
     let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
     GatewayConfig {
         zone: "a".into(),
-        listeners: vec![Listener { address: any, service: None }],
+        listeners: vec![Listener { address: any, service: None, tls: false }],
         hosts: Hosts { all_environments: true, ..Hosts::default() },
         admin: Some(any),
         ..GatewayConfig::default()

@@ -1,4 +1,4 @@
-//! `/v1/images`: the images in which builds run, and their layers for runners with a live attempt.
+//! `/v1/images`: the images in which builds and services run, and their layers for runners with a live attempt.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ use swell_model::{
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ImageQuery {
-    /// Name for `[build].image`. Default: the one that it has in the archive or the registry.
+    /// Name for `image` in pipeline files. Default: the one that it has in the archive or the registry.
     #[param(value_type = Option<String>)]
     image: Option<ImageName>,
     /// Kind of CPU, such as `arm64`. Default: that of the server.

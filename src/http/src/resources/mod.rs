@@ -11,6 +11,7 @@ pub mod backup;
 pub mod blobs;
 pub mod builds;
 pub mod caches;
+pub mod certificates;
 pub mod cluster;
 pub mod commits;
 pub mod dashboard;

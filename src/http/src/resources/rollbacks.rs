@@ -107,6 +107,11 @@ fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, P
     }
     // One that was undeployed may stay for its quarantines.
     deployments.retain(|deployment| !deployment.history.is_empty() || deployment.open_rollouts().next().is_some());
+    // Nothing runs where the first deploy has failed.
+    let runs = |deployment: &Deployment| deployment.stable.is_some() || deployment.open_rollouts().next().is_some();
+    if deployments.iter().any(runs) {
+        deployments.retain(runs);
+    }
     match deployments.as_slice() {
         [] => Err(not_deployed(format!("{pipeline} is not deployed"))),
         [only] => Ok(only.clone()),

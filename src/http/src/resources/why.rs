@@ -12,7 +12,7 @@ use swell_model::{
     build::{Build, BuildState},
     event::Subject,
     ids::{BuildId, RolloutId},
-    rollout::{EndReason, Rollout, TargetSample, TrafficEvidence},
+    rollout::{EndReason, Rollout, RolloutState, TargetSample, TrafficEvidence},
 };
 use swell_raft::View;
 
@@ -70,8 +70,9 @@ fn of_rollout(
     let is_stuck = matches!(rollout.end_reason, Some(EndReason::NotRestored { .. }));
     let stuck = is_stuck.then(|| TargetSample::of(view, &rollout.sets.restore_failed)).transpose()?;
     let not_restored = stuck.map(|stuck| reason::not_restored(rollout, &stuck));
-    let paused = shown.waits_for.as_ref().filter(|_| rollout.paused.is_some()).map(|reason| format!("waiting for {reason}"));
-    let because = not_restored.as_ref().or(failing).or(paused.as_ref()).or(shown.waits_for.as_ref()).or(shown.why.as_ref());
+    let waiting =
+        shown.waits_for.as_ref().filter(|_| rollout.state != RolloutState::Blocked).map(|reason| format!("waiting for {reason}"));
+    let because = not_restored.as_ref().or(failing).or(waiting.as_ref()).or(shown.waits_for.as_ref()).or(shown.why.as_ref());
     let first_hint = || shown.failures.first().map(|failed| failed.failure.hint.clone());
     let hint = is_stuck.then(|| reason::not_restored_hint(rollout)).or_else(|| reason::verdict_hint(rollout));
     let hint = hint.or_else(|| shown.health.as_ref()?.hint.clone()).or_else(first_hint);

@@ -137,7 +137,7 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
     ];
     assert_eq!(reached(Role::Developer), developer);
     assert_eq!(reached(Role::Agent), agent);
-    assert_eq!(reached(Role::Gateway), ["GET /v1/gateways/session", "GET /v1/whoami"]);
+    assert_eq!(reached(Role::Gateway), ["GET /v1/gateways/session", "GET /v1/whoami", "POST /v1/gateways/certificates"]);
     assert_eq!(reached(Role::Runner), ["GET /v1/runners/session", "GET /v1/whoami"]);
 }
 

@@ -47,7 +47,10 @@ fn failed(why: &str) -> Result<f64, QueryError> {
 async fn check_judges_the_status_without_waiting_for_the_body_or_following_a_redirect() {
     for (status, expected) in [(200, Ok(())), (302, Ok(())), (400, Err("status 400")), (503, Err("status 503"))] {
         let (address, server) = serve(answer(status, "unsent").replace("unsent", "")).await;
-        assert_eq!(Gates::open(None).unwrap().check(address, "/ready?deep=1").await, expected.map_err(str::to_owned));
+        assert_eq!(
+            Gates::open(None).unwrap().check(address, "web.shop.production", "/ready?deep=1").await,
+            expected.map_err(str::to_owned)
+        );
         assert!(server.await.unwrap().0.starts_with("GET /ready?deep=1 HTTP/1.1\r\n"));
     }
 }
@@ -55,7 +58,7 @@ async fn check_judges_the_status_without_waiting_for_the_body_or_following_a_red
 #[tokio::test]
 async fn path_of_a_check_cannot_name_another_host() {
     let (address, server) = serve(answer(200, "")).await;
-    assert_eq!(Gates::open(None).unwrap().check(address, "@other.invalid/").await, Ok(()));
+    assert_eq!(Gates::open(None).unwrap().check(address, "web.shop.production", "@other.invalid/").await, Ok(()));
     assert!(server.await.unwrap().0.starts_with("GET /@other.invalid/ "));
 }
 
@@ -66,7 +69,7 @@ async fn closed_port_is_reported_without_the_url() {
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap();
     let gates = gates(format!("http://ada:hush@{address}"));
-    assert_eq!(gates.check(address, "/").await.unwrap_err(), "connection refused");
+    assert_eq!(gates.check(address, "web.shop.production", "/").await.unwrap_err(), "connection refused");
     assert_eq!(gates.query("up", Millis(0)).await, failed("connection refused"));
 }
 
@@ -75,7 +78,7 @@ async fn silent_server_ends_in_a_timeout() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let gates = gates(format!("http://{address}"));
-    let (check, query) = tokio::join!(gates.check(address, "/"), gates.query("up", Millis(0)));
+    let (check, query) = tokio::join!(gates.check(address, "web.shop.production", "/"), gates.query("up", Millis(0)));
     assert_eq!((check, query), (Err("no answer within 5s".to_owned()), failed("no answer within 10s")));
 }
 

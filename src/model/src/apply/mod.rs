@@ -94,6 +94,7 @@ fn dispatch<T: Tables>(context: &mut Context<'_, T>, command: &Command) -> Resul
         Action::Build(action) => crate::build::apply::apply(context, action),
         Action::Cache(action) => crate::build::cache::apply::apply(context, action),
         Action::Artifact(action) => crate::release::apply::apply(context, action),
+        Action::Certificate(action) => crate::certificate::apply::apply(context, action),
         Action::Image(action) => crate::image::apply::apply(context, action),
         Action::Archive(action) => crate::archive::apply::apply(context, action),
         Action::Environment(action) => crate::fleet::environment_apply::apply(context, action),

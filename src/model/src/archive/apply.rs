@@ -115,7 +115,7 @@ pub(crate) fn remove_release<T: Tables>(tables: &mut T, id: &ReleaseId) -> Resul
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(()) };
     tables.delete::<Release>(&release_key(id))?;
     tables.delete::<ReleaseSecrets>(&release_key(id))?;
-    uses::remove_release(tables, release.artifact)
+    release.artifacts().into_iter().try_for_each(|digest| uses::remove_release(tables, digest))
 }
 
 /// Adds `segment` to those that state lists.

@@ -9,6 +9,8 @@ use super::{
 use crate::{
     apply::context::{Context, Draft, invalid},
     build::assign::assign,
+    build::{BuildFailure, Phase},
+    image::pin,
     pipeline::{
         ConsideredRef, ConsideredRefByCommit, Pipeline, apply::consider, considered_key, push::default_ref,
         scheduling_apply::serve_cron,
@@ -81,6 +83,14 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &BuildActio
             if build.state != BuildState::Uploading {
                 return Err(illegal(&build, RefusedStep::SucceedEarly));
             }
+            if let Some(name) = pin::missing(context.tables, file)? {
+                let reason = format!("the cluster has no image `{name}`");
+                let hint =
+                    "`swell image ls` lists them; an administrator adds one with `swell image import` or `swell image pull`"
+                        .to_owned();
+                let failure = BuildFailure { phase: Phase::Package, reason, hint, output: String::new() };
+                return end_attempt(context, build, AttemptEnd::Failed(failure), *log);
+            }
             close_attempt(context, &mut build, AttemptEnd::Succeeded, *log)?;
             create_release(context, &mut build, artifact, file)
         }
@@ -132,7 +142,8 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, mut request: Request<'
     let known: Option<BuildByCommit> = context.tables.get(&commit_key)?;
     if let Some(known) = known.filter(|_| !request.again) {
         let known = context.build(known.build)?;
-        request.again = moved_here && known::is_repeated_for(&known, request.git_ref);
+        request.again = moved_here && known::is_repeated_for(&known, request.git_ref)
+            || known::lacks_tag(context.tables, &known, request.git_ref)?;
         let stands = !request.again && known::stands(&known, &pipeline, request.git_ref, moved_here);
         if stands && moved_here {
             deploy_known(context, &known, request.git_ref)?;

@@ -3,6 +3,8 @@
 use crate::{
     build::{AttemptEnd, Build, BuildState, Cause, Phase, is_fork_ref},
     pipeline::Pipeline,
+    release::{Release, release_key},
+    tables::{ReadTables, TablesError},
 };
 
 /// Whether `known` answers a request to build its commit for `git_ref`. `moved_here`: a push has just moved the ref to that commit.
@@ -40,6 +42,14 @@ pub(super) fn is_for_fast_forward(build: &Build) -> bool {
 /// Whether a branch that has just moved to the commit of `known` needs such a build too, since it would wait for `known` in vain.
 pub(super) fn is_repeated_for(known: &Build, git_ref: &str) -> bool {
     is_for_fast_forward(known) && !known.state.is_end() && known.git_ref != git_ref && !is_fork_ref(git_ref)
+}
+
+/// Whether `git_ref` is a tag that the artifact of `known` may have as its version, and that `known` may not have seen.
+pub(super) fn lacks_tag<T: ReadTables>(tables: &T, known: &Build, git_ref: &str) -> Result<bool, TablesError> {
+    let Some(id) = known.release.as_ref().filter(|_| git_ref.starts_with("refs/tags/") && known.git_ref != git_ref) else {
+        return Ok(false);
+    };
+    Ok(tables.get::<Release>(&release_key(id))?.is_some_and(|release| release.file.build.history))
 }
 
 /// Whether the default branch has waited for `build` in vain, and one of its own might get further. What a person canceled stays canceled:

@@ -8,15 +8,15 @@ use crate::{
     apply::context::Context,
     build::{Build, BuildState, Cause, is_fork_ref},
     command::StoredArtifact,
-    digest::Digest,
     event::{DataKey, EventKind, Subject},
-    pipeline::{Retention, SkipReason, apply::catch_up},
+    image::pin::pin,
+    pipeline::{SkipReason, apply::catch_up},
     pipeline_file::PipelineFile,
     rejection::RuleError,
-    release::{Artifact, ArtifactExpiry, REF_MOVED, Release, default, put_artifact, uses},
+    release::{REF_MOVED, Release, default, store::store_artifact, uses},
     rollout::apply as rollout_apply,
     secret::pins::record_refs,
-    tables::{Record, Tables, key},
+    tables::Tables,
 };
 
 /// Deploys the release of a commit that was built before, where `git_ref` is deployed automatically: after a fast-forward merge, say. An event
@@ -54,7 +54,8 @@ pub(super) fn create_release<T: Tables>(
         return save(context, build.clone());
     }
     let mut pipeline = context.pipeline(&build.pipeline)?;
-    let manifest = store_artifact(context, build, stored, pipeline.retention)?;
+    let manifest = store_artifact(context, &pipeline, &build.commit, stored)?;
+    let file = pin(context, (&pipeline, &build.commit), file, None)?;
     let id = pipeline.release(pipeline.next_release);
     pipeline.next_release += 1;
     context.tables.put(&pipeline)?;
@@ -66,13 +67,13 @@ pub(super) fn create_release<T: Tables>(
         build: build.id,
         commit: build.commit.clone(),
         git_ref: build.git_ref.clone(),
-        file: file.clone(),
+        file,
         by: build.by.clone(),
         created_at: context.at,
     };
     context.tables.put(&release)?;
     record_refs(context, build, &release)?;
-    uses::add_release(context.tables, stored.digest)?;
+    uses::add_release(context.tables, &release)?;
     build.artifact = Some(stored.digest);
     build.release = Some(id.clone());
     move_to(context, build, BuildState::ReadyToDeploy)?;
@@ -105,40 +106,4 @@ pub(super) fn create_release<T: Tables>(
     let subject = save(context, build.clone())?;
     rollout_apply::create_automatic_rollouts(context, &release, &branches, &release.by)?;
     Ok(subject)
-}
-
-/// Records the artifact and returns its manifest. An artifact that is stored already keeps its first manifest, which targets may be
-/// using, unless that is lost, and the longest retention of all pipelines that built it.
-fn store_artifact<T: Tables>(
-    context: &mut Context<'_, T>,
-    build: &Build,
-    stored: &StoredArtifact,
-    retention: Retention,
-) -> Result<Digest, RuleError> {
-    let expires_at = context.at.plus(retention.age);
-    let kept: Option<Artifact> = context.tables.get(&key(stored.digest.hex().as_str()))?;
-    let before = kept.clone();
-    let artifact = match kept {
-        Some(kept) if kept.deleted_at.is_none() => {
-            // The new release needs the artifact, which therefore does not expire for now.
-            let entry = ArtifactExpiry { expires_at: kept.expires_at, digest: kept.digest };
-            context.tables.delete::<ArtifactExpiry>(&entry.key())?;
-            let is_lost = stored.lost_manifest == Some(kept.manifest);
-            let manifest = if is_lost { stored.manifest } else { kept.manifest };
-            Artifact { expires_at: kept.expires_at.max(expires_at), manifest, ..kept }
-        }
-        kept => Artifact {
-            digest: stored.digest,
-            size: stored.size,
-            unpacked_size: stored.unpacked_size,
-            manifest: stored.manifest,
-            pipeline: build.pipeline.clone(),
-            commit: build.commit.clone(),
-            created_at: kept.map_or(context.at, |kept| kept.created_at),
-            expires_at,
-            deleted_at: None,
-        },
-    };
-    put_artifact(context.tables, before.as_ref(), &artifact)?;
-    Ok(artifact.manifest)
 }

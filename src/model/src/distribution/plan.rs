@@ -10,6 +10,7 @@ use crate::{
     digest::Digest,
     fleet::Target,
     ids::{PipelineName, RolloutId, TargetName},
+    image::Layer,
     release::Artifact,
     rollout::{Gate, Purpose, RolloutHead, assignment::DesiredRelease},
     units::{ByteSize, Millis},
@@ -42,7 +43,7 @@ pub struct Swarm {
     pub artifacts: Vec<PlannedArtifact>,
 }
 
-/// The artifact of a running rollout.
+/// The artifact of a running rollout, or a layer of one of its images.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PlannedArtifact {
     pub rollout: RolloutId,
@@ -182,6 +183,12 @@ impl Peer {
 impl From<&Artifact> for ArtifactRef {
     fn from(&Artifact { digest, manifest, size, unpacked_size, .. }: &Artifact) -> Self {
         Self { digest, manifest, size, unpacked_size }
+    }
+}
+
+impl From<&Layer> for ArtifactRef {
+    fn from(&Layer { digest, manifest, size, unpacked_size, .. }: &Layer) -> Self {
+        Self { digest, manifest, size: ByteSize(size), unpacked_size: ByteSize(unpacked_size) }
     }
 }
 

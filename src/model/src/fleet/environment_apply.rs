@@ -20,6 +20,7 @@ use crate::{
     tables::{Tables, key},
     units::{Amount, BasisPoints},
 };
+use crate::{ids::PipelineName, rollout::selection};
 
 pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &EnvironmentAction) -> Result<Subject, RuleError> {
     match action {
@@ -36,6 +37,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Environmen
         EnvironmentAction::Restart { name, pipeline, target, why } => {
             restart::request(context, name, pipeline, target.as_ref(), why.as_ref())
         }
+        EnvironmentAction::Heal { name, pipeline, targets } => restart::heal(context, name, pipeline, targets),
+        EnvironmentAction::MoveInstances { name, pipeline } => move_instances(context, name, pipeline),
         EnvironmentAction::AdvanceRestart { name, pipeline, overdue } => restart::advance(context, name, pipeline, overdue),
         EnvironmentAction::CatchUp { name, pipeline, targets, given_up } => catch_up(context, name, pipeline, targets, given_up),
         EnvironmentAction::StopWarmRelease { name, pipeline, rollout } => {
@@ -165,4 +168,23 @@ pub(crate) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Rule
         return Err(invalid("labels", format!("there may be {LABELS_MAX} of them, with names and values of up to 100 bytes")));
     }
     Ok(())
+}
+
+fn move_instances<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+) -> Result<Subject, RuleError> {
+    let (subject, mut deployment) = (Subject::Environment(name.clone()), context.deployment(name, pipeline)?);
+    let chosen = selection::choose(context.tables, &deployment)?;
+    let before = std::mem::replace(&mut deployment.chosen, chosen);
+    for chosen in deployment.chosen.iter().filter(|chosen| !before.contains(chosen)) {
+        let event = context.event(subject.clone(), EventKind::EnvironmentInstancesMoved);
+        event
+            .data(DataKey::Pipeline, pipeline)
+            .data(DataKey::Service, &chosen.service)
+            .data(DataKey::Targets, chosen.targets.len());
+    }
+    context.put_deployment(&mut deployment)?;
+    Ok(subject)
 }

@@ -15,7 +15,7 @@ pub mod observation;
 pub(crate) mod observed;
 pub mod port_leases;
 mod returning;
-mod selector;
+pub(crate) mod selector;
 mod state;
 mod target_steps;
 

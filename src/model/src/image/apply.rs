@@ -70,7 +70,7 @@ mod tests {
 
     /// The import of an image that has one layer, of the same digest as itself.
     fn import_of(text: &str, digest: Digest) -> ImageAction {
-        let layers = vec![Layer { digest, size: 1, diff_id: digest }];
+        let layers = vec![Layer { digest, size: 1, diff_id: digest, ..Layer::default() }];
         ImageAction::Import { name: name(text), image: Box::new(Image { digest, layers, ..Image::default() }) }
     }
 

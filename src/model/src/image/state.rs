@@ -1,4 +1,4 @@
-//! OCI images in which builds run: their records, their names and the commands on them. Knows nothing of archives or registries.
+//! OCI images in which builds and services run: their records, their names and the commands on them. Knows nothing of archives or registries.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,8 +18,11 @@ use crate::{
 /// The most layers of an image, as with Docker: the options of their mount must fit a page.
 pub const LAYERS_MAX: usize = 127;
 
-/// The most bytes of an image's environment.
+/// The most bytes of an image's environment and command together.
 pub const ENV_BYTES_MAX: usize = 16 << 10;
+
+/// The only file in the artifact of a pipeline that has nothing but images.
+pub const IMAGES_ONLY_FILE: &str = ".swell-images-only";
 
 /// The longest name of an image, in bytes.
 pub const IMAGE_NAME_BYTES_MAX: usize = 255;
@@ -63,7 +66,7 @@ impl fmt::Display for ImageName {
 }
 
 /// A tar in the content store with changes to the layers below it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
     /// Digest of the stored bytes, which may be compressed.
     pub digest: Digest,
@@ -71,9 +74,13 @@ pub struct Layer {
     pub size: u64,
     /// Digest of the tar itself.
     pub diff_id: Digest,
+    /// Digest of the list of its pieces, by which it reaches targets as an artifact does.
+    pub manifest: Digest,
+    /// The most disk space that its files take, in bytes.
+    pub unpacked_size: u64,
 }
 
-/// All that a runner needs to build in an image.
+/// All that a runner or an agent needs to run in an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
     /// Digest of its configuration, OCI's image id. It covers all layers, however they are compressed or transported.
@@ -83,6 +90,14 @@ pub struct Image {
     pub env: BTreeMap<String, String>,
     /// Layers from the bottom up.
     pub layers: Vec<Layer>,
+    /// Its entry point, followed by its default arguments.
+    pub command: Vec<String>,
+    /// The working directory of that command. Empty for `/`.
+    pub folder: String,
+    /// The user that it was made for, as `USER` or `USER:GROUP`, by names or numbers. Empty for root.
+    pub user: String,
+    /// The ports that it says it listens on.
+    pub ports: BTreeSet<u16>,
 }
 
 impl Image {
@@ -183,7 +198,7 @@ mod tests {
     #[test]
     fn chain_id_covers_its_layer_and_all_below_it() {
         let [base, middle, top] = [1, 2, 3].map(|byte| Digest([byte; 32]));
-        let layers = [base, middle, top].map(|diff_id| Layer { digest: Digest::default(), size: 1, diff_id }).to_vec();
+        let layers = [base, middle, top].map(|diff_id| Layer { diff_id, ..Layer::default() }).to_vec();
         let chain = |below: Digest, layer: Digest| Digest::of(format!("{below} {layer}").as_bytes());
         let ids = Image { layers, ..Image::default() }.chain_ids();
         assert_eq!(ids, [base, chain(base, middle), chain(chain(base, middle), top)]);

@@ -107,7 +107,7 @@ pub(crate) fn copy_release<T: Tables>(tables: &mut T, release: &Release, to: &Su
     tables.put(&ArchiveEntry { due_at, what: Archivable::Release(id.clone()) })?;
     secret::lifecycle::copy_release(tables, &release.id, &id)?;
     tables.put(&Release { id, ..release.clone() })?;
-    Ok(uses::add_release(tables, release.artifact)?)
+    Ok(uses::add_release(tables, release)?)
 }
 
 /// Without a successor the artifact expires now, unless a release of another pipeline has it too.

@@ -52,6 +52,8 @@ pub struct Build {
     pub timeout: Millis,
     /// Network access of every phase: "none", or a list of host:port.
     pub network: Network,
+    /// Whether the checkout has all earlier commits and their tags, as `git describe` needs. No earlier artifact is reused then.
+    pub history: bool,
     /// Names of secrets given to the build phase as read-only files under /run/secrets.
     pub secrets: Vec<String>,
 }
@@ -67,6 +69,7 @@ impl Default for Build {
             disk: ByteSize(10 << 30),
             timeout: Millis::from_secs(30 * 60),
             network: Network::None,
+            history: false,
             secrets: Vec::new(),
         }
     }
@@ -86,6 +89,7 @@ impl Build {
             disk: section.or("disk", default.disk, |value| value.size(ByteSize(16 << 20), ByteSize(64 << 40))),
             timeout: section.or("timeout", default.timeout, |value| value.duration(Millis::from_secs(1), TIMEOUT_MAX)),
             network: section.or("network", default.network, Network::read),
+            history: section.or("history", false, |value| value.boolean()),
             secrets: read_secret_names(&section),
         };
         section.finish();

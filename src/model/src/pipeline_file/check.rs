@@ -11,7 +11,7 @@ use crate::pipeline_file::{
     health::Probe,
     interpolate::{Variable, variables},
     read::{DIAGNOSTICS_MAX, nearest},
-    service::{Limits, Log, Port, Service, Start},
+    service::{Port, Service},
 };
 use crate::units::{Amount, BasisPoints, Millis};
 
@@ -33,17 +33,8 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
         checker.doubly_set(&path, &task.env, task.secrets.keys());
     }
     for (name, settings) in &file.environment {
-        let mut processes = file.service.values().filter(|service| service.systemd.is_none());
-        let has_port = |port: &str| processes.clone().all(|service| service.ports.keys().any(|name| name.as_str() == port));
+        let has_port = |port: &str| file.service.values().all(|service| service.ports.keys().any(|name| name.as_str() == port));
         checker.texts(&format!("environment.{name}"), &[], &settings.env, &has_port);
-        if !settings.env.is_empty() && !file.service.is_empty() && processes.next().is_none() {
-            checker.add(
-                &format!("environment.{name}.env"),
-                "contradiction",
-                "no service here takes variables: systemd runs them all",
-                None,
-            );
-        }
     }
     for (name, deploy) in &file.deploy {
         checker.deploy(&format!("deploy.{name}"), deploy);
@@ -71,17 +62,9 @@ impl Checker<'_> {
     }
 
     fn service(&mut self, path: &str, service: &Service) {
-        match (&service.systemd, service.command.is_empty()) {
-            (None, true) => {
-                let help = Some("add `command = [\"bin/name\"]`, or `systemd = \"name.service\"`".to_owned());
-                self.add(path, "missing_key", format!("`{path}` has neither a command nor a systemd unit"), help);
-            }
-            (Some(_), false) => {
-                let message = format!("`{path}` has a command and a systemd unit: only one of them can run it");
-                self.add(&format!("{path}.systemd"), "contradiction", message, Some("remove one of the two".to_owned()));
-            }
-            (Some(_), true) => self.unit(path, service),
-            (None, false) => {}
+        if service.command.is_empty() && service.image.is_none() {
+            let help = Some("add `command = [\"bin/name\"]`, or `image = \"NAME\"`".to_owned());
+            self.add(path, "missing_key", format!("`{path}` has neither a command nor an image"), help);
         }
         let has_port = |port: &str| service.ports.keys().any(|name| name.as_str() == port);
         self.texts(path, &service.command, &service.env, &has_port);
@@ -110,25 +93,6 @@ impl Checker<'_> {
             (Some(near), _) => format!("write `port = \"{near}\"`"),
             (None, true) => format!("add `ports = {{ {meant} = \"auto\" }}` to the service"),
             (None, false) => format!("its ports are: {}", names.join(", ")),
-        }
-    }
-
-    /// Reports settings that only the systemd unit can make.
-    fn unit(&mut self, path: &str, service: &Service) {
-        let decided = [
-            ("user", service.user.is_some()),
-            ("env", !service.env.is_empty()),
-            ("secrets", !service.secrets.is_empty()),
-            ("limits", service.limits != Limits::default()),
-            ("log", service.log != Log::File),
-        ];
-        for (key, _) in decided.iter().filter(|(_, is_given)| *is_given) {
-            let message = format!("`{path}.{key}` has no effect on a systemd unit");
-            self.add(&format!("{path}.{key}"), "contradiction", message, Some("set it in the unit".to_owned()));
-        }
-        if service.start == Start::Beside {
-            let message = format!("`{path}`: a systemd unit cannot start beside itself");
-            self.add(&format!("{path}.start"), "contradiction", message, Some("write `start = \"in-place\"`".to_owned()));
         }
     }
 

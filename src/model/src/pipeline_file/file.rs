@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use toml::de::DeTable;
 
 use crate::ids::{EnvironmentName, PortName, ServiceName};
+use crate::image::Layer;
 use crate::pipeline_file::{
     build::{Build, Cache, PATHS_MAX, Package, Test},
     check,
@@ -54,7 +55,7 @@ pub struct PipelineFile {
     /// The third phase. Skipped without this section.
     #[schemars(with = "Package")]
     pub package: Option<Package>,
-    /// Services that run on each target, by name.
+    /// Services, by name.
     #[schemars(with = "BTreeMap<String, Service>")]
     pub service: BTreeMap<ServiceName, Service>,
     /// Commands that run once before or after a rollout, by name.
@@ -153,6 +154,16 @@ impl PipelineFile {
         let is_meant = |name: &ServiceName| gate.service.as_ref().is_none_or(|named| named == name);
         let mut speaking = self.service.iter().filter(|(name, service)| service.speaks_http() && is_meant(name));
         speaking.next().filter(|_| speaking.next().is_none()).map(|(name, _)| name)
+    }
+
+    /// Whether a build of the file gives something to deploy: it packages files, or every service has an image.
+    pub fn can_be_built(&self) -> bool {
+        self.package.is_some() || !self.service.is_empty() && self.service.values().all(|service| service.image.is_some())
+    }
+
+    /// The layers of all pinned images. One that several services have comes several times.
+    pub fn layers(&self) -> impl Iterator<Item = &Layer> {
+        self.service.values().filter_map(|service| service.pinned.as_ref()).flat_map(|image| &image.layers)
     }
 
     /// Whether the old instance of a service stops before the new one starts.

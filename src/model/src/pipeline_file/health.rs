@@ -3,8 +3,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::pipeline_file::{read::Value, schema, service::read_command};
-use crate::{ids::PortName, units::Millis};
+use crate::pipeline_file::{
+    interpolate::{Variable, expand},
+    read::Value,
+    schema,
+    service::read_command,
+};
+use crate::{ids::PortName, routing::table::ServiceKey, units::Millis};
 
 /// Health checks of a service. It is healthy when its probe has passed for `min_healthy` without a restart, and must first pass within
 /// `start_timeout`. A service without a probe is healthy while it runs.
@@ -16,9 +21,12 @@ pub struct Health {
     /// service.
     #[schemars(with = "String")]
     pub port: Option<PortName>,
-    /// Path of an HTTP probe: a GET request must be answered with a status from 200 to 399.
+    /// Path of an HTTP probe: a GET request must be answered with a status from 200 to 299. Redirects within the host are followed.
     #[schemars(with = "String")]
     pub http: Option<String>,
+    /// The `Host` of HTTP probes and gates. It may contain `${service}`, `${pipeline}` and `${environment}`. Default: those three, joined by dots.
+    #[schemars(with = "String")]
+    pub host: Option<String>,
     /// Command that must exit with 0, run with the user, limits and variables of the service.
     pub command: Vec<String>,
     /// Time between the starts of two probes, such as "2s" (50ms to 10m).
@@ -33,6 +41,9 @@ pub struct Health {
     /// Time for which probes must pass before the service is healthy, such as "10s" (0s to 1h).
     #[schemars(with = "schema::DurationText")]
     pub min_healthy: Millis,
+    /// Time for which an instance may stay unhealthy before it is replaced, such as "30s" (0s to 1d). With "0s" it never is.
+    #[schemars(with = "schema::DurationText")]
+    pub restart_after: Millis,
 }
 
 impl Default for Health {
@@ -40,11 +51,13 @@ impl Default for Health {
         Self {
             port: None,
             http: None,
+            host: None,
             command: Vec::new(),
             interval: Millis::from_secs(2),
             timeout: Millis::from_secs(1),
             start_timeout: Millis::from_secs(90),
             min_healthy: Millis::from_secs(10),
+            restart_after: Millis::from_secs(30),
         }
     }
 }
@@ -77,6 +90,12 @@ impl Health {
         }
     }
 
+    /// The host name under which probes and gates ask `service`.
+    pub fn host_of(&self, service: &ServiceKey) -> String {
+        let names = [service.service.as_str(), service.pipeline.as_str(), service.environment.as_str()];
+        self.host.as_deref().and_then(|host| fill_host(host, names)).unwrap_or_else(|| service.host_prefix())
+    }
+
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let default = Self::default();
@@ -85,10 +104,13 @@ impl Health {
         let health = Self {
             port: section.opt("port", |value| value.parsed(r#""http""#)),
             http: section.opt("http", read_path),
+            host: section.opt("host", read_host),
             command: section.or("command", Vec::new(), |value| read_command(&value)),
             interval: section.or("interval", default.interval, |value| value.duration(least, most)),
             timeout: section.or("timeout", default.timeout, |value| value.duration(least, most)),
             start_timeout: section.or("start_timeout", default.start_timeout, |value| value.duration(Millis(100), hour)),
+            restart_after: section
+                .or("restart_after", default.restart_after, |value| value.duration(Millis(0), Millis(24 * hour.0))),
             min_healthy: section.or("min_healthy", default.min_healthy, |value| value.duration(Millis(0), hour)),
         };
         if !health.command.is_empty() && (health.port.is_some() || health.http.is_some()) {
@@ -98,6 +120,27 @@ impl Health {
         section.finish();
         Some(health)
     }
+}
+
+fn fill_host(host: &str, [service, pipeline, environment]: [&str; 3]) -> Option<String> {
+    let lookup = |variable: &Variable| match variable {
+        Variable::Service => Some(service.to_owned()),
+        Variable::Pipeline => Some(pipeline.to_owned()),
+        Variable::Environment => Some(environment.to_owned()),
+        _ => None,
+    };
+    expand(host, lookup).ok()
+}
+
+fn read_host(value: Value<'_>) -> Option<String> {
+    let host = value.text(r#""shop.example.com""#)?;
+    let is_name = |name: String| name.len() <= 253 && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
+    if fill_host(&host, ["a"; 3]).is_some_and(is_name) {
+        return Some(host);
+    }
+    let help = "write one such as \"shop.example.com\" or \"${environment}.example.com\"";
+    value.report("bad_value", format!("`{host}` is not a host name"), Some(help.to_owned()));
+    None
 }
 
 /// Reads the path of an HTTP request.

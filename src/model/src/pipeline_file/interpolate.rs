@@ -20,7 +20,7 @@ pub enum Variable {
     Environment,
     /// `${target}`: the target's name.
     Target,
-    /// `${address}`: the address at which probes and gateways reach the target; in brackets if it is IPv6.
+    /// `${address}`: the address at which probes and gateways reach the target.
     Address,
     /// `${region}`: the target's region.
     Region,
@@ -94,7 +94,7 @@ enum Piece<'t> {
     Variable(Variable),
 }
 
-/// Splits a text. `$$` is a dollar sign; a `$` before anything but `{` and `$` is itself.
+/// Splits a text. `$${` stands for `${`, and every other `$` for itself.
 fn pieces(text: &str) -> impl Iterator<Item = Result<Piece<'_>, InterpolationError>> {
     let mut rest = text;
     std::iter::from_fn(move || {
@@ -115,8 +115,9 @@ fn pieces(text: &str) -> impl Iterator<Item = Result<Piece<'_>, InterpolationErr
             rest = &inner[end + 1..];
             return Some(variable(&inner[..end]).map(Piece::Variable));
         }
-        rest = after.strip_prefix("$$").unwrap_or(&after[1..]);
-        Some(Ok(Piece::Text("$")))
+        let is_escape = after.starts_with("$${");
+        rest = &after[if is_escape { 3 } else { 1 }..];
+        Some(Ok(Piece::Text(if is_escape { "${" } else { "$" })))
     })
 }
 
@@ -133,15 +134,26 @@ pub fn variables(text: &str) -> Result<Vec<Variable>, InterpolationError> {
     pieces(text).filter_map(only_variable).collect()
 }
 
-/// Replaces each `${…}` by the value that `lookup` returns, and each `$$` by `$`. Values are not expanded again.
+/// The text that [`expand`] turns into exactly `value`.
+pub(super) fn escape(value: &str) -> String {
+    value.replace("${", "$${")
+}
+
+/// Replaces each `${…}` by the value that `lookup` returns, and each `$${` by `${`. Values are not expanded again.
+///
+/// An IPv6 `${address}` gets brackets where it needs them: after `//` or `@`, and before a `:`.
 pub fn expand(text: &str, lookup: impl Fn(&Variable) -> Option<String>) -> Result<String, InterpolationError> {
     let mut expanded = String::with_capacity(text.len());
-    for piece in pieces(text) {
+    let mut pieces = pieces(text).peekable();
+    while let Some(piece) = pieces.next() {
         match piece? {
             Piece::Text(text) => expanded.push_str(text),
             Piece::Variable(variable) => {
                 let value = lookup(&variable).ok_or_else(|| InterpolationError::NoValue(variable.to_string()))?;
-                expanded.push_str(&value);
+                let has_port = matches!(pieces.peek(), Some(Ok(Piece::Text(next))) if next.starts_with(':'));
+                let is_in_authority = has_port || expanded.ends_with("//") || expanded.ends_with('@');
+                let needs_brackets = variable == Variable::Address && value.contains(':') && is_in_authority;
+                expanded.push_str(&if needs_brackets { format!("[{value}]") } else { value });
             }
         }
     }
@@ -166,7 +178,7 @@ mod tests {
     #[test]
     fn fills_in_and_escapes() {
         assert_eq!(expand("0.0.0.0:${port.http}", lookup).unwrap(), "0.0.0.0:8080");
-        assert_eq!(expand("$${release} costs $5 $$ $", lookup).unwrap(), "${release} costs $5 $ $");
+        assert_eq!(expand("$${release} costs $5 $$ $", lookup).unwrap(), "${release} costs $5 $$ $");
         assert_eq!(expand("r${release}", lookup).unwrap(), "r${zone}", "what is filled in is not looked at again");
         assert_eq!(expand("${target}", lookup).unwrap_err().to_string(), "`${target}` has no value here");
     }
@@ -181,10 +193,17 @@ mod tests {
         assert!(expand("${HOME}", lookup).unwrap_err().to_string().contains("$${"));
     }
 
+    #[test]
+    fn ipv6_address_has_brackets_only_where_it_needs_them() {
+        let fill = |text| expand(text, |_| Some("fd00::1".to_owned())).unwrap();
+        let texts = ["${address}", "${address}:80", "http://${address}/", "[${address}]:80"];
+        assert_eq!(texts.map(fill), ["fd00::1", "[fd00::1]:80", "http://[fd00::1]/", "[fd00::1]:80"]);
+    }
+
     proptest! {
         #[test]
         fn escaped_text_is_itself(text in any::<String>()) {
-            prop_assert_eq!(expand(&text.replace('$', "$$"), lookup).unwrap(), text);
+            prop_assert_eq!(expand(&escape(&text), lookup).unwrap(), text);
         }
 
         #[test]

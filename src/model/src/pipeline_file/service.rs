@@ -1,6 +1,6 @@
-//! `[service.NAME]`: a process that a release runs on each target. Knows nothing of how agents supervise it.
+//! `[service.NAME]`: a process that a release runs. Knows nothing of how agents supervise it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,11 +14,18 @@ use crate::pipeline_file::{
 };
 use crate::{
     ids::PortName,
+    image::{Image, ImageName},
     units::{ByteSize, Millis},
 };
 
 /// The most ports of one service.
 const PORTS_MAX: usize = 32;
+/// The most labels that a service selects by.
+const LABELS_MAX: usize = 32;
+
+/// The largest `instances`. Every target is sent the names of those that were chosen.
+const INSTANCES_MAX: u64 = 1000;
+
 /// The most words of one command.
 const WORDS_MAX: usize = 256;
 /// The most data folders of one service.
@@ -26,20 +33,29 @@ const DATA_MAX: usize = 32;
 /// The longest path of one of them.
 const FOLDER_BYTES_MAX: usize = 512;
 
-/// A process, or a systemd unit, that a release runs on each target.
+/// A process that a release runs on the targets of an environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Service {
-    /// The program, relative to the release's folder, and its arguments. `${…}` is expanded. Empty for a systemd unit.
+    /// The program, relative to the release's folder, and its arguments. `${…}` is expanded. Default with `image`: the image's entry point.
     pub command: Vec<String>,
-    /// The systemd unit that runs the service instead of `command`. User, limits and variables are then set in the unit.
+    /// An imported OCI image, by name or by `sha256:` digest, in whose root the service runs. Default: the target's own system.
     #[schemars(with = "String")]
-    pub systemd: Option<String>,
+    pub image: Option<ImageName>,
+    /// The image that `image` named when the release was made. No file can set it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub pinned: Option<Arc<Image>>,
+    /// Labels that a target must have to run the service. Default: every target of the environment runs it.
+    pub select: BTreeMap<String, String>,
+    /// Number of targets that run the service (1 to 1000). Default: all that `select` allows.
+    #[schemars(with = "u32")]
+    pub instances: Option<u32>,
     /// The ports it listens on, by name.
     #[schemars(with = "BTreeMap<String, Port>")]
     pub ports: BTreeMap<PortName, Port>,
-    /// Whether a new instance starts beside the old one or in its place. Default: "in-place" for a systemd unit and for
+    /// Whether a new instance starts beside the old one or in its place. Default: "in-place" for
     /// a service with a fixed port, else "beside". A fixed port with "beside" needs a program that shares it (SO_REUSEPORT).
     pub start: Start,
     /// Environment variables. `${…}` is expanded.
@@ -65,7 +81,10 @@ impl Default for Service {
     fn default() -> Self {
         Self {
             command: Vec::new(),
-            systemd: None,
+            image: None,
+            pinned: None,
+            select: BTreeMap::new(),
+            instances: None,
             ports: BTreeMap::new(),
             start: Start::Beside,
             env: BTreeMap::new(),
@@ -99,19 +118,12 @@ impl Service {
 
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
-        let systemd = section.opt("systemd", |value| {
-            let unit = value.text(r#""legacy.service""#)?;
-            if unit.ends_with(".service") && !unit.contains(|c: char| c == '/' || c.is_whitespace()) {
-                return Some(unit);
-            }
-            let help = Some("write the name of a service unit such as \"legacy.service\"".to_owned());
-            value.report("bad_value", format!("`{unit}` is not a service unit"), help);
-            None
-        });
+        let image = section.opt("image", |value| value.parsed::<ImageName>(r#""python:3.13""#));
+        let select = section.opt("select", |value| value.entries::<String>(LABELS_MAX)).unwrap_or_default();
         let ports = section.opt("ports", |value| value.entries::<PortName>(PORTS_MAX)).unwrap_or_default();
         let ports: BTreeMap<_, _> = ports.into_iter().filter_map(|(name, value)| Some((name, Port::read(&value)?))).collect();
         let is_fixed = ports.values().any(|port| matches!(port, Port::Fixed(_)));
-        let start = if systemd.is_some() || is_fixed { Start::InPlace } else { Start::Beside };
+        let start = if is_fixed { Start::InPlace } else { Start::Beside };
         let starts = [("beside", Start::Beside), ("in-place", Start::InPlace)];
         let secrets = section.opt("secrets", |value| value.entries::<VariableName>(SECRETS_MAX)).unwrap_or_default();
         let drain = if ports.is_empty() { Millis(0) } else { Stop::default().drain };
@@ -126,7 +138,10 @@ impl Service {
             health: section.or("health", Health::default(), Health::read),
             stop: section.or("stop", Stop { drain, ..Stop::default() }, |value| Stop::read(value, drain)),
             log: section.or("log", Log::File, |value| value.word(&[("file", Log::File), ("journald", Log::Journald)])),
-            systemd,
+            image: image.filter(|name| name.as_str() != "host"),
+            pinned: None,
+            select: select.into_iter().filter_map(|(name, value)| Some((name, value.any_text()?))).collect(),
+            instances: section.opt("instances", |value| value.integer(1, INSTANCES_MAX)).map(|count| count as u32),
             ports,
         };
         if let (Some(_), None, Some(port)) = (&service.health.http, &service.health.port, service.ports.keys().next()) {

@@ -9,6 +9,7 @@ use crate::{
         check,
         diagnostic::Diagnostic,
         file::{ENVIRONMENTS_MAX, FILE_BYTES_MAX, PipelineFile},
+        interpolate::escape,
     },
 };
 
@@ -18,7 +19,7 @@ impl PipelineFile {
         (&self.build, &self.cache, &self.test, &self.package) == (&other.build, &other.cache, &other.test, &other.package)
     }
 
-    /// Returns the file with these variables in `[environment.NAME]`. None as a value removes a variable from there.
+    /// Returns the file with these variables in `[environment.NAME]`. Services get the values as they are. None as a value removes a variable from there.
     ///
     /// # Errors
     /// The first problem for which such a file would be refused, or that a variable to remove is not there.
@@ -36,7 +37,7 @@ impl PipelineFile {
                 Some(value) if value.contains('\0') => {
                     return Err(problem("bad_value", format!("`{name}` contains a zero byte")));
                 }
-                Some(value) => drop(env.insert(name, value)),
+                Some(value) => drop(env.insert(name, escape(&value))),
                 None if env.remove(&name).is_some() => {}
                 None => return Err(problem("undefined", format!("`{path}` does not set `{name}`"))),
             }

@@ -10,9 +10,6 @@ pub(super) fn unsupported(file: &PipelineFile) -> Vec<Diagnostic> {
             parts.push((path, what));
         }
     };
-    for (name, service) in &file.service {
-        part(service.systemd.is_some(), format!("service.{name}.systemd"), "running a systemd unit");
-    }
     for name in file.task.keys() {
         part(true, format!("task.{name}"), "running tasks");
     }

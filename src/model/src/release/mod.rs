@@ -4,6 +4,7 @@ pub(crate) mod apply;
 pub mod default;
 pub mod retention;
 mod state;
+pub(crate) mod store;
 pub(crate) mod uses;
 
 pub use self::state::{Artifact, ArtifactByPipeline, REF_MOVED, Release, release_key};

@@ -88,7 +88,7 @@ pub fn deleted_among<T: ReadTables>(tables: &T, artifacts: Vec<Digest>) -> Resul
     Ok(deleted)
 }
 
-/// Returns those of the deleted `artifacts` whose bytes may go. A developer can upload the very bytes of an image's layer as an artifact.
+/// Returns those of the deleted `artifacts` whose bytes may go. A layer stays for as long as an image has it.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -119,7 +119,9 @@ pub fn unnamed_content<T: ReadReports>(tables: &T, mut stored: Vec<Digest>) -> R
         }
     })?;
     tables.for_each(Scan::all(), |release: Release| release.provenance.into_iter().for_each(&mut name))?;
-    tables.for_each(Scan::all(), |stored: StoredImage| stored.image.layers.iter().for_each(|layer| name(layer.digest)))?;
+    tables.for_each(Scan::all(), |stored: StoredImage| {
+        stored.image.layers.iter().flat_map(|layer| [layer.digest, layer.manifest]).for_each(&mut name)
+    })?;
     tables.for_each(Scan::all(), |segment: ArchiveSegment| name(segment.summary.digest))?;
     tables.for_each(Scan::all(), |bundle: Bundle| name(bundle.digest))?;
     tables.for_each(Scan::all(), |build: Build| build.attempts.iter().flat_map(Attempt::content).for_each(&mut name))?;

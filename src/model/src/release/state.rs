@@ -1,7 +1,7 @@
 //! Records of artifacts and of the immutable releases that deploy them.
 
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use crate::change::Change;
 use crate::{
@@ -111,6 +111,13 @@ pub struct Release {
     /// The person or program that requested the build.
     pub by: Principal,
     pub created_at: Timestamp,
+}
+
+impl Release {
+    /// Its own artifact, and the layers of its images.
+    pub fn artifacts(&self) -> BTreeSet<Digest> {
+        self.file.layers().map(|layer| layer.digest).chain([self.artifact]).collect()
+    }
 }
 
 impl Record for Release {

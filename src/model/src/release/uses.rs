@@ -132,13 +132,15 @@ fn count_release<T: Tables>(
     if after.named == 0 {
         // What named it stayed for that long after its own end: the release need not stay as long again.
         let due_at = at.max(release.created_at.plus(history_of(tables, &release.id.pipeline)?));
-        tables.put(&ArchiveEntry { due_at, what: Archivable::Release(release.id) })?;
+        tables.put(&ArchiveEntry { due_at, what: Archivable::Release(release.id.clone()) })?;
     }
-    match (before.needed, after.needed) {
-        (0, 1..) => count_artifact(tables, release.artifact, |artifact| artifact.needed += 1),
-        (1.., 0) => count_artifact(tables, release.artifact, |artifact| artifact.needed = artifact.needed.saturating_sub(1)),
-        _ => Ok(()),
-    }
+    let by = match (before.needed, after.needed) {
+        (0, 1..) => 1,
+        (1.., 0) => -1,
+        _ => return Ok(()),
+    };
+    let count = |digest| count_artifact(tables, digest, |artifact| artifact.needed = add(artifact.needed, by));
+    release.artifacts().into_iter().try_for_each(count)
 }
 
 /// Changes the counts of an artifact, and its expiry accordingly.
@@ -167,9 +169,9 @@ pub(super) fn count_artifact<T: Tables>(
     }
 }
 
-/// Counts a new release of the artifact.
-pub(crate) fn add_release<T: Tables>(tables: &mut T, digest: Digest) -> Result<(), TablesError> {
-    count_artifact(tables, digest, |artifact| artifact.releases += 1)
+/// Counts a new release for each of its artifacts.
+pub(crate) fn add_release<T: Tables>(tables: &mut T, release: &Release) -> Result<(), TablesError> {
+    release.artifacts().into_iter().try_for_each(|digest| count_artifact(tables, digest, |artifact| artifact.releases += 1))
 }
 
 /// Counts a release less, after it left state. With the last one the record of a deleted artifact is removed.

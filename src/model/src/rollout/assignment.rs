@@ -12,11 +12,12 @@ pub use super::split::Beside;
 use crate::{
     cluster::Cluster,
     digest::Digest,
-    fleet::{Environment, PortLeases, Target, chunk::chunk_of, members, observation::AssignedBy},
+    fleet::{Environment, PortLeases, Target, TargetInfo, chunk::chunk_of, members, observation::AssignedBy},
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, ServiceName, TargetName},
+    image::Image,
     pipeline_file::{Port, Service},
     release::{Artifact, Release, release_key},
-    rollout::{Deployment, Purpose, Rollout},
+    rollout::{Deployment, Purpose, Rollout, chosen::ChosenTargets},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
     units::ByteSize,
 };
@@ -144,6 +145,12 @@ pub struct DesiredRelease {
     /// The earlier release that keeps running beside this one, so that gateways can split traffic between the two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beside: Option<Beside>,
+    /// The targets of the services that have a number of `instances`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub chosen: Vec<ChosenTargets>,
+    /// Whether a restart that is assigned now replaces only the instances that do not serve.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_healing: bool,
 }
 
 impl DesiredRelease {
@@ -163,7 +170,35 @@ impl DesiredRelease {
             manifest: artifact.manifest,
             services,
             beside: None,
+            chosen: Vec::new(),
+            is_healing: false,
         }
+    }
+
+    /// The release with what `deployment` adds to it.
+    pub fn as_in(self, deployment: &Deployment) -> Self {
+        Self {
+            beside: deployment.beside(&self.release),
+            chosen: deployment.chosen.clone(),
+            is_healing: deployment.is_healing(),
+            ..self
+        }
+    }
+
+    /// The release with only those services that `target` runs, and without what [`Self::as_in`] says of other targets.
+    pub fn for_target(&self, target: &TargetInfo) -> Self {
+        let runs = |name: &ServiceName, service: &Service| match service.instances {
+            Some(_) => self.chosen.iter().any(|chosen| chosen.is_for(name, service) && chosen.targets.contains(&target.name)),
+            None => service.select.iter().all(|(label, value)| target.labels.get(label) == Some(value)),
+        };
+        let mut release = Self { chosen: Vec::new(), is_healing: false, ..self.clone() };
+        release.services.retain(|name, service| runs(name, &service.settings));
+        release
+    }
+
+    /// The pinned images of its services.
+    pub fn images(&self) -> impl Iterator<Item = &Image> {
+        self.services.values().filter_map(|service| service.settings.pinned.as_deref())
     }
 
     /// Hash of everything that is the same on every target: SHA-256 of the release without ports, as MessagePack.
@@ -339,9 +374,7 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                     Entry::Occupied(kept) => kept.into_mut(),
                     Entry::Vacant(new) => {
                         let release = desired_release(self.tables, name, &new.key().1)?;
-                        new.insert(
-                            release.map(|release| DesiredRelease { beside: deployment.beside(&release.release), ..release }),
-                        )
+                        new.insert(release.map(|release| release.as_in(deployment)))
                     }
                 };
                 if let Some(release) = release {

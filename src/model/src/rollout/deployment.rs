@@ -11,7 +11,8 @@ use crate::{
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     release::Uses,
     rollout::{
-        PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState, Split, split::Beside,
+        PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState, Split,
+        chosen::ChosenTargets, split::Beside,
     },
     tables::{Key, ReadTables, Record, Table, TablesError, key},
     units::Timestamp,
@@ -70,6 +71,9 @@ pub struct Deployment {
     /// The restart that is under way, or else the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
+    /// The targets of the services that have a number of `instances`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub chosen: Vec<ChosenTargets>,
     /// How traffic is divided while two releases run side by side. Without it, every serving instance gets traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split: Option<Split>,
@@ -164,6 +168,7 @@ impl Deployment {
             stragglers: RoaringBitmap::new(),
             catching_up: RoaringBitmap::new(),
             restart: None,
+            chosen: Vec::new(),
             split: None,
             failing: None,
             revision: 0,
@@ -188,6 +193,16 @@ impl Deployment {
     /// The restart that is under way. Deploys wait for its present batch; a rollback ends it at once.
     pub fn open_restart(&self) -> Option<&Restart> {
         self.restart.as_ref().filter(|restart| restart.state == RestartState::Restarting)
+    }
+
+    /// Whether the open restart is a round of healing.
+    pub fn is_healing(&self) -> bool {
+        self.open_restart().is_some() && self.requested_restart().is_none()
+    }
+
+    /// The open restart, if a person asked for it. Healing gives way to whatever a person asks for.
+    pub fn requested_restart(&self) -> Option<&Restart> {
+        self.open_restart().filter(|restart| restart.healing_round == 0)
     }
 
     /// What a target that is assigned `release` keeps running beside it.

@@ -10,7 +10,7 @@ use crate::{
     },
     ids::{EnvironmentName, PipelineName, ServiceName},
     release::Release,
-    rollout::Rollout,
+    rollout::{Rollout, deployment_key, selection},
     tables::{ReadTables, TablesError, key},
 };
 
@@ -42,11 +42,15 @@ pub fn checked<T: ReadTables>(
     release: &Release,
     service: &ServiceName,
 ) -> Result<Vec<SocketAddr>, TablesError> {
-    let port = release.file.service.get(service).and_then(|service| service.traffic_port());
-    let healthy = &rollout.sets.healthy;
-    let of_wave = rollout.wave_targets(healthy);
+    let settings = release.file.service.get(service);
+    let port = settings.and_then(|service| service.traffic_port());
+    let mut healthy = rollout.sets.healthy.clone();
+    if let Some((settings, deployment)) = settings.zip(tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?) {
+        healthy &= selection::targets_of(tables, &deployment, service, settings)?;
+    }
+    let of_wave = rollout.wave_targets(&healthy);
     let mut addresses = Vec::new();
-    for index in if of_wave.is_empty() { healthy } else { &of_wave }.iter().take(CHECKED_MAX) {
+    for index in if of_wave.is_empty() { &healthy } else { &of_wave }.iter().take(CHECKED_MAX) {
         let Some((target, instances)) = answering_on(tables, (&rollout.pipeline, &rollout.environment), index)? else { continue };
         let new = instances.iter().filter(|instance| instance.release == release.id && instance.service == *service);
         addresses.extend(new.filter_map(|instance| Some(SocketAddr::new(target.info.address, *instance.ports.get(port?)?))));

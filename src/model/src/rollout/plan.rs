@@ -32,7 +32,7 @@ pub struct PlanTarget {
     pub region: String,
     /// Zone within the region: the same name in two regions stands for two zones.
     pub zone: String,
-    /// Whether every service of the pipeline has a healthy instance there now.
+    /// Whether it runs the services that a canary is judged by, and all of its services have a healthy instance now.
     pub serves_healthy: bool,
     /// Whether its agent is connected now.
     pub connected: bool,
@@ -193,6 +193,16 @@ fn split(input: &PlanInput, ordered: &[Candidate], region: &Option<String>, wave
         waves.push(PlannedWave { targets, region: region.clone(), max_failures, steps: Vec::new() });
         start = end;
     }
+}
+
+/// Revisions of the records that a plan is made from. Once the deployment has changed, the plan is out of date. Once the environment has, it
+/// is unless the plan still fits its members.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlanBasis {
+    /// Revision of the environment, which changes with its members too.
+    pub environment: u64,
+    /// Revision of the pipeline's deployment there; 0 before its first rollout.
+    pub deployment: u64,
 }
 
 impl Plan {

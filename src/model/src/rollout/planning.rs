@@ -1,9 +1,9 @@
 //! Plans a rollout of a release to an environment from state, for `swell plan` and for the leader that begins the rollout.
 
 use roaring::RoaringBitmap;
-use serde::{Deserialize, Serialize};
 
 use crate::{
+    apply::context::invalid,
     check::{Check, is_enforced},
     digest::Digest,
     event::Subject,
@@ -17,11 +17,13 @@ use crate::{
     release::{Artifact, Release, release_key},
     rollout::{
         BlockReason, Deployment, DeploymentByPipeline, Purpose, RolloutHead, RolloutState, Settings, Unsplit, deployment_key,
-        plan::{Plan, PlanError, PlanInput, PlanTarget, PlannedWave, Timing, delivery_time, plan},
+        plan::{Plan, PlanBasis, PlanError, PlanInput, PlanTarget, PlannedWave, Timing, delivery_time, plan},
+        selection,
         split::splittable,
     },
     secret::versions,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    token::grant::joined_labels,
     units::{Amount, BasisPoints, Millis},
 };
 
@@ -38,16 +40,6 @@ pub struct PlannedRollout {
     pub connected: RoaringBitmap,
     /// The revisions of state that the plan was made from.
     pub basis: PlanBasis,
-}
-
-/// Revisions of the records that a plan is made from. Once the deployment has changed, the plan is out of date. Once the environment has, it
-/// is unless the plan still fits its members.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlanBasis {
-    /// Revision of the environment, which changes with its members too.
-    pub environment: u64,
-    /// Revision of the pipeline's deployment there; 0 before its first rollout.
-    pub deployment: u64,
 }
 
 impl PlanBasis {
@@ -132,6 +124,19 @@ impl Plannable {
         let members = members(tables, &environment.name)?;
         check_not_shared(tables, &environment, &members, &release.id.pipeline)?;
         let targets = &members - cordoned_of(tables, &members)?;
+        let place = Deployment::new(environment.name.clone(), release.id.pipeline.clone());
+        // A rollback is worth more with a service missing than not at all.
+        for (name, service) in
+            release.file.service.iter().filter(|(_, service)| purpose != Purpose::Rollback && !service.select.is_empty())
+        {
+            if selection::targets_of(tables, &place, name, service)?.is_empty() {
+                let (environment, labels) = (&environment.name, joined_labels(&service.select));
+                return Err(invalid(
+                    "select",
+                    format!("service {name} needs a target with {labels}, and {environment} has none"),
+                ));
+            }
+        }
         port_leases::refuse(tables, &port_leases::without_ports(tables, &targets, &release)?, &release)?;
         if targets.is_empty() {
             return Err(Rejection::NoTargets(subject).into());
@@ -159,7 +164,9 @@ pub fn planned<T: ReadTables>(
 ) -> Result<PlannedRollout, RuleError> {
     let Plannable { environment, release, deployment, targets } = Plannable::of(tables, environment, release, purpose)?;
     let connected = connected(tables)?;
-    let targets = plan_targets(tables, &release.id.pipeline, &targets, &connected)?;
+    let place = deployment.clone().unwrap_or_else(|| Deployment::new(environment.name.clone(), release.id.pipeline.clone()));
+    let targets =
+        plan_targets(tables, &release.id.pipeline, &targets, &connected, &telling(tables, &place, &release, &targets)?)?;
     let deploy = release.file.deploy_to(&environment.name);
     let stable = deployment.as_ref().and_then(|deployment| deployment.stable.clone());
     let shape = plan_shape(&deploy, &environment, purpose, targets.len() as u32);
@@ -190,9 +197,10 @@ pub(crate) fn check_release<T: ReadTables>(
     if purpose == Purpose::Rollback {
         check_goes_back(environment, release, deployment)?;
     }
-    let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
-    if artifact.is_none_or(|artifact| artifact.deleted_at.is_some()) {
-        return Err(Rejection::ArtifactDeleted(release.id.clone()).into());
+    for digest in release.artifacts() {
+        if tables.get::<Artifact>(&key(digest.hex().as_str()))?.is_none_or(|artifact| artifact.deleted_at.is_some()) {
+            return Err(Rejection::ArtifactDeleted(release.id.clone()).into());
+        }
     }
     versions::decide(tables, release, &environment.name, deployment).map(drop)
 }
@@ -238,12 +246,30 @@ pub(crate) fn check_not_shared<T: ReadTables>(
     Ok(())
 }
 
+/// The `targets` on which a canary of `release` shows something: those that run a service with users, or without one any service.
+fn telling<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    release: &Release,
+    targets: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
+    let (has_users, mut telling) = (release.file.service.values().any(|service| service.speaks_http()), RoaringBitmap::new());
+    for (name, service) in release.file.service.iter().filter(|(_, service)| service.speaks_http() == has_users) {
+        if service.select.is_empty() && service.instances.is_none() {
+            return Ok(targets.clone());
+        }
+        telling |= selection::targets_of(tables, deployment, name, service)?;
+    }
+    Ok(telling)
+}
+
 /// The state of `targets` that a plan depends on.
 fn plan_targets<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
     targets: &RoaringBitmap,
     connected: &RoaringBitmap,
+    telling: &RoaringBitmap,
 ) -> Result<Vec<PlanTarget>, TablesError> {
     let observed = ObservedSets::of(tables, pipeline, targets)?;
     let mut planned = Vec::with_capacity(targets.len() as usize);
@@ -254,7 +280,7 @@ fn plan_targets<T: ReadTables>(
                 index,
                 region: zone.region.clone(),
                 zone: zone.name.clone(),
-                serves_healthy: observed.serving.contains(index),
+                serves_healthy: observed.serving.contains(index) && telling.contains(index),
                 connected: connected.contains(index),
             }));
         }
@@ -382,7 +408,7 @@ pub fn blocked(environment: &Environment, deployment: Option<&Deployment>, purpo
     let frozen = environment.frozen.clone().map(BlockReason::Frozen);
     // A rollback that waits for its plan will take the place of the rollout at work: this one follows it.
     let holder = deployment.and_then(|deployment| deployment.rollback.or(deployment.rollout));
-    let restart = deployment.and_then(Deployment::open_restart).map(|_| BlockReason::Restart);
+    let restart = deployment.and_then(Deployment::requested_restart).map(|_| BlockReason::Restart);
     frozen.or_else(|| holder.map(BlockReason::Rollout)).or(restart)
 }
 

@@ -1,4 +1,4 @@
-//! A restart that a person asked for: targets replace their instances by new ones of the same release, a batch at a time. Knows nothing of
+//! A restart, which a person or healing asked for: targets replace their instances by new ones of the same release, a batch at a time. Knows nothing of
 //! how batches are chosen.
 
 use roaring::RoaringBitmap;
@@ -46,6 +46,8 @@ pub struct Restart {
     pub total: u64,
     /// Number of targets of earlier batches that became healthy.
     pub restarted: u64,
+    /// Which round of [healing](super::healing) in a row it is. 0 if a person asked for it.
+    pub healing_round: u32,
     pub by: Principal,
     /// Time of the request.
     pub at: Timestamp,

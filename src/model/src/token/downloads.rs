@@ -91,7 +91,7 @@ fn needs<T: ReadTables>(tables: &T, deployment: &Deployment, artifact: &Artifact
         releases.extend(tables.get::<RolloutHead>(&key(id.0))?.into_iter().flat_map(|rollout| rollout.uses().needed));
     }
     for id in &releases {
-        if tables.get::<Release>(&release_key(id))?.is_some_and(|release| release.artifact == artifact.digest) {
+        if tables.get::<Release>(&release_key(id))?.is_some_and(|release| release.artifacts().contains(&artifact.digest)) {
             return Ok(true);
         }
     }

@@ -82,7 +82,10 @@ impl Run {
         };
         // Plain processes see other paths, and all of the machine.
         let system = format!("{image} {}", self.inner.unisolated.is_none());
-        let inputs = keys::inputs(&self.job.build, &files.tree_id(&commit).await.map_err(stop_for)?, &system, text);
+        // Tags change without a commit, so no other build is known to have had the same history.
+        let sources =
+            if file.build.history { self.job.build.id.to_string() } else { files.tree_id(&commit).await.map_err(stop_for)? };
+        let inputs = keys::inputs(&self.job.build, &sources, &system, text);
         let mut lookup = Lookup { inputs, caches: Vec::new() };
         if file.cache.is_empty() {
             return Ok(lookup);

@@ -45,7 +45,7 @@ pub(super) fn environment(dir: &Path, spec: &ShimSpec) -> Vec<(String, String)> 
     for (_, value) in env.iter_mut().filter(|(_, value)| Path::new(value).starts_with(SECRETS_FOLDER)) {
         *value = value.replacen(SECRETS_FOLDER, &secrets.to_string_lossy(), 1);
     }
-    with_variables(env, variables_in(&secrets))
+    with_variables(env, variables_in(&fs::canonicalize(&secrets).unwrap_or(secrets)))
 }
 
 /// Removes the secrets of the command in `dir`, if it has any.
@@ -81,7 +81,7 @@ pub(super) fn kill_descendants(child: Option<Pid>, patience: Duration) -> Option
     ended
 }
 
-fn children_of(parent: Pid) -> Vec<Pid> {
+pub(super) fn children_of(parent: Pid) -> Vec<Pid> {
     let parent = parent.to_string();
     let is_child = |pid: &i32| {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();

@@ -69,7 +69,7 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secr
     let pipe = || output_pipe(container.id_base).map_err(|error| failure(format!("creating a pipe: {error}")));
     let (stdout, child_stdout) = pipe()?;
     let (stderr, child_stderr) = pipe()?;
-    // The container's root cannot change its user, so the last of its ids is free.
+    // The last of its ids is not mapped into the container.
     let (egress, relay_id) = (container.egress.as_deref(), container.id_base + (ContainerSpec::ID_COUNT - 1));
     let mut container = create(spec, container, &staged, child_stdout, child_stderr)?;
     swell_system::crash::point("shim::after_create");

@@ -8,12 +8,15 @@ use nix::{
     unistd::{self, Gid, Group, Uid, User},
 };
 
-use super::spec::{Account, ProcessSpec};
+use super::{
+    image_root::Identity,
+    spec::{Account, ProcessSpec},
+};
 
 /// An identity as numbers, looked up while the machine's name services are in reach.
 pub(super) struct Credentials {
     name: String,
-    pub uid: Uid,
+    uid: Uid,
     gid: Gid,
     groups: Vec<Gid>,
     capabilities: CapsHashSet,
@@ -35,6 +38,10 @@ impl Credentials {
         }
         let capabilities = process.capabilities.iter().map(|name| name.parse()).collect::<Result<_, CapsError>>();
         Ok(Self { name: name.clone(), uid, gid, groups, capabilities: capabilities.map_err(|error| error.to_string())? })
+    }
+
+    pub fn identity(&self) -> Identity<'_> {
+        Identity { name: &self.name, uid: self.uid.as_raw(), gid: self.gid.as_raw() }
     }
 
     /// Defaults of the environment. No home of the machine is in an instance's view.

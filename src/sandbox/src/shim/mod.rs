@@ -29,6 +29,7 @@ mod child;
 mod container;
 mod credentials;
 mod filters;
+mod image_root;
 mod oci;
 mod output;
 mod private_root;
@@ -69,7 +70,10 @@ pub use self::{
         read_process, write_spec,
     },
     secrets::{SECRETS_FOLDER, ShimSecrets},
-    spec::{Account, Bind, ContainerSpec, ImageSpec, Isolation, ProcessSpec, SPEC_FILE, ShimSpec, SpecError, StopPolicy},
+    spec::{
+        Account, BUILD_FOLDERS, Bind, ContainerSpec, ImageSpec, Isolation, ProcessSpec, SPEC_FILE, ServiceImage, ShimSpec,
+        SpecError, StopPolicy,
+    },
 };
 use swell_system::error_chain::chain;
 

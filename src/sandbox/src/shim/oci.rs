@@ -33,7 +33,7 @@ pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, bi
         .collect::<Vec<_>>();
     let nofile = within_own_limit(Resource::RLIMIT_NOFILE, spec.limits.nofile.unwrap_or(65_536));
     let core = within_own_limit(Resource::RLIMIT_CORE, NO_CORE_DUMPS);
-    let ids = json!([{ "containerID": 0, "hostID": container.id_base, "size": ContainerSpec::ID_COUNT }]);
+    let (user, ids, capabilities) = identity(container);
     let namespaces = ["user", "mount", "pid", "ipc", "uts", "network", "cgroup"].map(|kind| json!({ "type": kind }));
     json!({
         "ociVersion": "1.2.0",
@@ -41,18 +41,18 @@ pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, bi
         "root": { "path": root, "readonly": container.image.is_none() },
         "process": {
             "terminal": false,
-            "user": { "uid": 0, "gid": 0, "umask": 0o022 },
+            "user": { "uid": user, "gid": user, "umask": 0o022 },
             "args": spec.command,
             "env": env,
             "cwd": spec.cwd,
             "noNewPrivileges": true,
-            "capabilities": { "bounding": [], "effective": [], "inheritable": [], "permitted": [], "ambient": [] },
+            "capabilities": { "bounding": capabilities, "effective": capabilities, "inheritable": [], "permitted": capabilities, "ambient": [] },
             "rlimits": [
                 { "type": "RLIMIT_NOFILE", "soft": nofile, "hard": nofile },
                 { "type": "RLIMIT_CORE", "soft": core, "hard": core },
             ],
         },
-        "mounts": mounts(spec, binds),
+        "mounts": mounts(spec, binds, user),
         "linux": {
             "uidMappings": ids,
             "gidMappings": ids,
@@ -69,8 +69,18 @@ pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, bi
     })
 }
 
-/// No `/sys`: builds have no use for the machine's hardware, and it is one more surface.
-fn mounts(spec: &ShimSpec, binds: &[ResolvedBind]) -> Vec<Value> {
+/// With these, root in an image can install packages and become another of its users. They hold only for the container's own ids.
+const ROOT_CAPABILITIES: &[&str] = &["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_KILL", "CAP_SETGID", "CAP_SETUID"];
+
+/// The command's user, the map of ids, and its capabilities. The user is always `id_base` on the machine, and the last id is left to the relay.
+fn identity(container: &ContainerSpec) -> (u32, Value, &'static [&'static str]) {
+    let (user, capabilities) =
+        if container.image.is_some() { (0, ROOT_CAPABILITIES) } else { (ContainerSpec::HOST_USER, &[][..]) };
+    // One range only: for more, libcontainer would need the program newuidmap.
+    (user, json!([{ "containerID": 0, "hostID": container.id_base - user, "size": ContainerSpec::ID_COUNT - 1 }]), capabilities)
+}
+
+fn mounts(spec: &ShimSpec, binds: &[ResolvedBind], user: u32) -> Vec<Value> {
     let mut mounts = Vec::new();
     let mut add = |kind: &str, destination: &str, options: &[&str]| {
         mounts.push(json!({ "destination": destination, "type": kind, "source": kind, "options": options }));
@@ -85,7 +95,7 @@ fn mounts(spec: &ShimSpec, binds: &[ResolvedBind]) -> Vec<Value> {
     add("tmpfs", "/tmp", &["nosuid", "nodev", "mode=1777", &tmp_size]);
     // Programs may count on it (FHS 3.0, 5.15), and it is all that there is of /var.
     add("tmpfs", "/var/tmp", &["nosuid", "nodev", "mode=1777", &tmp_size]);
-    add("tmpfs", "/run", &["nosuid", "nodev", "noexec", "mode=755", "size=16m"]);
+    add("tmpfs", "/run", &["nosuid", "nodev", "noexec", "mode=755", "size=16m", &format!("uid={user}")]);
     for bind in binds {
         let mut options = vec!["rbind", "nosuid", "nodev"];
         if bind.read_only {
@@ -151,8 +161,11 @@ pub(super) fn write_etc(etc: &Path) -> io::Result<()> {
         }
     }
     let made_up = [
-        ("passwd", "root:x:0:0:root:/tmp:/bin/sh\nnobody:x:65534:65534:nobody:/nonexistent:/usr/sbin/nologin\n"),
-        ("group", "root:x:0:\ntty:x:5:\nnogroup:x:65534:\n"),
+        (
+            "passwd",
+            "root:x:0:0:root:/tmp:/bin/sh\nbuild:x:1000:1000:build:/tmp:/bin/sh\nnobody:x:65534:65534:nobody:/nonexistent:/usr/sbin/nologin\n",
+        ),
+        ("group", "root:x:0:\ntty:x:5:\nbuild:x:1000:\nnogroup:x:65534:\n"),
         ("nsswitch.conf", "passwd: files\ngroup: files\nshadow: files\nhosts: files dns\nservices: files\nprotocols: files\n"),
         ("timezone", "Etc/UTC\n"),
     ];

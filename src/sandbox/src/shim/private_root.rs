@@ -1,4 +1,4 @@
-//! The files that an instance sees: an empty root, into which the system and what its spec names are mounted. Whatever nobody thought
+//! The files that an instance sees: an empty root or an image, into which the system and what its spec names are mounted. Whatever nobody thought
 //! of is therefore absent. Must not know what the folders are for.
 
 use std::{
@@ -21,29 +21,34 @@ use nix::{
 };
 
 use super::{
+    image_root::{self, Identity},
     secrets::{SECRETS_FOLDER, ShimSecrets},
-    spec::{Account, ProcessSpec},
+    spec::{Account, BUILD_FOLDERS, ProcessSpec, ShimSpec},
 };
 use swell_system::files::{FileError, failed};
 
-/// Seen read-only by every instance, where the machine has them.
+/// Seen read-only by every instance without an image, where the machine has them.
 #[rustfmt::skip]
 const SYSTEM: &[&str] = &[
-    "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc", "/opt", "/sys",
-    "/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom",
+    "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc", "/opt",
     // Links in /etc lead to these.
     "/run/systemd/resolve", "/run/resolvconf", "/run/NetworkManager", "/var/lib/ca-certificates",
+];
+
+/// The same, also in an image.
+#[rustfmt::skip]
+const KERNEL: &[&str] = &[
+    "/sys", "/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom",
     // Root may write to these without any capability.
     "/proc/sys", "/proc/sysrq-trigger",
 ];
 /// Empty and writable. They are memory, and count toward the instance's limit.
 const TEMPORARY: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
-const LINKS: [(&str, &str); 5] = [
-    ("/dev/fd", "/proc/self/fd"),
-    ("/dev/stdin", "/proc/self/fd/0"),
-    ("/dev/stdout", "/proc/self/fd/1"),
-    ("/dev/stderr", "/proc/self/fd/2"),
-    ("/var/run", "/run"),
+const LINKS: [(&str, &str); 4] = [
+    ("dev/fd", "/proc/self/fd"),
+    ("dev/stdin", "/proc/self/fd/0"),
+    ("dev/stdout", "/proc/self/fd/1"),
+    ("dev/stderr", "/proc/self/fd/2"),
 ];
 const NONE: Option<&str> = None;
 
@@ -51,32 +56,53 @@ const NONE: Option<&str> = None;
 enum Content {
     /// A copy of mounts of the machine that is attached nowhere yet.
     Tree(File),
+    /// The same, unless an image has something there.
+    Alias(File),
     Temporary,
     Hidden,
 }
 
 /// Replaces the root of this process, which has a mount namespace of its own. `scratch` is any folder; it is not changed.
-pub(super) fn enter(scratch: &Path, process: &ProcessSpec, secrets: &ShimSecrets, user: u32) -> Result<(), FileError> {
+pub(super) fn enter(
+    scratch: &Path,
+    spec: &ShimSpec,
+    process: &ProcessSpec,
+    secrets: &ShimSecrets,
+    own: Identity<'_>,
+) -> Result<(), FileError> {
     let root = Path::new("/");
     umask(Mode::from_bits_truncate(0o022));
     let private = mount(NONE, root, NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE);
     private.map_err(io::Error::from).map_err(failed("make private", root))?;
     let contents = contents(process)?;
-    switch_root(scratch).map_err(failed("replace", root))?;
-    // While the root is nothing but memory.
+    switch_root(scratch, process, own).map_err(failed("replace", root))?;
+    // While nothing of the machine is mounted.
     if secrets.gives_any() {
         let folder = Path::new(SECRETS_FOLDER);
-        secrets.write(folder, user).map_err(failed("fill", folder))?;
+        // The tool that made an image may have left its own mount point there. If it stays, the next step says so.
+        fs::remove_dir_all(folder).ok();
+        secrets.write(folder, own.uid).map_err(failed("fill", folder))?;
     }
-    for (path, content) in contents {
-        place(path, &content).map_err(failed("mount", path))?;
-    }
-    if let Account::Dynamic { name, id } = &process.account {
+    let place_all = |contents: Vec<(&Path, Content)>| {
+        contents.into_iter().try_for_each(|(path, content)| place(path, &content).map_err(failed("mount", path)))
+    };
+    let (in_proc, others) = contents.into_iter().partition(|(path, _)| path.starts_with("/proc"));
+    place_all(others)?;
+    if process.image.is_some() {
+        fs::create_dir_all(&spec.cwd).map_err(failed("create", &spec.cwd))?;
+    } else if let Account::Dynamic { name, id } = &process.account {
         let lines = [("passwd", format!("{name}:x:{id}:{id}::/tmp:/usr/sbin/nologin")), ("group", format!("{name}:x:{id}:"))];
         for (file, line) in lines {
             let (path, copy) = (Path::new("/etc").join(file), Path::new("/run").join(file));
             add_line(&path, &copy, &line).map_err(failed("name the user in", &path))?;
         }
+    }
+    // Last, because a link of an image into /proc/1/root would lead root back to the machine's files.
+    let proc = Path::new("/proc");
+    mount_new("proc", proc, "hidepid=invisible").map_err(failed("mount", proc))?;
+    place_all(in_proc)?;
+    if process.image.is_some() {
+        return Ok(());
     }
     let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(NONE, root, NONE, flags, NONE).map_err(io::Error::from).map_err(failed("make read-only", root))
@@ -85,9 +111,14 @@ pub(super) fn enter(scratch: &Path, process: &ProcessSpec, secrets: &ShimSecrets
 /// Everything that the new root holds, parents first: the longer path decides.
 fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
     let mut contents = Vec::from(TEMPORARY.map(|path| (Path::new(path), Content::Temporary)));
-    let system = SYSTEM.iter().map(Path::new).filter(|path| path.exists());
-    for path in system.chain(process.read_only.iter().map(|path| path.as_path())) {
+    let system = SYSTEM.iter().filter(|_| process.image.is_none()).chain(KERNEL).map(Path::new).filter(|path| path.exists());
+    for path in system.chain(process.read_only.iter().chain(&process.release).map(|path| path.as_path())) {
         contents.push((path, Content::Tree(read_only(path).map_err(failed("open", path))?)));
+    }
+    if let Some(release) = &process.release {
+        for alias in BUILD_FOLDERS {
+            contents.push((Path::new(alias), Content::Alias(read_only(release).map_err(failed("open", release))?)));
+        }
     }
     contents.extend(process.hidden.iter().map(|path| (path.as_path(), Content::Hidden)));
     for (path, source) in &process.writable {
@@ -100,20 +131,29 @@ fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
 }
 
 /// Leaves the machine's files behind. From here on no path, and no link in one, leads to them.
-fn switch_root(scratch: &Path) -> io::Result<()> {
+fn switch_root(scratch: &Path, process: &ProcessSpec, own: Identity<'_>) -> io::Result<()> {
     mount_new("tmpfs", scratch, "mode=755")?;
-    chdir(scratch)?;
-    mount_new("proc", Path::new("proc"), "hidepid=invisible")?;
+    let furnish = |root: &Path| {
+        ["dev", "proc", "run", "sys", "tmp", "var"].into_iter().try_for_each(|name| fs::create_dir(root.join(name)))?;
+        LINKS.into_iter().try_for_each(|(link, target)| symlink(target, root.join(link)))
+    };
+    match &process.image {
+        Some(image) => chdir(&image_root::mount(image, scratch, own, furnish)?)?,
+        None => {
+            furnish(scratch)?;
+            symlink("/run", scratch.join("var/run"))?;
+            chdir(scratch)?;
+        }
+    }
     pivot_root(".", ".")?;
     umount2(".", MntFlags::MNT_DETACH)?;
-    chdir("/")?;
-    ["/dev", "/run", "/var"].into_iter().try_for_each(fs::create_dir)?;
-    LINKS.into_iter().try_for_each(|(link, target)| symlink(target, link))
+    Ok(chdir("/")?)
 }
 
 fn place(path: &Path, content: &Content) -> io::Result<()> {
     match content {
-        Content::Tree(tree) => attach(tree, path),
+        Content::Alias(_) if path.symlink_metadata().is_ok() => Ok(()),
+        Content::Tree(tree) | Content::Alias(tree) => attach(tree, path),
         Content::Temporary => mount_new("tmpfs", path, "mode=1777"),
         Content::Hidden if path.is_dir() => mount_new("tmpfs", path, "mode=755"),
         Content::Hidden if path.exists() => {

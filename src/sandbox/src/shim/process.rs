@@ -46,7 +46,7 @@ pub(super) fn start(
     let child = child::start(dir, spec, &env, || {
         cgroup.join().map_err(|error| error.to_string())?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC).map_err(|errno| format!("making namespaces: {errno}"))?;
-        private_root::enter(dir, process, secrets, credentials.uid.as_raw()).map_err(|error| error.to_string())?;
+        private_root::enter(dir, spec, process, secrets, credentials.identity()).map_err(|error| error.to_string())?;
         confine(spec, process, &credentials, Binding::Ports(&process.ports))
     })?;
     File::create(dir.join(CONFINED_FILE)).map_err(|error| Failure {

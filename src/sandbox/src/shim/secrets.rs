@@ -7,12 +7,16 @@ use std::{
     io::{self, Read as _, Write as _},
     os::{
         fd::AsFd as _,
-        unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown},
+        unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown},
     },
     path::Path,
 };
 
-use nix::sys::memfd::{MFdFlags, memfd_create};
+use nix::{
+    fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2},
+    sys::memfd::{MFdFlags, memfd_create},
+    unistd::geteuid,
+};
 use serde::{Deserialize, Serialize};
 
 use super::record::Failure;
@@ -82,9 +86,14 @@ impl ShimSecrets {
     }
 }
 
-/// The variables that were written to `folder`, if any.
+/// The variables that were written to `folder`, if any. Root reads them in the command's view of the files, which the command or its image
+/// may have changed. So no link is followed, and only a regular file of the reader's own counts.
 pub(super) fn variables_in(folder: &Path) -> BTreeMap<String, String> {
-    fs::read(folder.join(VARIABLES_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    let how =
+        OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
+    let file = openat2(AT_FDCWD, &folder.join(VARIABLES_FILE), how).ok().map(File::from);
+    let own = file.filter(|file| file.metadata().is_ok_and(|found| found.is_file() && found.uid() == geteuid().as_raw()));
+    own.and_then(|file| serde_json::from_reader(io::BufReader::new(file)).ok()).unwrap_or_default()
 }
 
 /// An environment with secret variables, which replace others of their names.
@@ -99,5 +108,23 @@ pub(super) fn not_written(error: io::Error) -> Failure {
         what: "write the secrets to memory".to_owned(),
         why: error.to_string(),
         way_out: "check that this machine has free memory".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_are_not_read_through_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let [own, hostile] = ["own", "hostile"].map(|name| dir.path().canonicalize().unwrap().join(name));
+        let secrets = ShimSecrets { env: [("KEY".to_owned(), "value".to_owned())].into(), ..ShimSecrets::default() };
+        secrets.write(&own, geteuid().as_raw()).unwrap();
+        fs::create_dir(&hostile).unwrap();
+        std::os::unix::fs::symlink(own.join(VARIABLES_FILE), hostile.join(VARIABLES_FILE)).unwrap();
+
+        assert_eq!(variables_in(&own), secrets.env);
+        assert_eq!(variables_in(&hostile), BTreeMap::new());
     }
 }

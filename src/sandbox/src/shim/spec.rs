@@ -15,6 +15,9 @@ use swell_model::units::Millis;
 /// The spec's name in a shim's folder.
 pub const SPEC_FILE: &str = "spec.json";
 
+/// The workspace and `$OUT` of a build: the same on every runner, since paths find their way into artifacts.
+pub const BUILD_FOLDERS: [&str; 2] = ["/workspace", "/out"];
+
 /// One command to run, in what surroundings, within which bounds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -47,7 +50,7 @@ pub struct ShimSpec {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Isolation {
-    /// An OCI container: own user, mount, pid, IPC, UTS, cgroup and network namespaces, no capabilities, seccomp. For builds.
+    /// An OCI container: own user, mount, pid, IPC, UTS, cgroup and network namespaces, seccomp. For builds.
     Container(ContainerSpec),
     /// A process with its own control group, user and view of the files, and with seccomp. For instances of services.
     Process(ProcessSpec),
@@ -64,7 +67,7 @@ pub struct ContainerSpec {
     pub image: Option<ImageSpec>,
     /// Folders and files of the machine that are seen inside. The workspace is one of them, at `/workspace`.
     pub binds: Vec<Bind>,
-    /// The machine's user and group id that root in the container really is; 65,536 ids from there on are used.
+    /// The machine's user and group id that the command really has; 65,536 ids from there on are used, and [`Self::HOST_USER`] before it.
     #[serde(default = "default_id_base")]
     pub id_base: u32,
     /// Limits of the control group above its own, which it shares with other containers. All of them must name the same.
@@ -94,6 +97,8 @@ impl ContainerSpec {
     pub const ID_BASE: u32 = 100_000;
     /// How many ids a container has.
     pub const ID_COUNT: u32 = crate::overlay::ID_COUNT;
+    /// The id that a command has inside a container without an image. Programs such as PostgreSQL refuse to run as root.
+    pub const HOST_USER: u32 = 1000;
 
     /// The host's system with `workspace` at `/workspace`, writable and owned by the container's root.
     pub fn host(workspace: impl Into<PathBuf>) -> Self {
@@ -138,6 +143,22 @@ pub struct ProcessSpec {
     pub hidden: Vec<PathBuf>,
     /// Folders that it may change, each with its path on the machine, in which no link is followed.
     pub writable: BTreeMap<PathBuf, PathBuf>,
+    /// The folder of its release. It also appears at [`BUILD_FOLDERS`], since tools write their own location into what they install.
+    #[serde(default)]
+    pub release: Option<PathBuf>,
+    /// Its root, in place of the machine's system.
+    #[serde(default)]
+    pub image: Option<ServiceImage>,
+}
+
+/// An OCI image as the root of an instance.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ServiceImage {
+    /// Unpacked layers with ids from 0, the topmost first.
+    pub layers: Vec<PathBuf>,
+    /// The user that the image was made for, as its configuration says. That user's files appear as the instance's own.
+    pub user: String,
 }
 
 /// The user that an instance runs as.
@@ -154,7 +175,7 @@ pub enum Account {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StopPolicy {
-    /// Sent to the command itself, not to its children: `TERM`, `SIGINT` … In a container the command is process 1, for which
+    /// Sent to the command itself, and to each process whose parent ends meanwhile: `TERM`, `SIGINT` … In a container the command is process 1, for which
     /// the kernel ignores signals that it does not handle.
     pub signal: String,
     /// After this long everything is killed.
@@ -227,9 +248,9 @@ impl ShimSpec {
                     return invalid(format!("cannot bind {from} to {to}: both must be absolute, without `..`, and not `/`"));
                 }
             }
-            if container.id_base == 0 || container.id_base.checked_add(ContainerSpec::ID_COUNT).is_none() {
+            if container.id_base <= ContainerSpec::HOST_USER || container.id_base.checked_add(ContainerSpec::ID_COUNT).is_none() {
                 return invalid(
-                    "the container's ids must not begin at 0 (the machine's root) nor run over the last id".to_owned(),
+                    "the container's ids must not include 0 (the machine's root) nor run over the last id".to_owned(),
                 );
             }
         }

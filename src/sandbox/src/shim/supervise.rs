@@ -2,6 +2,7 @@
 //! poll(2) on a signalfd and two pipes. Must not know how the command is isolated beyond which control group it is in.
 
 use std::{
+    collections::BTreeSet,
     os::fd::{AsFd, OwnedFd},
     path::Path,
     time::{Duration, Instant},
@@ -133,6 +134,8 @@ struct Supervisor<'a> {
     /// How the command ended, from when it was reaped until `watch` returns it.
     ended: Option<Outcome>,
     reaped: bool,
+    /// The children that were sent the stop signal.
+    signaled: BTreeSet<Pid>,
     timed_out: bool,
     stopped: bool,
 }
@@ -153,19 +156,21 @@ impl<'a> Supervisor<'a> {
             time_limit_at: spec.time_limit.and_then(|limit| started.checked_add(limit.as_duration())),
             ended: None,
             reaped: false,
+            signaled: BTreeSet::new(),
             timed_out: false,
             stopped: false,
         })
     }
 
-    /// Until the command itself has ended.
+    /// Until the command itself has ended. After the stop signal, also until what it leaves behind has ended or is out of time.
     fn watch(&mut self, signals: &SignalFd) -> Outcome {
         loop {
-            self.collect_ended();
-            if let Some(outcome) = self.ended.take() {
+            let has_children = self.collect_ended();
+            let now = Instant::now();
+            let waits = has_children && self.stopped && self.stops_orphans() && self.kill_at.is_some_and(|at| now < at);
+            if let Some(outcome) = self.ended.take_if(|_| !waits) {
                 return outcome;
             }
-            let now = Instant::now();
             if !self.timed_out && self.time_limit_at.is_some_and(|at| at <= now) {
                 self.timed_out = true;
                 let limit = self.spec.time_limit.unwrap_or_default();
@@ -239,15 +244,11 @@ impl<'a> Supervisor<'a> {
                 Ok(Signal::SIGTERM | Signal::SIGINT) if !self.stopped => {
                     swell_system::crash::point("shim::on_stop");
                     self.stopped = true;
-                    // Checked when the spec was read.
-                    let signal = self.spec.stop.signal().unwrap_or(Signal::SIGTERM);
-                    // Not yet waited for, so the id is still its own.
-                    if let Err(errno) = kill(self.pid, signal) {
-                        tracing::warn!(%errno, %signal, "failed to signal the command");
-                    }
+                    self.signal_children();
                     let timeout_at = now.checked_add(self.spec.stop.timeout.as_duration());
                     self.kill_at = [self.kill_at, timeout_at].into_iter().flatten().min();
                 }
+                Ok(Signal::SIGCHLD) if self.stopped => self.signal_children(),
                 Ok(Signal::SIGUSR1) => {
                     self.stopped = true;
                     self.kill_at = Some(now);
@@ -257,16 +258,37 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Reaps every child that has ended: the command, and orphans that came to us as their subreaper.
-    fn collect_ended(&mut self) {
+    /// A container ends with its first process, and has the relay of its network as a sibling.
+    fn stops_orphans(&self) -> bool {
+        !matches!(self.spec.kind, Isolation::Container(_))
+    }
+
+    /// Sends the stop signal once to the command, and once to each orphan. So it reaches a program behind a wrapper that ends at once, such as
+    /// a shell script, and a program that stops its own workers is not disturbed in that.
+    fn signal_children(&mut self) {
+        // Checked when the spec was read.
+        let signal = self.spec.stop.signal().unwrap_or(Signal::SIGTERM);
+        let command = (!self.reaped).then_some(self.pid);
+        let orphans = if self.stops_orphans() { bare::children_of(Pid::this()) } else { Vec::new() };
+        // None of them was waited for, so the ids are still their own. A stopped process takes the signal only when it continues.
+        for pid in command.into_iter().chain(orphans).filter(|pid| self.signaled.insert(*pid)) {
+            if let Err(errno) = kill(pid, signal).and_then(|()| kill(pid, Signal::SIGCONT)) {
+                tracing::warn!(%errno, %signal, "failed to signal the command");
+            }
+        }
+    }
+
+    /// Reaps every child that has ended: the command, and orphans that came to us as their subreaper. Returns whether any still runs.
+    fn collect_ended(&mut self) -> bool {
         loop {
             match reap_ended() {
-                Ok(None) | Err(Errno::ECHILD) => return,
+                Ok(None) => return true,
+                Err(Errno::ECHILD) => return false,
                 Ok(Some((pid, outcome))) if pid == self.pid => self.note_ended(outcome),
                 Ok(Some(_)) | Err(Errno::EINTR) => {}
                 Err(errno) => {
                     tracing::error!(%errno, "failed to wait for children");
-                    return;
+                    return false;
                 }
             }
         }

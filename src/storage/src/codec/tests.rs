@@ -16,6 +16,7 @@ use swell_model::{
         Build, BuildByCommit, BuildByPipeline, BuildCount, LiveAttempt, OpenBuild, PipelineLoad, QueuedBuild, QueuedByRef,
         Runner, RunnerLoad, cache,
     },
+    certificate::{self, CertificateAction, CertificateSettings, HostCertificate},
     cluster::{Cluster, IdempotencyKeyByTime, IdempotencyRecord},
     command::{BuildAction, ClusterAction, Command, RepositoryAction},
     event::Subject,
@@ -94,6 +95,7 @@ macro_rules! of_table {
             Table::OpenBuilds => $function::<OpenBuild>($argument),
             Table::Artifacts => $function::<Artifact>($argument),
             Table::Images => $function::<StoredImage>($argument),
+            Table::HostCertificates => $function::<HostCertificate>($argument),
             Table::ImagesByName => $function::<ImageByName>($argument),
             Table::Releases => $function::<Release>($argument),
             Table::Environments => $function::<Environment>($argument),
@@ -185,6 +187,10 @@ fn print_golden() {
     world.ok(cache::CacheAction::Save { build: live, attempt: 1, cache: saved, bytes: 7, total_bytes_max: 70 });
     world.tables.put(&cache::BuildByInputs { inputs, build: live }).unwrap();
     world.request(3);
+    let authority =
+        certificate::Authority { directory: "https://ca.example.com/dir".into(), ca: None, email: None, binding: None };
+    let settings = Box::new(CertificateSettings { environment: name("production"), gateways: Default::default(), authority });
+    world.ok(CertificateAction::Request { host: name("shop.example.com"), settings });
     world.ok(ImageAction::Import { name: name("debian:13"), image: Box::default() });
     let expiry = ArtifactExpiry { expires_at: Timestamp(7), digest: artifact(9).digest };
     world.tables.put(&expiry).unwrap();

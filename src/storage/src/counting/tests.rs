@@ -308,6 +308,8 @@ const COMMANDS: &[(&str, Prepare)] = &[
         FleetAction::Uncordon { name: name("web-3") }.into()
     }),
     ("restart of one target", |_, _| restart().into()),
+    ("healing", |_, _| EnvironmentAction::Heal { name: name("production"), pipeline: name("shop"), targets: [3].into() }.into()),
+    ("move of instances", |_, _| EnvironmentAction::MoveInstances { name: name("production"), pipeline: name("shop") }.into()),
     ("step of a restart", |world, _| {
         world.ok(restart());
         EnvironmentAction::AdvanceRestart { name: name("production"), pipeline: name("shop"), overdue: Default::default() }.into()
@@ -503,7 +505,7 @@ fn lost_targets_of_other_chunks_cost_a_rollout_nothing() {
 const REMOVALS: [&str; 5] = ["undeploy", "environment rename", "environment removal", "pipeline rename", "pipeline removal"];
 
 /// The commands that read the members of an environment for a restart (docs/adr/0017-health-restarts-and-logs.md).
-const RESTARTS: [&str; 2] = ["restart of one target", "step of a restart"];
+const RESTARTS: [&str; 4] = ["restart of one target", "healing", "move of instances", "step of a restart"];
 
 /// The fleets above fit into one chunk, and do not show what grows with the number of chunks.
 #[test]

@@ -16,6 +16,7 @@
   import { Hammer, Network } from "lucide";
   import Labels from "../../components/Labels.svelte";
   import { bytes, number } from "../../text/format";
+  import Certificates from "./Certificates.svelte";
   import Servers from "./Servers.svelte";
 
   const [runnerPaging, queuePaging, gatewayPaging] = [new Paging(), new Paging(), new Paging()];
@@ -116,4 +117,6 @@
       </Loaded>
     </Card>
   </div>
+
+  <Certificates />
 </Page>

@@ -92,7 +92,7 @@ proptest! {
                 Happens::SecretRevoked => {
                     world.journal.instances.iter_mut().for_each(|instance| instance.is_outdated |= instance.is_kept());
                 }
-                Happens::RestartAsked => world.journal.begin_restart(1),
+                Happens::RestartAsked => world.journal.begin_restart(1, |_| true),
                 Happens::MuchTimePasses => for _ in 0..8 {
                     world.obey();
                     if let Some(at) = world.reconcile() { world.now = at }

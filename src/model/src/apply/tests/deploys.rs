@@ -249,6 +249,6 @@ fn variables_are_checked_like_those_of_a_file() {
     assert_eq!(with_variable(&file, "LOG", None), Err("undefined"));
     assert_eq!(with_variable(&file, "A B", Some("")), Err("bad_name"));
     assert_eq!(with_variable(&file, "A", Some("\0")), Err("bad_value"));
-    assert_eq!(with_variable(&file, "A", Some("${port.none}")), Err("undefined"));
+    assert_eq!(with_variable(&file, "A", Some("${port.none}")).map(drop), Ok(()), "a value is taken as it is");
     assert_eq!(with_variable(&file, "A", Some(&"x".repeat(1 << 20))), Err("too_large"));
 }

@@ -10,6 +10,7 @@ use crate::{
     build::{Build, Cause, is_fork_ref, secrets::secrets_of},
     digest::Digest,
     ids::BuildId,
+    image::pin,
     pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline, Source, considered_key, push::default_ref},
     release::{Artifact, Release, release_key},
     tables::{ReadTables, Scan, TablesError, key},
@@ -40,10 +41,13 @@ pub struct Unchanged {
 }
 
 impl Unchanged {
-    /// Reads what `build` made, unless that is deleted or depends on secrets.
+    /// Reads what `build` made, unless that is deleted, depends on secrets, or names an image that is gone.
     pub(super) fn of(tables: &impl ReadTables, build: BuildId) -> Result<Option<Self>, TablesError> {
         let Some(id) = tables.get::<Build>(&key(build.0))?.and_then(|build| build.release) else { return Ok(None) };
         let Some(release) = tables.get::<Release>(&release_key(&id))? else { return Ok(None) };
+        if pin::missing(tables, &release.file)?.is_some() {
+            return Ok(None);
+        }
         let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
         let artifact = artifact.filter(|artifact| artifact.deleted_at.is_none() && secrets_of(&release.file).is_empty());
         Ok(artifact.map(|artifact| Self { build, artifact, release }))

@@ -56,10 +56,10 @@ fn little_is_needed() {
 #[test]
 fn defaults_follow_what_is_said() {
     let file = parse(
-        "service.a = { command = ['a'], ports = { http = 80 } }\nservice.b = { command = ['b'] }\nservice.c = { systemd = 'c.service' }\n[deploy.test]\nstrategy = 'rolling'",
+        "service.a = { command = ['a'], ports = { http = 80 } }\nservice.b = { command = ['b'] }\nservice.c = { image = 'c:1' }\n[deploy.test]\nstrategy = 'rolling'",
     );
     let start = |name: &str| file.service[&name.parse().unwrap()].start;
-    assert_eq!([start("a"), start("b"), start("c")], [Start::InPlace, Start::Beside, Start::InPlace]);
+    assert_eq!([start("a"), start("b"), start("c")], [Start::InPlace, Start::Beside, Start::Beside]);
     assert_eq!(file.service[&"b".parse().unwrap()].stop.drain, Millis(0));
     let deploy = file.deploy_to(&"test".parse().unwrap());
     assert_eq!((deploy.bake, deploy.waves), (Millis(0), vec![share(10_000)]));
@@ -96,17 +96,11 @@ fn traffic_may_stay_the_same_from_one_wave_to_the_next() {
 fn what_is_not_built_yet_is_said_with_its_line() {
     let found = listed(&parse(EXAMPLE).unsupported());
     let line_of = |text: &str| EXAMPLE.lines().position(|line| line.starts_with(text)).unwrap() + 1;
-    assert!(found.contains(&format!(
-        "{}:11 unsupported: not in this version yet: running a systemd unit (remove `service.legacy.systemd` for now)",
-        line_of("systemd")
-    )));
-    for (text, path) in
-        [("[task.migrate]", "task.migrate"), ("before", "deploy.production.before"), ("systemd", "service.legacy.systemd")]
-    {
+    for (text, path) in [("[task.migrate]", "task.migrate"), ("before", "deploy.production.before")] {
         let prefix = format!("{}:", line_of(text));
         assert!(found.iter().any(|found| found.starts_with(&prefix) && found.contains(path)), "{path} in {found:#?}");
     }
-    assert_eq!(found.len(), 5, "{found:#?}");
+    assert_eq!(found.len(), 4, "{found:#?}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::pipeline_file::{
     FILE_BYTES_MAX, Network,
-    tests::{PipelineFile, listed, parse},
+    tests::{PipelineFile, listed},
 };
 
 fn refused(text: &str) -> Vec<String> {
@@ -20,7 +20,7 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         (
             "[build]\nwhatever = 1\n",
             &[
-                "2:1 unknown_key: unknown key `whatever` in `build` (known here: cpu, disk, env, image, memory, network, run, secrets, timeout)",
+                "2:1 unknown_key: unknown key `whatever` in `build` (known here: cpu, disk, env, history, image, memory, network, run, secrets, timeout)",
             ],
         ),
         ("[build]\ncpu = \"two\"\n", &["2:7 wrong_type: `build.cpu` must be a number such as 1.5, found a text"]),
@@ -66,7 +66,7 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         (
             "[service.a]\n",
             &[
-                "1:10 missing_key: `service.a` has neither a command nor a systemd unit (add `command = [\"bin/name\"]`, or `systemd = \"name.service\"`)",
+                "1:10 missing_key: `service.a` has neither a command nor an image (add `command = [\"bin/name\"]`, or `image = \"NAME\"`)",
             ],
         ),
         (
@@ -76,19 +76,6 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         (
             "[service.a]\ncommand = \"bin/a\"\n",
             &["2:11 wrong_type: `service.a.command` must be a list of texts such as [\"bin/api\", \"--verbose\"], found a text"],
-        ),
-        (
-            "[service.a]\ncommand = [\"a\"]\nsystemd = \"a.service\"\n",
-            &[
-                "3:11 contradiction: `service.a` has a command and a systemd unit: only one of them can run it (remove one of the two)",
-            ],
-        ),
-        (
-            "[service.a]\nsystemd = \"a.service\"\nuser = \"x\"\nstart = \"beside\"\n",
-            &[
-                "3:8 contradiction: `service.a.user` has no effect on a systemd unit (set it in the unit)",
-                "4:9 contradiction: `service.a`: a systemd unit cannot start beside itself (write `start = \"in-place\"`)",
-            ],
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nports = { http = 0, admin = \"any\" }\n",
@@ -253,20 +240,8 @@ fn mistake_hides_no_contradiction_of_another_section_and_causes_none() {
 }
 
 #[test]
-fn variables_of_an_environment_are_refused_where_systemd_runs_every_service() {
-    let (unit, variables) = ("service.a.systemd = 'a.service'\n", "environment.e.env.LOG = 'warn'\n");
-    assert_eq!(
-        refused(&format!("{unit}{variables}")),
-        ["2:15 contradiction: no service here takes variables: systemd runs them all"]
-    );
-    parse(&format!("{unit}service.b.command = ['b']\n{variables}"));
-    parse(&format!("{unit}[environment.e]"));
-    parse(variables);
-}
-
-#[test]
 fn malformed_unit_user_or_data_folder_is_refused() {
-    let units = ["systemd = 'a'", "systemd = '../a.service'", "systemd = 'a b.service'"];
+    let units = ["image = 'a b'", "image = '../a'", "health.host = '${target}'"];
     for line in units.into_iter().chain(["user = 'a:b'", "user = '-a'", "data = ['/']", "data = ['a/../..']"]) {
         let found = refused(&format!("[service.a]\n{line}"));
         assert!(found.len() == 1 && found[0].contains("bad_value"), "{line}: {found:?}");

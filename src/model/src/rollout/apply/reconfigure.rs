@@ -4,6 +4,7 @@ use crate::{
     apply::context::Context,
     event::{DataKey, EventKind, Subject},
     ids::{EnvironmentName, ReleaseId},
+    image::pin::pin,
     pipeline_file::PipelineFile,
     rejection::{Rejection, RuleError},
     release::{Release, uses},
@@ -44,10 +45,11 @@ pub(crate) fn reconfigure<T: Tables>(
         pipeline.default_release = Some(id.number);
     }
     context.tables.put(&pipeline)?;
-    let release = Release { id: id.clone(), file: file.clone(), by: by.clone(), created_at: context.at, ..base };
+    let file = pin(context, (&pipeline, &base.commit), file, Some(&base.file))?;
+    let release = Release { id: id.clone(), file, by: by.clone(), created_at: context.at, ..base };
     context.tables.put(&release)?;
     pins::inherit_refs(context, stable, &release)?;
-    uses::add_release(context.tables, release.artifact)?;
+    uses::add_release(context.tables, &release)?;
     let event = context.event(Subject::Release(id.clone()), EventKind::ReleaseCreated);
     event.data(DataKey::Release, stable).data(DataKey::Artifact, release.artifact).why_given(why.as_ref());
     context.created.push(Subject::Release(id.clone()));

@@ -5,16 +5,17 @@ use roaring::RoaringBitmap;
 use crate::{
     apply::context::{Context, invalid},
     event::{DataKey, EventKind, Subject},
-    fleet::{cordoned_of, members},
+    fleet::{Target, cordoned_of, members},
     ids::{EnvironmentName, PipelineName, TargetName},
     rejection::{Rejection, RuleError},
     rollout::{
         Deployment, Restart, RestartState,
         apply::traffic,
         assignment::assigned_sets,
+        healing,
         restart_steps::{RestartStep, due_step},
     },
-    tables::Tables,
+    tables::{Tables, key},
 };
 
 /// Begins a restart. A freeze does not forbid it, since no release changes; a cordoned target is restarted only by its name.
@@ -30,7 +31,7 @@ pub(crate) fn request<T: Tables>(
     if let Some(holder) = deployment.rollout_under_way() {
         return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
     }
-    if deployment.open_restart().is_some() {
+    if deployment.requested_restart().is_some() {
         return Err(Rejection::Restarting { environment: subject, pipeline: Subject::Pipeline(pipeline.clone()) }.into());
     }
     let assigned = assigned_sets(&deployment, None, &members(context.tables, name)?);
@@ -48,8 +49,37 @@ pub(crate) fn request<T: Tables>(
             None => invalid("pipeline", format!("no target of {name} that is not cordoned runs {pipeline}")),
         });
     }
+    supersede(context, &mut deployment)?;
+    begin(context, deployment, (waiting, target), why, 0)
+}
+
+/// Begins a round of healing with some of `targets`. Changes nothing while it must wait.
+pub(crate) fn heal<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    targets: &RoaringBitmap,
+) -> Result<Subject, RuleError> {
+    let (deployment, members) = (context.deployment(name, pipeline)?, members(context.tables, name)?);
+    let round = healing::next_round(&deployment, context.at);
+    let waiting = healing::targets_of_round(round.unwrap_or(1), &(targets & &members), members.len());
+    let (Some(round), Some(first)) = (round, waiting.min()) else {
+        return Ok(Subject::Environment(name.clone()));
+    };
+    let only = context.tables.get::<Target>(&key(first))?.filter(|_| waiting.len() == 1).map(|target| target.info.name);
+    begin(context, deployment, (waiting, only.as_ref()), Some(&"its probes keep failing".to_owned()), round)
+}
+
+fn begin<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut deployment: Deployment,
+    (waiting, target): (RoaringBitmap, Option<&TargetName>),
+    why: Option<&String>,
+    healing_round: u32,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Environment(deployment.environment.clone());
     let event = context.event(subject.clone(), EventKind::EnvironmentRestartRequested);
-    event.data(DataKey::Pipeline, pipeline).data(DataKey::Targets, waiting.len()).why_given(why);
+    event.data(DataKey::Pipeline, &deployment.pipeline).data(DataKey::Targets, waiting.len()).why_given(why);
     if let Some(target) = target {
         event.data(DataKey::Target, target);
     }
@@ -62,6 +92,7 @@ pub(crate) fn request<T: Tables>(
         waiting,
         batch: RoaringBitmap::new(),
         restarted: 0,
+        healing_round,
         by: context.principal.clone(),
         at: context.at,
     });
@@ -84,7 +115,7 @@ pub(crate) fn advance<T: Tables>(
     Ok(Subject::Environment(name.clone()))
 }
 
-/// Ends an open restart for a rollback, which does not wait for it.
+/// Ends an open restart for a rollback, or a round of healing for anything else. Neither waits for it.
 pub(super) fn supersede<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) -> Result<(), RuleError> {
     take_step(context, deployment, RestartStep::End(RestartState::Superseded))
 }

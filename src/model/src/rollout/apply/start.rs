@@ -21,8 +21,10 @@ use crate::{
             traffic,
         },
         availability,
+        plan::PlanBasis,
         plan::{Plan, allowed::is_allowed},
-        planning::{PlanBasis, blocked, check_release, plan_digest, plan_shape, planned_settings},
+        planning::{blocked, check_release, plan_digest, plan_shape, planned_settings},
+        selection,
         stragglers::Pace,
     },
     tables::Tables,
@@ -83,14 +85,15 @@ pub(super) fn start<T: Tables>(
     }
     if rollout.purpose == Purpose::Rollback {
         preempt(context, &mut deployment, &rollout)?;
-        restart::supersede(context, &mut deployment)?;
     }
+    restart::supersede(context, &mut deployment)?;
     traffic::start(context, &mut deployment, &rollout, &release, secret)?;
     rollout.blocked = None;
     rollout.started_at = Some(context.at);
     deployment.rollout = Some(id);
     deployment.next = deployment.next.filter(|next| *next != id);
     deployment.rollback = deployment.rollback.filter(|rollback| *rollback != id);
+    deployment.chosen = selection::choose(context.tables, &deployment)?;
     context.put_deployment(&mut deployment)?;
     move_to(context, &mut rollout, RolloutState::Deploying, None)?;
     save(context, rollout)

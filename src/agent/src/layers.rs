@@ -1,0 +1,103 @@
+//! The unpacked layers of images, which all pipelines of a target share. Must not know where layers come from, nor how they are mounted.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io,
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use swell_artifacts::image::LayerPlan;
+use swell_model::{digest::Digest, ids::PipelineName, image::Image};
+use swell_sandbox::layer_root::write_layer;
+use swell_system::removal::remove_tree;
+
+const SCRATCH: &str = "scratch";
+
+/// The names of the folders of an image's layers, from the bottom up. A folder holds the changes to the layers below, so its name has the
+/// chain id besides the layer's own digest.
+pub(super) fn names(image: &Image) -> Vec<String> {
+    image.layers.iter().zip(image.chain_ids()).map(|(layer, chain)| format!("{}-{}", layer.digest.hex(), chain.hex())).collect()
+}
+
+/// The layers of one agent. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct Layers {
+    folder: PathBuf,
+    /// The layers that each pipeline runs, should run, or can go back to.
+    kept: Arc<Mutex<BTreeMap<PipelineName, BTreeSet<String>>>>,
+    /// Held while the scratch folder is used.
+    turn: Arc<Mutex<()>>,
+}
+
+impl Layers {
+    /// Names the layers in the agent's data folder; creates nothing.
+    pub fn new(data_dir: &Path) -> Self {
+        Self { folder: data_dir.join("layers"), kept: Arc::default(), turn: Arc::default() }
+    }
+
+    /// Keeps `names` for `pipeline`, present or to come. Returns whether that gives up any.
+    pub fn keep(&self, pipeline: &PipelineName, names: BTreeSet<String>) -> bool {
+        let before = lock(&self.kept).insert(pipeline.clone(), names.clone());
+        before.is_some_and(|before| !before.is_subset(&names))
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.folder.join(name).is_dir()
+    }
+
+    /// Whether a layer with these bytes is unpacked. Blocking.
+    pub fn has_content(&self, digest: Digest) -> bool {
+        self.list().any(|name| name.starts_with(&digest.hex()))
+    }
+
+    /// The folders of `names` as an overlay takes them, the topmost first.
+    pub fn stack(&self, names: &[String]) -> Vec<PathBuf> {
+        names.iter().rev().map(|name| self.folder.join(name)).collect()
+    }
+
+    /// Unpacks `archive` as the layer `index` of `image`, whose lower layers are there. Blocking.
+    pub fn unpack(&self, image: &Image, index: usize, archive: &Path) -> io::Result<()> {
+        let (_turn, names, scratch) = (lock(&self.turn), names(image), self.folder.join(SCRATCH));
+        if self.has(&names[index]) {
+            return Ok(());
+        }
+        remove_tree(&scratch)?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&scratch)?;
+        let (plan, file) = (LayerPlan::read(File::open(archive)?, image.layers[index].diff_id)?, File::open(archive)?);
+        // A hard link to a file of a lower layer copies that file.
+        let bytes_max = image.layers.iter().map(|layer| layer.unpacked_size).sum();
+        let layer = scratch.join("layer");
+        let written = write_layer(&self.stack(&names[..index]), &layer, &scratch, move || plan.apply_to_root(file, bytes_max));
+        let kept = written.flatten().and_then(|_| fs::rename(&layer, self.folder.join(&names[index])));
+        kept.and(remove_tree(&scratch))
+    }
+
+    /// Removes the layers that no pipeline keeps. Blocking.
+    pub fn sweep(&self) -> io::Result<()> {
+        let (_turn, scratch) = (lock(&self.turn), self.folder.join(SCRATCH));
+        remove_tree(&scratch)?;
+        for name in self.list() {
+            let kept = lock(&self.kept);
+            if !kept.values().any(|names| names.contains(&name)) {
+                fs::rename(self.folder.join(name), &scratch)?;
+                drop(kept);
+                // Else a power cut could leave half a layer under its name.
+                File::open(&self.folder)?.sync_all()?;
+                remove_tree(&scratch)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn list(&self) -> impl Iterator<Item = String> + use<> {
+        let entries: Vec<_> = fs::read_dir(&self.folder).into_iter().flatten().flatten().collect();
+        entries.into_iter().filter_map(|entry| entry.file_name().into_string().ok())
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

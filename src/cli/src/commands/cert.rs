@@ -1,0 +1,143 @@
+//! `swell cert`: the certificates that the cluster orders for its gateways.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use serde::Serialize;
+use serde_json::json;
+
+use crate::{
+    check::Check,
+    client::Client,
+    context::Context,
+    failure::{Exit, Failure, Result, file_error},
+    human,
+    output::table,
+    views,
+};
+use swell_api::certificate::{CertificateState, CertificateView};
+use swell_model::certificate::HostName;
+
+/// The longest wait for an order, in seconds.
+const WAIT_MAX_S: u32 = 600;
+
+const ORDER_HINT: &str = "the host's DNS name must lead to port 80 of gateways that serve it and have `https`; to try again now, repeat `swell cert add`";
+
+/// Subcommands of `swell cert`
+#[derive(Debug, clap::Subcommand)]
+pub enum CertCommand {
+    /// Orders a certificate from an ACME authority, agrees to its terms, and renews it from then on
+    Add(AddArgs),
+    /// Lists certificates by host
+    Ls,
+    /// Forgets a certificate, so that gateways stop serving it
+    Rm {
+        /// Host name of the certificate
+        host: HostName,
+    },
+}
+
+/// `swell cert add HOST`
+#[derive(Debug, clap::Args, Serialize)]
+pub struct AddArgs {
+    /// Host name, such as shop.example.com
+    host: HostName,
+    /// Environment whose gateways get the certificate, if they serve the host
+    #[arg(long = "env", short = 'e', value_name = "NAME")]
+    environment: String,
+    /// Gateway that gets the certificate; repeat it for each gateway [default: all that serve the host]
+    #[arg(long = "gateway", value_name = "NAME")]
+    gateways: Vec<String>,
+    /// Directory of the ACME authority [default: that of Let's Encrypt]
+    #[arg(long, value_name = "URL")]
+    authority: Option<String>,
+    /// PEM file of the certificate by which the authority's https is verified [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip)]
+    authority_ca: Option<PathBuf>,
+    /// Address for the authority's notices
+    #[arg(long, value_name = "ADDRESS")]
+    email: Option<String>,
+    /// Key id of an external account binding, which some authorities demand
+    #[arg(long, value_name = "ID", requires = "eab_secret")]
+    eab_key_id: Option<String>,
+    /// Name of the secret with the key of that binding
+    #[arg(long, value_name = "NAME", requires = "eab_key_id")]
+    eab_secret: Option<String>,
+    /// Do not wait for the order
+    #[arg(long)]
+    #[serde(skip)]
+    detach: bool,
+}
+
+/// Runs `swell cert`.
+pub async fn run(context: &Context, command: CertCommand) -> Result<Exit> {
+    let client = context.client()?;
+    let (value, certificates) = match command {
+        CertCommand::Add(args) => {
+            let value = add(context, &client, args).await?;
+            let added = views::read(&value)?;
+            (value, vec![added])
+        }
+        CertCommand::Ls => {
+            let items = client.list_all(&["v1", "certificates"], &[]).await?;
+            (json!({ "items": items }), views::read_all(&items)?)
+        }
+        CertCommand::Rm { host } => {
+            client.change(&["v1", "certificates", host.as_str()], &[], None).await?;
+            context.output.result(&json!({ "removed": host }), || format!("removed the certificate of {host}\n"))?;
+            return Ok(Exit::Done);
+        }
+    };
+    let from_now = |at_ms: u64| at_ms.checked_sub(context.now_ms()).map(|left| format!("in {}", human::duration(left)));
+    let row = |one: CertificateView| {
+        let expires = one.expires_at.map_or("-".to_owned(), |at| from_now(at).unwrap_or("expired".to_owned()));
+        let next = from_now(one.next_order_at).unwrap_or("now".to_owned());
+        [
+            one.host,
+            one.environment,
+            one.state.name().to_owned(),
+            expires,
+            next,
+            human::printable(one.failure.as_deref().unwrap_or("-")),
+        ]
+    };
+    let header = ["HOST", "ENVIRONMENT", "STATE", "EXPIRES", "NEXT ORDER", "LAST FAILURE"];
+    let empty = "no certificates; order one with `swell cert add HOST --env NAME`";
+    context.output.result(&value, || table(header, certificates.into_iter().map(row), empty))?;
+    Ok(Exit::Done)
+}
+
+/// Returns the certificate once it is issued.
+async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_json::Value> {
+    let read = |path: &PathBuf| fs::read_to_string(path).map_err(|error| file_error("read", path, &error));
+    let mut body = json!(args);
+    body["ca"] = json!(args.authority_ca.as_ref().map(read).transpose()?);
+    let mut value = client.post(&["v1", "certificates"], &body).await?;
+    context.output.progress(format!("ordering a certificate for {}", args.host));
+    for _ in 0..WAIT_MAX_S {
+        match views::read(&value)? {
+            CertificateView { failure: Some(why), .. } => {
+                return Err(Failure::new(Exit::Failed, "order_failed", human::printable(&why)).hint(ORDER_HINT));
+            }
+            CertificateView { state: CertificateState::Ordering, .. } if !args.detach => {
+                tokio::time::sleep(Duration::from_secs(1)).await
+            }
+            _ => return Ok(value),
+        }
+        value = client.get(&["v1", "certificates", args.host.as_str()], &[]).await?;
+    }
+    Err(Failure::new(Exit::Failed, "order_pending", "the order still waits for its turn").hint("`swell cert ls` shows its end"))
+}
+
+/// A warning of `swell doctor` for each certificate whose last order failed.
+pub async fn checks(client: &Client) -> Vec<Check> {
+    let items = client.list_all(&["v1", "certificates"], &[]).await.unwrap_or_default();
+    let warning = |one: CertificateView| {
+        Some(Check::warned(
+            "certificates",
+            format!("the order for {} failed: {}", one.host, human::printable(&one.failure?)),
+            ORDER_HINT,
+        ))
+    };
+    views::read_all(&items).unwrap_or_default().into_iter().filter_map(warning).collect()
+}

@@ -1,0 +1,148 @@
+//! `/v1/certificates`: the certificates that the cluster orders for host names, and their delivery to gateways.
+
+use std::collections::BTreeSet;
+
+use axum::{Json, body::Bytes, extract::State};
+use hyper::StatusCode;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use crate::{
+    app::App,
+    authentication::token_of,
+    caller::Caller,
+    input::{At, Body, Guards, Params},
+    page::{self, Listing, Page},
+    problem::Problem,
+};
+use swell_api::certificate::CertificateView;
+use swell_model::{
+    certificate::{
+        Authority, CERTIFICATES_MAX, CertificateAction, CertificateOffer, CertificateSettings, HostCertificate, HostName,
+    },
+    digest::Digest,
+    event::Subject,
+    ids::{EnvironmentName, SecretName},
+    rejection::Rejection,
+    tables::{Key, ReadTables, Scan, key},
+    units::Timestamp,
+};
+use swell_system::clock::unix_ms;
+
+const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// A request for a certificate. It agrees to the terms of the authority.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CertificateRequest {
+    #[schema(value_type = String)]
+    host: HostName,
+    /// The environment whose gateways get the certificate, if they serve the host.
+    #[schema(value_type = String)]
+    environment: EnvironmentName,
+    /// Names of the only gateways that get it.
+    #[serde(default)]
+    gateways: BTreeSet<String>,
+    /// The https URL of an ACME directory. Default: that of Let's Encrypt.
+    authority: Option<String>,
+    /// PEM of the certificates that the authority's https is verified by. Default: the system's.
+    ca: Option<String>,
+    /// An address for the authority's notices.
+    email: Option<String>,
+    /// The key id of an external account binding.
+    eab_key_id: Option<String>,
+    /// The secret that has the key of that binding, in base64url.
+    #[schema(value_type = Option<String>)]
+    eab_secret: Option<SecretName>,
+}
+
+/// Lists certificates by host.
+#[utoipa::path(
+    get, path = "/v1/certificates", operation_id = "listCertificates", tag = "cluster",
+    params(Listing), responses((status = OK, body = Page<CertificateView>)),
+)]
+pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<CertificateView>>, Problem> {
+    let limit = page::limit(query.limit)?;
+    app.read(move |view| {
+        let scan = page::scan(Key::all(), query.cursor.as_deref().map(key));
+        let (certificates, last) = page::collect::<_, HostCertificate>(view, scan, limit, |_| true)?;
+        let items = certificates.into_iter().map(|one| CertificateView::of(one, Timestamp(unix_ms()))).collect();
+        Ok(Json(Page { items, next: last.map(|last| last.host.to_string()), as_of: view.applied() }))
+    })
+    .await
+}
+
+/// Shows the certificate of a host.
+#[utoipa::path(
+    get, path = "/v1/certificates/{host}", operation_id = "getCertificate", tag = "cluster",
+    params(("host" = String, Path)), responses((status = OK, body = CertificateView)),
+)]
+pub async fn get(State(app): State<App>, At(host): At<HostName>) -> Result<Json<CertificateView>, Problem> {
+    app.read(move |view| shown(view, &host)).await
+}
+
+/// Has the cluster order a certificate, and renew it from then on. For a host that has one, it replaces the settings and orders another.
+#[utoipa::path(
+    post, path = "/v1/certificates", operation_id = "requestCertificate", tag = "cluster",
+    request_body = CertificateRequest, responses((status = OK, body = CertificateView)),
+)]
+pub async fn request(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Body(body): Body<CertificateRequest>,
+) -> Result<Json<CertificateView>, Problem> {
+    let CertificateRequest { host, environment, gateways, authority, ca, email, eab_key_id, eab_secret } = body;
+    if eab_key_id.is_some() != eab_secret.is_some() {
+        return Err(Problem::invalid("an external account binding needs a key id and a secret", "give both, or neither"));
+    }
+    let directory = authority.unwrap_or_else(|| LETS_ENCRYPT.to_owned());
+    let authority = Authority { directory, ca, email, binding: eab_key_id.zip(eab_secret) };
+    let settings = Box::new(CertificateSettings { environment, gateways, authority });
+    app.propose(caller, guards, CertificateAction::Request { host: host.clone(), settings }).await?;
+    app.read_here(|view| shown(view, &host))
+}
+
+/// Forgets a certificate, and gateways stop serving it. It is not revoked.
+#[utoipa::path(
+    delete, path = "/v1/certificates/{host}", operation_id = "removeCertificate", tag = "cluster",
+    params(("host" = String, Path)), responses((status = NO_CONTENT)),
+)]
+pub async fn remove(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(host): At<HostName>,
+) -> Result<StatusCode, Problem> {
+    app.propose(caller, guards, CertificateAction::Remove { host }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Answers a gateway with the certificates that it may have, and with the keys of those hosts that its body names. Both are MessagePack.
+pub async fn to_gateway(State(app): State<App>, Caller(by): Caller, body: Bytes) -> Result<Vec<u8>, Problem> {
+    let wanted: BTreeSet<HostName> = rmp_serde::from_slice(&body)
+        .map_err(|_| Problem::invalid("failed to parse the hosts", "upgrade the older of gateway and server"))?;
+    let grant = token_of(&app, &by)?.grant;
+    let all: Vec<HostCertificate> = app.read(|view| Ok(view.scan(&Scan::all(), CERTIFICATES_MAX)?)).await?;
+    let mut offers = Vec::new();
+    for HostCertificate { host, account, issued, .. } in all.into_iter().filter(|one| one.is_for(&grant)) {
+        let (version, mut pem) = (issued.as_ref().map(|issued| Digest::of(issued.chain.as_bytes())), None);
+        if let Some(issued) = issued.filter(|_| wanted.contains(&host)) {
+            let key = app
+                .secrets
+                .seal_key()
+                .open_envelope(&HostCertificate::sealed_for(&host), &issued.sealed_key)
+                .map_err(Problem::internal)?;
+            tracing::info!(gateway = by.name, %host, "giving the key of a certificate");
+            pem = Some((issued.chain, String::from_utf8_lossy(&key).into_owned()));
+        }
+        offers.push(CertificateOffer { host, thumbprint: account.map(|(account, _)| account.thumbprint), version, pem });
+    }
+    rmp_serde::to_vec(&offers).map_err(Problem::internal)
+}
+
+fn shown(view: &impl ReadTables, host: &HostName) -> Result<Json<CertificateView>, Problem> {
+    let certificate =
+        view.get(&key(host.as_str()))?.ok_or_else(|| Rejection::NotFound(Subject::Certificate(host.to_string())))?;
+    Ok(Json(CertificateView::of(certificate, Timestamp(unix_ms()))))
+}

@@ -1,0 +1,221 @@
+//! The record of one host's certificate. Knows nothing of ACME's requests, nor of X.509.
+
+use std::{collections::BTreeSet, fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    digest::Digest,
+    ids::{EnvironmentName, IdError, SecretName},
+    principal::Role,
+    tables::{Key, Record, Table, key},
+    token::Grant,
+    units::{Millis, Timestamp},
+};
+
+/// The most certificates of a cluster. Each gateway is told of all those of its environments.
+pub const CERTIFICATES_MAX: usize = 1000;
+
+/// Time between two requests of a gateway for its certificates.
+pub const GATEWAYS_ASK_EVERY: Millis = Millis::from_secs(3);
+
+/// The pause after a failed order doubles from the first to the longest. Let's Encrypt allows five failed validations an hour.
+const RETRY_FIRST: Millis = Millis::from_secs(150);
+const RETRY_MAX: Millis = Millis::from_secs(4 * 3600);
+
+/// A name of DNS in lower case, without a wildcard.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct HostName(String);
+
+impl HostName {
+    /// The name as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for HostName {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        let name = text.trim_end_matches('.').to_ascii_lowercase();
+        let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+        let expected = "a host name such as `shop.example.com`, without scheme, port or `*`";
+        if name.len() <= 253 && name.split('.').all(is_label) {
+            Ok(Self(name))
+        } else {
+            Err(IdError { text: text.to_owned(), expected })
+        }
+    }
+}
+
+impl TryFrom<String> for HostName {
+    type Error = IdError;
+
+    fn try_from(text: String) -> Result<Self, IdError> {
+        text.parse()
+    }
+}
+
+impl fmt::Display for HostName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// An ACME authority, and how the cluster introduces itself there. Certificates with the same one share an account.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Authority {
+    /// The https URL of its directory.
+    pub directory: String,
+    /// PEM of the certificates that its https is verified by. None for the system's.
+    pub ca: Option<String>,
+    pub email: Option<String>,
+    /// The key id of an external account binding, and the secret with its key in base64url.
+    pub binding: Option<(String, SecretName)>,
+}
+
+/// The choices of an administrator for one certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateSettings {
+    /// Only gateways whose tokens have this environment get the key.
+    pub environment: EnvironmentName,
+    /// Of those, only the ones with these names. Empty for all that serve the host.
+    pub gateways: BTreeSet<String>,
+    pub authority: Authority,
+}
+
+/// The cluster's account at an authority.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// The thumbprint of its public key (RFC 7638), with which gateways answer challenges. It is no secret.
+    pub thumbprint: String,
+    /// Its URL and private key, sealed.
+    pub sealed: Vec<u8>,
+}
+
+/// A certificate that an authority has issued.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Issued {
+    /// PEM of the certificate, followed by its issuers.
+    pub chain: String,
+    /// PEM of the private key, sealed.
+    pub sealed_key: Vec<u8>,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
+}
+
+/// The reason for which an order failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrderError {
+    pub why: String,
+    /// Whether the authority no longer knows the account.
+    pub is_account_lost: bool,
+}
+
+/// The orders that have failed since the last certificate was issued.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrderFailure {
+    /// The reason of the last one.
+    pub why: String,
+    pub count: u32,
+    pub at: Timestamp,
+}
+
+/// A host name for which the cluster keeps a certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostCertificate {
+    pub host: HostName,
+    pub settings: CertificateSettings,
+    /// With the time at which this record got it.
+    pub account: Option<(Account, Timestamp)>,
+    /// It stays in use until another is issued, whatever fails meanwhile.
+    pub issued: Option<Issued>,
+    /// Whether an administrator has asked for another certificate than `issued`.
+    pub is_requested: bool,
+    pub failure: Option<OrderFailure>,
+    /// The log index at which `settings` were set.
+    pub revision: u64,
+}
+
+impl Record for HostCertificate {
+    const TABLE: Table = Table::HostCertificates;
+
+    fn key(&self) -> Key {
+        key(self.host.as_str())
+    }
+}
+
+/// The next request to an authority.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OrderStep<'c> {
+    /// Makes an account, unless another certificate has one to share.
+    Register,
+    Order(&'c Account),
+}
+
+impl HostCertificate {
+    /// The time of the next order: at once after a request, else after two thirds of the lifetime, and never soon after a failure.
+    pub fn due_at(&self) -> Timestamp {
+        let renewal = self.issued.as_ref().filter(|_| !self.is_requested);
+        let renewal = renewal.map(|issued| issued.not_before.plus(Millis(issued.not_after.since(issued.not_before).0 / 3 * 2)));
+        let pause = |count: u32| RETRY_MAX.min(Millis(RETRY_FIRST.0 << count.saturating_sub(1).min(16)));
+        let retry = self.failure.as_ref().map(|failure| failure.at.plus(pause(failure.count)));
+        // Every gateway must know the account before the authority asks one of them.
+        let known = self.account.as_ref().map(|(_, since)| since.plus(Millis(2 * GATEWAYS_ASK_EVERY.0 + 1000)));
+        [renewal, retry, known].into_iter().flatten().max().unwrap_or(Timestamp(0))
+    }
+
+    /// The step that is due at `now`, if any.
+    pub fn step(&self, now: Timestamp) -> Option<OrderStep<'_>> {
+        (self.due_at() <= now)
+            .then(|| self.account.as_ref().map_or(OrderStep::Register, |(account, _)| OrderStep::Order(account)))
+    }
+
+    /// The account that one of `all` has at the same authority, and that works.
+    pub fn shared_account<'c>(&self, all: &'c [Self]) -> Option<&'c Account> {
+        let fitting = all.iter().filter(|other| other.settings.authority == self.settings.authority && other.failure.is_none());
+        fitting.filter_map(|other| other.account.as_ref()).map(|(account, _)| account).next()
+    }
+
+    /// Whether the holder of `grant` may have the private key.
+    pub fn is_for(&self, grant: &Grant) -> bool {
+        let CertificateSettings { environment, gateways, .. } = &self.settings;
+        grant.role == Role::Gateway
+            && grant.environments.as_ref().is_none_or(|granted| granted.contains(environment))
+            && (gateways.is_empty() || gateways.contains(&grant.name))
+    }
+
+    /// The purpose for which the private key of `host` is sealed, so that it opens as nothing else.
+    pub fn sealed_for(host: &HostName) -> String {
+        format!("certificate {host}")
+    }
+}
+
+/// A server's answer to a gateway about one certificate. The gateway's request is the set of hosts whose keys it wants.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct CertificateOffer {
+    pub host: HostName,
+    /// [`Account::thumbprint`]. None before there is an account.
+    pub thumbprint: Option<String>,
+    /// Digest of the chain. None before one is issued.
+    pub version: Option<Digest>,
+    /// PEM of the chain and of the private key, if the gateway asked for them.
+    pub pem: Option<(String, String)>,
+}
+
+/// Actions on the certificates of hosts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum CertificateAction {
+    /// Asks for a certificate, or for a new one at once: `certificate.requested`. Proposed by an administrator.
+    Request { host: HostName, settings: Box<CertificateSettings> },
+    /// Forgets a certificate, which gateways then drop: `certificate.removed`. Proposed by an administrator.
+    Remove { host: HostName },
+    /// Records the account. Proposed by the leader. This and the next two change nothing if the settings are no longer those of `revision`.
+    SetAccount { host: HostName, revision: u64, account: Account },
+    /// Records a new certificate: `certificate.issued`.
+    Issue { host: HostName, revision: u64, issued: Issued },
+    /// Records that a request to the authority failed: `certificate.order-failed`.
+    Fail { host: HostName, revision: u64, error: OrderError },
+}
