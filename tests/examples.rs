@@ -6,7 +6,7 @@ use std::{fs, path::Path, process::Command};
 
 use swell_model::pipeline_file::PipelineFile;
 
-const EXAMPLES: [&str; 2] = ["hello", "pair"];
+const EXAMPLES: [&str; 4] = ["hello", "pair", "django", "node"];
 
 fn folder(name: &str) -> std::path::PathBuf {
     Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("examples").join(name)

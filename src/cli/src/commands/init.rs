@@ -1,4 +1,13 @@
 //! `swell init`: writes a commented `swell.toml` for the current repository.
+//!
+//! - `guess`: how the project is built and started, by its files
+//! - `registries`: where its packages come from
+
+mod guess;
+mod registries;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 
 use std::{
     fs,
@@ -8,6 +17,7 @@ use std::{
 
 use serde_json::json;
 
+use self::guess::{Guess, Project};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result, file_error},
@@ -24,91 +34,13 @@ pub struct InitArgs {
     pub force: bool,
 }
 
-/// A kind of project: the file that identifies it, and the commands that build it.
-struct Kind {
-    name: &'static str,
-    marker_file: &'static str,
-    build: &'static str,
-    test: &'static str,
-    package: &'static str,
-    /// The elements of a TOML array.
-    command: &'static str,
-    health_path: &'static str,
-}
-
-/// In order of precedence: a Makefile usually wraps the other tools.
-const KINDS: [Kind; 7] = [
-    Kind {
-        name: "make",
-        marker_file: "Makefile",
-        build: "make",
-        test: "make check",
-        package: "make install prefix=$OUT",
-        command: r#""bin/app""#,
-        health_path: "/healthz",
-    },
-    Kind {
-        name: "Rust",
-        marker_file: "Cargo.toml",
-        build: "cargo build --release --offline",
-        test: "cargo test --release --offline",
-        package: "mkdir -p $OUT/bin && cp target/release/app $OUT/bin/",
-        command: r#""bin/app""#,
-        health_path: "/healthz",
-    },
-    Kind {
-        name: "Go",
-        marker_file: "go.mod",
-        build: "go build -o app .",
-        test: "go test ./...",
-        package: "mkdir -p $OUT/bin && cp app $OUT/bin/",
-        command: r#""bin/app""#,
-        health_path: "/healthz",
-    },
-    Kind {
-        name: "Node.js",
-        marker_file: "package.json",
-        build: "npm ci --offline",
-        test: "npm test",
-        package: "cp -r . $OUT/",
-        command: r#""/usr/bin/node", ".""#,
-        health_path: "/healthz",
-    },
-    Kind {
-        name: "Python",
-        marker_file: "requirements.txt",
-        build: "python3 -m pip install --target vendor -r requirements.txt",
-        test: "PYTHONPATH=vendor python3 -m unittest",
-        package: "cp -r . $OUT/",
-        command: r#""/usr/bin/env", "PYTHONPATH=vendor", "python3", "app.py""#,
-        health_path: "/healthz",
-    },
-    Kind {
-        name: "static site",
-        marker_file: "index.html",
-        build: "true",
-        test: "test -s index.html",
-        package: "cp -r * $OUT/",
-        command: r#""/usr/bin/python3", "-m", "http.server", "--bind", "${address}", "${port.http}""#,
-        health_path: "/",
-    },
-    Kind {
-        name: "unknown",
-        marker_file: "",
-        build: "echo build",
-        test: "echo test",
-        package: "cp -r . $OUT/",
-        command: r#""bin/app""#,
-        health_path: "/healthz",
-    },
-];
-
 /// Runs `swell init`.
 pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
     let folder = std::env::current_dir().map_err(|error| file_error("find", Path::new("."), &error))?;
     let root = folder.ancestors().find(|folder| folder.join(".git").exists()).unwrap_or(&folder);
     let path = args.file.unwrap_or_else(|| root.join("swell.toml"));
-    let kind = KINDS.iter().find(|kind| kind.marker_file.is_empty() || root.join(kind.marker_file).exists()).unwrap_or(&KINDS[0]);
+    let guess = Project { root, ask: &registries::ask }.guess();
+    let text = text(&guess, &branch(root));
     let mut options = fs::File::options();
     options.write(true);
     if args.force {
@@ -116,79 +48,65 @@ pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
     } else {
         options.create_new(true)
     };
-    let written = options.open(&path).and_then(|mut file| file.write_all(text(kind).as_bytes()));
+    let written = options.open(&path).and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => {
             Failure::usage(format!("`{}` already exists", path.display())).hint("edit it, or overwrite it with --force")
         }
         _ => file_error("write", &path, &error),
     })?;
+    let line_of = |key: &str| text.lines().position(|line| line.starts_with(key)).map_or(1, |index| index + 1);
+    let edits: Vec<(usize, &String)> = guess.edits.iter().map(|(key, advice)| (line_of(key), advice)).collect();
+    let listed: Vec<_> = edits.iter().map(|(line, advice)| json!({ "line": line, "advice": advice })).collect();
+    context.output.result(&json!({ "file": path, "kind": guess.kind, "guesses": guess.summary(), "edits": listed }), || {
+        let guesses: String = guess.summary().iter().map(|line| format!("  {line}\n")).collect();
+        let edits: String = edits.iter().map(|(line, advice)| format!("check line {line}: {advice}\n")).collect();
+        format!("wrote {} ({})\n{guesses}{edits}", path.display(), guess.kind)
+    })?;
     context
         .output
-        .result(&json!({ "file": path, "kind": kind.name }), || format!("wrote {} ({})\n", path.display(), kind.name))?;
-    context
-        .output
-        .progress("next: edit it, then run `swell validate`, `swell repo create NAME`, `swell pipeline create NAME --repo NAME`");
+        .progress("next: commit it, run `swell repo create NAME` and `swell pipeline create NAME --repo NAME`, and push");
     Ok(Exit::Done)
 }
 
-fn text(kind: &Kind) -> String {
-    let Kind { build, test, package, command, health_path, .. } = kind;
-    format!(
-        r##"# How Groundswell builds, runs and deploys this repository. `swell validate` checks this file,
-# `swell schema` prints its JSON Schema. Unknown keys are errors.
-
-# Each phase is a shell script, run in a container, in a clean checkout of the commit.
-[build]
-run = "{build}"
-cpu = 1.0
-memory = "1GiB"
-timeout = "15m"
-# network = ["packages.example.com:443"]     # hosts that it may reach, such as an index of packages
-
-# A failing test fails the build. Remove the section to skip the phase.
-[test]
-run = "{test}"
-
-# The files that it leaves in $OUT become the artifact: immutable, named by its SHA-256.
-[package]
-run = "{package}"
-
-# A service that runs on each target. A pipeline may have several.
-[service.app]
-# The program is a file of the artifact, or an absolute path on the target.
-command = [{command}]
-ports = {{ http = "auto" }}                    # a free port, chosen by each target
-start = "beside"                             # start the new instance beside the old one; or "in-place"
-env = {{ LISTEN = "0.0.0.0:${{port.http}}" }}
-limits = {{ memory = "512MiB" }}
-health = {{ port = "http", http = "{health_path}", interval = "2s", timeout = "1s", start_timeout = "60s" }}
-stop = {{ signal = "TERM", timeout = "30s", drain = "5s" }}
-
-# How releases are deployed to the environment `production`. Each wave must be healthy before the next begins;
-# otherwise the release is rolled back.
-[deploy.production]
-# auto = ["main"]                            # branches that are deployed after each successful build
-strategy = "canary"                          # or "rolling"
-waves = [1, "25%", "100%"]                   # number or share of targets that are updated after each wave
-max_unavailable = "25%"
-bake = "1m"                                  # how long each wave but the last must stay healthy
-"##
-    )
+/// The branch that is checked out.
+fn branch(root: &Path) -> String {
+    let head = fs::read_to_string(root.join(".git/HEAD")).unwrap_or_default();
+    head.trim().strip_prefix("ref: refs/heads/").unwrap_or("main").to_owned()
 }
 
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-    use swell_model::pipeline_file::PipelineFile;
+/// A text or a list of texts in TOML, whose syntax for these is that of JSON.
+fn value(value: impl serde::Serialize) -> String {
+    json!(value).to_string().replace("\",\"", "\", \"")
+}
 
-    #[test]
-    fn written_file_is_valid_and_fully_supported() {
-        for kind in &KINDS {
-            let text = text(kind);
-            let file = PipelineFile::parse(&text).unwrap_or_else(|found| panic!("{}: {found:?}", kind.name));
-            assert!(file.unsupported().is_empty(), "{}", kind.name);
-        }
+fn text(guess: &Guess, branch: &str) -> String {
+    let variables =
+        |env: &[(String, String)]| env.iter().map(|(name, text)| format!("env.{name} = {}\n", value(text))).collect::<String>();
+    let mut text = "# How Groundswell builds, runs and deploys this repository. `swell validate` checks this file.\n".to_owned();
+    if let Some(build) = &guess.build {
+        text += "\n# Each phase is a shell script. It runs in a container, in a clean checkout of the commit, and reaches only the hosts of `network`.\n";
+        text += &format!("[build]\nrun = {}\nnetwork = {}\n{}", value(build), value(&guess.network), variables(&guess.build_env));
     }
+    if let Some(key) = &guess.cache_key {
+        text += &format!(
+            "\n# Downloads are kept from one build to the next.\n[[cache]]\nkey = {}\npaths = [\".cache\"]\n",
+            value([key])
+        );
+    }
+    if let Some(test) = &guess.test {
+        text += &format!("\n# A failing test fails the build.\n[test]\nrun = {}\n", value(test));
+    }
+    text += &format!("\n# The files that this phase leaves in $OUT are deployed.\n[package]\nrun = {}\n", value(&guess.package));
+    text += "\n# Each target chooses the port, and passes it as PORT and as ${port.http}.\n";
+    text +=
+        &format!("[service.web]\ncommand = {}\nports = {{ http = \"auto\" }}\n{}", value(&guess.command), variables(&guess.env));
+    text += &match &guess.health_path {
+        Some(path) => format!("health.http = {}\n", value(path)),
+        None => "health.port = \"http\"  # only connects; better is a page that shows that it works: health.http = \"/PATH\"\n"
+            .to_owned(),
+    };
+    text.extend(guess.health_host.iter().map(|host| format!("health.host = {}\n", value(host))));
+    text += "\n# Each push to this branch is deployed, first to a canary. A release that fails is rolled back.\n";
+    text + &format!("[deploy.production]\nauto = {}\n", value([branch]))
 }
