@@ -54,6 +54,7 @@ mod scene;
 mod scheduling;
 mod servers;
 mod service_secrets;
+mod services;
 mod slow_disks;
 mod spare_gateway;
 mod switch_outage;
