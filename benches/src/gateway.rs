@@ -1,5 +1,5 @@
 //! Requests a second through the gateway, beside HAProxy and nginx: the same upstream, the same clients, the same forwarding headers, and
-//! keep-alive on both sides.
+//! keep-alive on both sides. Each is measured with plain HTTP, and with HTTP/1.1 over TLS.
 //!
 //! Our gateway gets its routes as it always does, from a server with two simulated agents. A canary is being judged all the while, so it
 //! also hashes each request's user and records the outcome. The peers do neither.
@@ -65,6 +65,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         ("wrk", version(&wrk, &["-v"]).await?),
     ]);
     let folder = folder()?;
+    make_certificate(folder.path()).await?;
     let ours = Ours::start(setup, folder.path()).await?;
     let (round, instances) = ours.judged_round().await?;
     let mut upstreams = Vec::new();
@@ -83,15 +84,36 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         // Until then the gateway records no latencies, which is less work.
         sleep(round.warm_up.as_duration()).await;
     }
-    let mut rounds = Vec::new();
-    for round in 0..setup.rounds(ROUNDS) {
-        let of = async |address| load(&wrk, &script, address, setup.quick).await;
-        let (ours, haproxy, nginx) = (of(ours.address).await?, of(haproxy.address).await?, of(nginx.address).await?);
-        let [a, b, c] = [ours, haproxy, nginx].map(|load| load.per_second);
-        eprintln!("round {}: swell {a:.0}/s, haproxy {b:.0}/s, nginx {c:.0}/s", round + 1);
-        rounds.push(Proxies { ours, haproxy, nginx });
+    let plain = [ours.address, haproxy.address, nginx.address].map(|address| format!("http://{address}/"));
+    let secure = [ours.https, haproxy.https, nginx.https].map(|address| format!("https://localhost:{}/", address.port()));
+    for (urls, over, aim) in [(plain, "", 1.0), (secure, " over TLS", 0.8)] {
+        let mut rounds = Vec::new();
+        for round in 0..setup.rounds(ROUNDS) {
+            let of = async |url| load(&wrk, &script, url, setup.quick).await;
+            let (ours, haproxy, nginx) = (of(&urls[0]).await?, of(&urls[1]).await?, of(&urls[2]).await?);
+            let [a, b, c] = [ours, haproxy, nginx].map(|load| load.per_second);
+            eprintln!("round {}{over}: swell {a:.0}/s, haproxy {b:.0}/s, nginx {c:.0}/s", round + 1);
+            rounds.push(Proxies { ours, haproxy, nginx });
+        }
+        ensure!(ours.judged_round().await?.0 == round, "the bake ended during the measurement");
+        record(&report, &rounds, over, aim)?;
     }
-    ensure!(ours.judged_round().await?.0 == round, "the bake ended during the measurement");
+    haproxy.process.stop().await?;
+    nginx.process.stop().await?;
+    ours.stop().await
+}
+
+/// Writes a self-signed certificate for `localhost`. HAProxy finds the key by its name.
+async fn make_certificate(folder: &Path) -> Result<()> {
+    let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost \
+                     -out site.pem -keyout site.pem.key";
+    let output = Command::new(installed("openssl", "openssl")?).args(arguments.split(' ')).current_dir(folder).output().await?;
+    ensure!(output.status.success(), "openssl failed: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+/// Reports `rounds`. `aim` is our share of HAProxy's requests.
+fn record(report: &Report, rounds: &[Proxies], over: &str, aim: f64) -> Result<()> {
     for (peer, of) in [(HAPROXY, Proxies::haproxy as fn(&Proxies) -> Load), ("nginx", Proxies::nginx)] {
         let goal = |goal| (peer == HAPROXY).then_some(goal);
         let note = format!("{peer}; {CONNECTIONS} connections, {BODY_BYTES} bytes; ours judges a canary");
@@ -99,23 +121,21 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
             rounds.iter().map(|round| Paired { ours: value(round.ours), peer: value(of(round)) }).collect()
         };
         report.compared(
-            &format!("requests, beside {peer}"),
+            &format!("requests{over}, beside {peer}"),
             &pairs(|load| load.per_second),
             "requests/s",
-            goal(Goal::MinRatio(1.0)),
+            goal(Goal::MinRatio(aim)),
             &note,
         )?;
         report.compared(
-            &format!("99th percentile, beside {peer}"),
+            &format!("99th percentile{over}, beside {peer}"),
             &pairs(|load| load.p99_ms),
             "ms",
-            goal(Goal::MaxRatio(1.0)),
+            goal(Goal::MaxRatio(1.0 / aim)),
             &note,
         )?;
     }
-    haproxy.process.stop().await?;
-    nginx.process.stop().await?;
-    ours.stop().await
+    Ok(())
 }
 
 /// One round.
@@ -175,6 +195,7 @@ async fn answer(_: hyper::Request<hyper::body::Incoming>) -> Result<Response<Ful
 /// A server, two agents and a gateway, with a canary on one of the two.
 struct Ours {
     address: SocketAddr,
+    https: SocketAddr,
     admin: SocketAddr,
     gateway: Process,
     fleet: Fleet,
@@ -201,11 +222,16 @@ impl Ours {
         let state = server.ended(&rollout, SERVES_WITHIN).await?;
         ensure!(state == "deployed", "the rollout ended as {state}");
 
-        let (address, admin) = (free_address()?, free_address()?);
+        let (address, https, admin) = (free_address()?, free_address()?, free_address()?);
         let mut command = Command::new(&setup.swell);
         command.env_clear().env("SWELL_TOKEN", server.create_token(Role::Gateway, "bench").await?);
         command.args(["gateway", "--name", "bench", "--config", "/dev/null", "--service", "shop/production/web"]);
         command.args(["--listen", &address.to_string(), "--admin", &admin.to_string(), "--server", &server.listen.to_string()]);
+        command.args([
+            "--no-redirect",
+            &format!("--https={https}"),
+            &format!("--cert={0}/site.pem={0}/site.pem.key", folder.display()),
+        ]);
         command.arg("--data").arg(folder.join("gateway"));
         let mut gateway = Process::start("swell gateway", command, &folder.join("gateway.log"))?;
         gateway.listens(address).await?;
@@ -214,7 +240,7 @@ impl Ours {
             format!("strategy = \"canary\"\nwaves = [1, \"100%\"]\nbake = \"1h\"\nsticky = {{ header = \"{USER_HEADER}\" }}\n");
         let release = server.push("shop", &file(&canary), "new").await?;
         server.deploy("shop", "production", &release).await?;
-        Ok(Self { address, admin, gateway, fleet, server })
+        Ok(Self { address, https, admin, gateway, fleet, server })
     }
 
     /// Waits until the gateway measures for a round. Returns that round and the addresses of all instances.
@@ -246,24 +272,25 @@ impl Ours {
 
 struct Proxy {
     address: SocketAddr,
+    https: SocketAddr,
     process: Process,
 }
 
 impl Proxy {
-    async fn start(name: &str, command: Command, folder: &Path, address: SocketAddr) -> Result<Self> {
+    async fn start(name: &str, command: Command, folder: &Path, address: SocketAddr, https: SocketAddr) -> Result<Self> {
         let mut process = Process::start(name, command, &folder.join(format!("{name}.log")))?;
         process.listens(address).await?;
-        Ok(Self { address, process })
+        Ok(Self { address, https, process })
     }
 }
 
 async fn start_haproxy(program: &Path, folder: &Path, upstream: SocketAddr) -> Result<Proxy> {
-    let address = free_address()?;
-    let config = folder.join("haproxy.cfg");
+    let (address, https) = (free_address()?, free_address()?);
+    let (config, home) = (folder.join("haproxy.cfg"), folder.display());
     let text = format!(
         "global\n  maxconn 4096\n\
          defaults\n  mode http\n  timeout connect 5s\n  timeout client 30s\n  timeout server 30s\n  http-reuse always\n\
-         frontend in\n  bind {address}\n  default_backend out\n\
+         frontend in\n  bind {address}\n  bind {https} ssl crt {home}/site.pem\n  default_backend out\n\
          http-request set-header X-Forwarded-For %[src]\n\
          http-request set-header X-Forwarded-Proto http\n\
          http-request set-header X-Forwarded-Host %[req.hdr(host)]\n\
@@ -273,11 +300,11 @@ async fn start_haproxy(program: &Path, folder: &Path, upstream: SocketAddr) -> R
     fs::write(&config, text)?;
     let mut command = Command::new(program);
     command.arg("-db").arg("-f").arg(&config);
-    Proxy::start("haproxy", command, folder, address).await
+    Proxy::start("haproxy", command, folder, address, https).await
 }
 
 async fn start_nginx(program: &Path, folder: &Path, upstream: SocketAddr) -> Result<Proxy> {
-    let address = free_address()?;
+    let (address, https) = (free_address()?, free_address()?);
     let (config, home) = (folder.join("nginx.conf"), folder.display());
     let user = if nix::unistd::geteuid().is_root() { "user root;\n" } else { "" };
     let temporary: String =
@@ -286,7 +313,8 @@ async fn start_nginx(program: &Path, folder: &Path, upstream: SocketAddr) -> Res
         "{user}daemon off;\npid {home}/nginx.pid;\nerror_log stderr error;\nworker_processes auto;\nevents {{ worker_connections 1024; }}\n\
          http {{\naccess_log off;\nkeepalive_requests 1000000000;\n{temporary}\
          upstream out {{ server {upstream}; keepalive {CONNECTIONS}; keepalive_requests 1000000000; }}\n\
-         server {{ listen {address}; location / {{ proxy_pass http://out; proxy_http_version 1.1; proxy_set_header Connection \"\";\n\
+         ssl_protocols TLSv1.3; ssl_certificate {home}/site.pem; ssl_certificate_key {home}/site.pem.key;\n\
+         server {{ listen {address}; listen {https} ssl; location / {{ proxy_pass http://out; proxy_http_version 1.1; proxy_set_header Connection \"\";\n\
          proxy_set_header Host $http_host;\n\
          proxy_set_header X-Forwarded-For $remote_addr;\n\
          proxy_set_header X-Forwarded-Proto http;\n\
@@ -297,7 +325,7 @@ async fn start_nginx(program: &Path, folder: &Path, upstream: SocketAddr) -> Res
     fs::write(&config, text)?;
     let mut command = Command::new(program);
     command.arg("-c").arg(&config).args(["-e", "stderr"]);
-    Proxy::start("nginx", command, folder, address).await
+    Proxy::start("nginx", command, folder, address, https).await
 }
 
 /// Waits until a proxy answers from the upstream.
@@ -336,11 +364,11 @@ fn users_script() -> String {
     )
 }
 
-async fn load(wrk: &Path, script: &Path, address: SocketAddr, quick: bool) -> Result<Load> {
+async fn load(wrk: &Path, script: &Path, url: &str, quick: bool) -> Result<Load> {
     let seconds = if quick { 1 } else { 8 };
     let mut command = Command::new(wrk);
     command.args(["--threads", "2", "--connections", &CONNECTIONS.to_string(), "--latency", "--script"]).arg(script);
-    command.args(["--duration", &format!("{seconds}s"), &format!("http://{address}/")]).kill_on_drop(true);
+    command.args(["--duration", &format!("{seconds}s"), url]).kill_on_drop(true);
     let output = timeout(Duration::from_secs(seconds + 30), command.output()).await.context("wrk does not end")??;
     let text = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "wrk failed: {text}{}", String::from_utf8_lossy(&output.stderr));
