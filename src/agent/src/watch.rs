@@ -137,14 +137,16 @@ impl Watch {
 
     /// Probes on and on; tells what changes.
     async fn probe(mut self) {
-        if matches!(self.question, Question::Alive) {
-            return std::future::pending().await;
-        }
         let interval = self.health.interval.as_duration();
         let eager = !matches!(self.question, Question::Command { .. });
         loop {
             let began = Instant::now();
-            let result = self.question.ask(self.health.timeout.as_duration()).await;
+            // A stopped process still lives, and the kernel still accepts connections for it.
+            let stopped = matches!(self.question, Question::Alive | Question::Tcp(_)).then(|| self.handle.stopped_process());
+            let result = match stopped.flatten() {
+                Some(pid) => Err(format!("its process {pid} was stopped by a signal")),
+                None => self.question.ask(self.health.timeout.as_duration()).await,
+            };
             if result.is_err() && self.handle.has_command_ended() {
                 // Its shim is about to say how, which ends this task. Until then nobody knows whose fault the silence is.
                 sleep(END_REPORTED_WITHIN).await;

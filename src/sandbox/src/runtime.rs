@@ -257,6 +257,11 @@ impl ShimHandle {
         matches!(read_process(&self.dir, CHILD_PID_FILE), Ok(Some(command)) if !command.is_alive())
     }
 
+    /// A process of the command that a signal such as SIGSTOP has stopped.
+    pub fn stopped_process(&self) -> Option<i32> {
+        self.shim.stopped_descendant()
+    }
+
     /// Asks the command to end as its spec says; [`ShimHandle::wait`] for it. A shim that ended already is fine.
     pub fn stop(&self) -> Result<(), RuntimeError> {
         self.signal(Signal::SIGTERM)

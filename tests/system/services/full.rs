@@ -49,6 +49,23 @@ fn frozen_instances_serve_again_without_a_person_and_one_after_the_other() {
 }
 
 #[test]
+fn frozen_program_behind_a_wrapper_is_replaced_although_its_probe_only_connects() {
+    if !isolation_is_here() {
+        return;
+    }
+    let dev = Dev::start(1);
+    let shop = Shop::create(&dev);
+    let quick = QUICK.replace("http = '/up'", "port = 'http', restart_after = '2s'");
+    shop.assert_deployed(&shop.deploy(&format!("[service.web]\ncommand = ['sh', '-c', 'python3 app.py; true']\n{quick}")));
+    let mut visitor = TcpStream::connect(dev.gateway).unwrap();
+    write!(visitor, "GET /freeze HTTP/1.0\r\nHost: {HOST}\r\n\r\n").unwrap();
+    for serving in [0, 1] {
+        dev.wait_until(&format!("{serving} serve"), |dev| targets_of(dev, "web").len() == serving);
+    }
+    dev.wait_until("it answers", |dev| matches!(ask(dev.gateway, HOST, "/"), Ok((200, _))));
+}
+
+#[test]
 fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_lost_one() {
     if !isolation_is_here() {
         return;

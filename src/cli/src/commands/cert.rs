@@ -22,6 +22,14 @@ const WAIT_MAX_S: u32 = 600;
 
 const ORDER_HINT: &str = "the host's DNS name must lead to port 80 of gateways that serve it and have `https`; to try again now, repeat `swell cert add`";
 
+const AUTHORITY_HINT: &str =
+    "the servers must reach the authority; if the system does not trust its HTTPS, pass --authority-ca FILE";
+
+/// The way out of an order that failed because of `why`.
+fn hint(why: &str) -> &'static str {
+    if why.starts_with("failed to reach the authority") { AUTHORITY_HINT } else { ORDER_HINT }
+}
+
 /// Subcommands of `swell cert`
 #[derive(Debug, clap::Subcommand)]
 pub enum CertCommand {
@@ -117,7 +125,7 @@ async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_
     for _ in 0..WAIT_MAX_S {
         match views::read(&value)? {
             CertificateView { failure: Some(why), .. } => {
-                return Err(Failure::new(Exit::Failed, "order_failed", human::printable(&why)).hint(ORDER_HINT));
+                return Err(Failure::new(Exit::Failed, "order_failed", human::printable(&why)).hint(hint(&why)));
             }
             CertificateView { state: CertificateState::Ordering, .. } if !args.detach => {
                 tokio::time::sleep(Duration::from_secs(1)).await
@@ -133,11 +141,8 @@ async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_
 pub async fn checks(client: &Client) -> Vec<Check> {
     let items = client.list_all(&["v1", "certificates"], &[]).await.unwrap_or_default();
     let warning = |one: CertificateView| {
-        Some(Check::warned(
-            "certificates",
-            format!("the order for {} failed: {}", one.host, human::printable(&one.failure?)),
-            ORDER_HINT,
-        ))
+        let why = one.failure?;
+        Some(Check::warned("certificates", format!("the order for {} failed: {}", one.host, human::printable(&why)), hint(&why)))
     };
     views::read_all(&items).unwrap_or_default().into_iter().filter_map(warning).collect()
 }

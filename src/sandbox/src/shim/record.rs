@@ -65,6 +65,20 @@ impl ProcessRef {
     pub fn is_alive(&self) -> bool {
         Self::of(Pid::from_raw(self.pid)).as_ref() == Some(self)
     }
+
+    /// A descendant that a signal such as SIGSTOP has stopped. Only the first hundred are looked at, and only children of main threads.
+    pub fn stopped_descendant(&self) -> Option<i32> {
+        let mut found = vec![self.pid];
+        for index in 0..100 {
+            let pid = *found.get(index)?;
+            if index > 0 && stat(pid).is_some_and(|(state, _)| state == 'T') {
+                return Some(pid);
+            }
+            let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
+            found.extend(children.split_whitespace().filter_map(|child| child.parse::<i32>().ok()));
+        }
+        None
+    }
 }
 
 /// What tells this boot of the machine from any other.

@@ -79,6 +79,7 @@ impl Project<'_> {
             (&["package.json"], Self::node),
             (&["index.html", "public/index.html", "site/index.html", "docs/index.html"], Self::static_site),
             (&["Makefile"], Self::make),
+            (&["Dockerfile", "Containerfile"], Self::image),
         ];
         let known = kinds.into_iter().find(|(markers, _)| markers.iter().any(|marker| self.has(marker)));
         known.map_or_else(unknown, |(_, guess)| guess(self))
@@ -119,10 +120,7 @@ impl Project<'_> {
                 let source = self.read(&path);
                 let name =
                     source.lines().find(|line| line.contains(call) && !line.starts_with(' '))?.split([' ', ':', '=']).next()?;
-                Some((
-                    format!("{}:{name}", path.trim_end_matches(".py").replace('/', ".")),
-                    health_path(&source, &[".get(", ".route("]),
-                ))
+                Some((format!("{}:{name}", module(&path)), health_path(&source, &[".get(", ".route("])))
             })
         };
         let gunicorn = |app: String| ("gunicorn", format!("--bind ${{address}}:${{port.http}} --workers 2 --threads 4 {app}"));
@@ -134,6 +132,10 @@ impl Project<'_> {
         } else if let Some((app, path)) = find("= Flask(") {
             (guess.kind, guess.health_path) = ("Flask", path);
             gunicorn(app)
+        } else if let Some(path) = self.files("", ".py", 2).into_iter().find(|path| self.read(path).contains("\ndef create_app("))
+        {
+            (guess.kind, guess.health_path) = ("Flask", health_path(&self.read(&path), &[".get(", ".route("]));
+            gunicorn(format!("{}:create_app()", module(&path)))
         } else {
             guess.kind = "Python";
             guess.edit("command", "name the module and the object of your WSGI application in place of app:app");
@@ -150,6 +152,17 @@ impl Project<'_> {
         guess.build = Some(format!("python3 -m venv .venv && .venv/bin/pip install {packages}{missing}"));
         guess.command = words(&format!(".venv/bin/python -m {server} {arguments}"));
         guess.env.push(("PYTHONUNBUFFERED".to_owned(), "1".to_owned()));
+        if self.has("src") {
+            guess.env.push(("PYTHONPATH".to_owned(), "src".to_owned()));
+        }
+        if let Some(lock) = ["uv.lock", "poetry.lock", "Pipfile.lock"].into_iter().find(|lock| self.has(lock))
+            && !self.has("requirements.txt")
+        {
+            guess.edit(
+                "run = \"python3",
+                format!("pip does not read {lock}; to keep its versions, export it as requirements.txt"),
+            );
+        }
         guess.set_for_build("PIP_CACHE_DIR", "/workspace/.cache/pip");
         self.add_python_index(&mut guess);
         guess
@@ -180,6 +193,9 @@ impl Project<'_> {
             "Django",
             health_path(&views.join("\n").replace("path(\"", "path(\"/").replace("path('", "path('/"), &[" path(", "[path("]),
         );
+        if urls.contains("path('admin/'") || urls.contains("path(\"admin/\"") {
+            guess.health_path.get_or_insert("/admin/login/".to_owned());
+        }
         // The statement ends before the next line that begins with a name.
         let statement = settings.split_once("\nALLOWED_HOSTS").map_or("", |(_, rest)| rest);
         let lines =
@@ -315,6 +331,15 @@ impl Project<'_> {
         files_of(folder.unwrap_or("."), Guess { kind: "static site", ..Guess::default() })
     }
 
+    fn image(&self) -> Guess {
+        let mut guess = Guess { edits: Vec::new(), ..unknown() };
+        guess.edit(
+            "command",
+            "build the image with your own tools, add it with `swell image import`, and replace this line by image = \"NAME\"",
+        );
+        guess
+    }
+
     fn make(&self) -> Guess {
         let test = ["check", "test"].into_iter().find(|goal| self.read("Makefile").contains(&format!("\n{goal}:")));
         Guess {
@@ -347,6 +372,11 @@ fn files_of(folder: &str, guess: Guess) -> Guess {
         format!("cd {folder} && cp -r * $OUT/ && rm -f $OUT/swell.toml && ([ ! -d .well-known ] || cp -r .well-known $OUT/)");
     let command = words("python3 -m http.server --bind ${address} ${port.http}");
     Guess { package: package.trim_start_matches("cd . && ").to_owned(), command, health_path: Some("/".to_owned()), ..guess }
+}
+
+/// The name by which Python imports the file `path`.
+fn module(path: &str) -> String {
+    path.trim_start_matches("src/").trim_end_matches(".py").trim_end_matches("/__init__").replace('/', ".")
 }
 
 fn words(line: &str) -> Vec<String> {

@@ -57,7 +57,18 @@ fn node_gets_its_start_script_and_the_hosts_of_its_lock_file() {
 fn each_kind_is_recognized_and_names_what_it_cannot_know() {
     let go = "package main\nfunc main() { http.HandleFunc(\"/\", a); http.HandleFunc(\"GET /healthz\", b) }";
     let api = "api = FastAPI()\n@api.get(\"/items/{id}\")\n@api.get(\"/\")";
-    let cases: [(Files<'_>, &str, &str, &[&str]); 7] = [
+    let cases: [(Files<'_>, &str, &str, &[&str]); 9] = [
+        (
+            &[
+                ("pyproject.toml", "project.dependencies = ['flask']"),
+                ("uv.lock", ""),
+                ("src/notes/__init__.py", "\ndef create_app():"),
+            ],
+            "Flask",
+            "\"notes:create_app()\"]",
+            &["run = \"python3", "network"],
+        ),
+        (&[("Dockerfile", "")], "unknown", "bin/app", &["command"]),
         (
             &[("pyproject.toml", "project.dependencies = ['fastapi']"), ("shop/main.py", api)],
             "FastAPI",
