@@ -59,7 +59,7 @@ const REFUSED: [(&str, &str); 33] = [
     (r#"reach(SOCK_DGRAM, "10.0.0.1", 7401)"#, "ENETUNREACH"),
     (r#"reach(SOCK_DGRAM, "169.254.169.254", 80)"#, "ENETUNREACH"),
     (r#"mknod("disk", S_IFBLK | 0600, makedev(7, 0))"#, "EPERM"),
-    (r#"mknod("/dev/mem", S_IFCHR | 0600, makedev(1, 1))"#, "EPERM"),
+    (r#"mknod("/dev/mem", S_IFCHR | 0600, makedev(1, 1))"#, "EACCES"),
     ("setuid(1)", "EPERM"),
 ];
 

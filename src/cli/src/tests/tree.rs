@@ -105,7 +105,8 @@ fn top_level_help_matches_snapshot() {
       trigger      Manages how a pipeline learns of pushes to a repository elsewhere
       repo         Manages git repositories hosted by Groundswell
       artifact     Manages artifacts: the output of builds
-      image        Manages the OCI images in which builds run
+      cert         Manages the certificates that gateways serve HTTPS with
+      image        Manages the OCI images in which builds and services run
       fleet        Manages targets: the machines that releases run on
       env          Manages environments: sets of targets, and the policy for changing them
       cluster      Founds a cluster, lets machines join it, and shows and changes its servers
