@@ -26,7 +26,11 @@ const HalfFull: IconNode = [
 ];
 
 const looks: [Tone, IconNode, string][] = [
-  ["good", CircleCheck, "healthy deployed ready-to-deploy passed pass succeeded connected serving ready restarted hit reached valid"],
+  [
+    "good",
+    CircleCheck,
+    "healthy deployed ready-to-deploy passed pass succeeded connected serving ready restarted hit reached valid",
+  ],
   ["busy", HalfFull, "building testing packaging uploading deploying canary-check rolling-out active running"],
   ["busy", HalfFull, "starting fetching restarting ordering"],
   ["bad", OctagonAlert, "broken down degraded unhealthy unknown failing"],
