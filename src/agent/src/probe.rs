@@ -66,21 +66,21 @@ impl Question {
     }
 
     /// Asks. The error says what was answered in its place.
-    pub async fn ask(&self, patience: Duration) -> Result<(), String> {
+    pub async fn ask(&self, limit: Duration) -> Result<(), String> {
         match self {
             Question::Alive => Ok(()),
-            Question::Tcp(address) => match timeout(patience, TcpStream::connect(address)).await {
+            Question::Tcp(address) => match timeout(limit, TcpStream::connect(address)).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(error)) => Err(format!("connecting to {address}: {error}")),
-                Err(_) => Err(format!("connecting to {address}: no answer within {patience:?}")),
+                Err(_) => Err(format!("connecting to {address}: no answer within {limit:?}")),
             },
-            Question::Http { address, host, path } => match timeout(patience, visit(*address, host, path)).await {
+            Question::Http { address, host, path } => match timeout(limit, visit(*address, host, path)).await {
                 Ok(answer) => answer,
-                Err(_) => Err(format!("GET http://{address}{path}: no answer within {patience:?}")),
+                Err(_) => Err(format!("GET http://{address}{path}: no answer within {limit:?}")),
             },
             Question::Command { runtime, dir, command } => {
                 let program = command.first().ok_or("the probe's command is empty")?;
-                run(program, runtime.command_beside(dir, command), patience).await
+                run(program, runtime.command_beside(dir, command), limit).await
             }
         }
     }
@@ -143,18 +143,18 @@ async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String
     }
 }
 
-/// Runs a probe's command for `patience` at most. What leaves its process group ends with the instance.
-async fn run(program: &str, mut command: Command, patience: Duration) -> Result<(), String> {
+/// Runs a probe's command for `limit` at most. What leaves its process group ends with the instance.
+async fn run(program: &str, mut command: Command, limit: Duration) -> Result<(), String> {
     command.process_group(0).kill_on_drop(true);
     let child = command.spawn().map_err(|error| format!("{program}: {error}"))?;
     let group = Group(child.id());
-    let ended = timeout(patience, output_of(child)).await;
+    let ended = timeout(limit, output_of(child)).await;
     drop(group);
     match ended {
         Ok(Ok((status, _))) if status.success() => Ok(()),
         Ok(Ok((status, output))) => Err(format!("{program}: {status}: {}", brief(&output))),
         Ok(Err(error)) => Err(format!("{program}: {error}")),
-        Err(_) => Err(format!("{program}: not done within {patience:?}; killed")),
+        Err(_) => Err(format!("{program}: not done within {limit:?}; killed")),
     }
 }
 

@@ -112,7 +112,7 @@ fn write(waiting: &Receiver<Line>, path: &Path, mut file: Option<File>, dropped:
         let text = lines.join("\n") + "\n";
         let inode = |found: io::Result<fs::Metadata>| found.ok().map(|found| found.ino());
         let written = match &mut file {
-            // It was rotated.
+            // Another file has its path now, or none, as after logrotate.
             Some(file) if inode(file.metadata()) != inode(fs::metadata(path)) => append(path).and_then(|new| {
                 *file = new;
                 file.write_all(text.as_bytes())

@@ -42,7 +42,7 @@ struct Live {
 pub struct Certificates(ArcSwap<Live>);
 
 impl Certificates {
-    /// The certificate for `host`, which is in lower case. A wildcard stands for one label.
+    /// The certificate for `host`, which is in lower case. A wildcard matches one label.
     pub fn of(&self, host: &str) -> Option<Arc<CertifiedKey>> {
         let live = self.0.load();
         live.by_name.get(host).or_else(|| live.by_name.get(&format!("*.{}", host.split_once('.')?.1))).cloned()

@@ -94,7 +94,7 @@ enum Piece<'t> {
     Variable(Variable),
 }
 
-/// Splits a text. `$${` stands for `${`, and every other `$` for itself.
+/// Splits a text. `$${` is a literal `${`, and a `$` without `{` is literal too.
 fn pieces(text: &str) -> impl Iterator<Item = Result<Piece<'_>, InterpolationError>> {
     let mut rest = text;
     std::iter::from_fn(move || {

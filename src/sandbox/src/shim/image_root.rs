@@ -61,7 +61,7 @@ fn read_topmost(layers: &[PathBuf], path: &str) -> Option<String> {
     })
 }
 
-/// The ids that `user` stands for, by the rules of OCI's image configuration. Layers have no ids above 65535.
+/// The user and group id of `user`, by the rules of OCI's image configuration. Layers have no ids above 65535.
 fn owner(user: &str, users: &str, groups: &str) -> Option<(u32, u32)> {
     let find = |list: &str, name: &str, place: usize| -> Option<u32> {
         let mut lines = list.lines().map(|line| line.split(':').collect::<Vec<_>>());
