@@ -13,13 +13,15 @@ use futures::{StreamExt as _, stream};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    controller::Controller,
-    fleet_check,
-    leader_context::{LeaderArguments, LeaderContext},
-    leader_projections::{Affected, LeaderProjections},
-    reconciler::Waker,
-    supervise::{FORGIVEN_AFTER, Failures, beside, blocking},
+use crate::{
+    fleet::fleet_check,
+    supervision::{
+        controller::Controller,
+        leader_context::{LeaderArguments, LeaderContext},
+        leader_projections::{Affected, LeaderProjections},
+        reconciler::Waker,
+        supervise::{FORGIVEN_AFTER, Failures, beside, blocking},
+    },
 };
 use swell_model::{
     actor_failure::{self, ActorFailure},
@@ -45,9 +47,9 @@ const COMPARE_PARTS: u64 = 30;
 /// Failures that are recorded at once; the proposer groups them into one log entry.
 const RECORD_AT_ONCE: usize = 256;
 
-pub(super) struct Leader;
+pub(crate) struct Leader;
 
-pub(super) enum LeaderMessage {
+pub(crate) enum LeaderMessage {
     /// Changes affect somebody: see [`Inbox`].
     Wake,
     /// All of state is to be compared with the actors: changes may have been missed.
@@ -87,7 +89,7 @@ impl Inbox {
     }
 }
 
-pub(super) struct LeaderState {
+pub(crate) struct LeaderState {
     context: Arc<LeaderContext>,
     inbox: Arc<Inbox>,
     children: BTreeMap<Controller, Waker>,
@@ -376,7 +378,10 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::{leader_context::tests::arguments, periodic::PeriodicTask as _, sweep::SweepTask};
+    use crate::{
+        housekeeping::sweep::SweepTask,
+        supervision::{leader_context::tests::arguments, periodic::PeriodicTask as _},
+    };
     use swell_model::{event::Subject, ids::BuildId};
 
     #[test]

@@ -8,14 +8,11 @@ use std::{
 use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
 use tokio::sync::watch;
 
-use super::{
+use crate::{
+    fleet::sessions::{SessionTasks, Sessions},
     leader::{Leader, LeaderMessage},
-    leader_context::LeaderArguments,
-    lease::Lease,
-    remotes::Remotes,
-    sessions::{SessionTasks, Sessions},
-    supervise::Failures,
-    threads::Threads,
+    pushes::remotes::Remotes,
+    supervision::{leader_context::LeaderArguments, lease::Lease, supervise::Failures, threads::Threads},
 };
 use swell_artifacts::store::ContentStore;
 use swell_model::{

@@ -14,26 +14,21 @@ use hyper::{
 use serde::Serialize;
 use tokio::{runtime::Handle, sync::Semaphore};
 
-use super::{
-    access_rules::Rules,
-    attempt_uploads::{AttemptUploads, CacheUploads},
-    caller::Caller,
+use crate::{
+    auth::{access_rules::Rules, caller::Caller, denials::Denials, token_freshness::TokenFreshness, token_uses::TokenUses},
     dashboard_files::DashboardFiles,
-    denials::Denials,
     input::Guards,
-    log_relay::LogRelay,
+    limits::{
+        attempt_uploads::{AttemptUploads, CacheUploads},
+        quotas::{Quota, Quotas},
+        request_classes::{Limits, RequestSlots},
+    },
     meters::Meters,
     problem::Problem,
-    quotas::{Quota, Quotas},
-    request_classes::{Limits, RequestSlots},
+    reads::{summaries::Summaries, waits::Waits},
     secrets::Secrets,
-    server_list::ServerList,
-    shared_event_tail::SharedEventTail,
-    summaries::Summaries,
+    streams::{log_relay::LogRelay, server_list::ServerList, shared_event_tail::SharedEventTail},
     tls::ApiTls,
-    token_freshness::TokenFreshness,
-    token_uses::TokenUses,
-    waits::Waits,
 };
 use swell_artifacts::{image::RegistrySettings, store::ContentStore};
 use swell_model::{

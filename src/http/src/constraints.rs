@@ -4,7 +4,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::page::LIMIT_MAX;
+use crate::reads::page::LIMIT_MAX;
 use swell_model::{
     build::BuildState, ids::NAME_BYTES_MAX, image::IMAGE_NAME_BYTES_MAX, pipeline_file::FILE_BYTES_MAX, rollout::RolloutState,
     trigger::Provider,

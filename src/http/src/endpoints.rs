@@ -8,10 +8,10 @@ use axum::{
 use hyper::Method;
 use utoipa_axum::{router::UtoipaMethodRouter, routes};
 
-use super::{
-    access_rules::{ADMIN, CONTENT, Needs, READ, WORK},
+use crate::{
     app::App,
-    request_classes::RequestClass,
+    auth::access_rules::{ADMIN, CONTENT, Needs, READ, WORK},
+    limits::request_classes::RequestClass,
     resources::{
         analysis, artifact_imports, artifacts, attempt_logins, attempts, audit, authority, backup, blobs, builds, caches,
         certificates, cluster, commits, dashboard, discovery, distribution, environments, events, flags, fleet_map, forges,

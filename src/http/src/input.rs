@@ -14,7 +14,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::{caller::Caller, problem::Problem};
+use crate::{auth::caller::Caller, problem::Problem};
 use swell_model::{command::IDEMPOTENCY_KEY_BYTES_MAX, digest::Digest};
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";

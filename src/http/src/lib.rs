@@ -25,54 +25,30 @@
 //! - `server_list`: the addresses of the servers, which machines learn in their sessions
 //! - `session_socket`: the WebSocket of a session
 
-mod access;
-mod access_rules;
-mod admission;
 mod app;
-mod archive;
-mod attempt_uploads;
-mod authentication;
-mod browser;
-mod caller;
-mod connections;
-mod consistency;
+mod auth;
 mod constraints;
 mod dashboard_files;
-pub mod denials;
 mod endpoints;
-mod event_pages;
-mod event_reads;
-mod event_stream;
-mod framing;
 mod input;
-mod log_merge;
-mod log_relay;
-mod memo;
+mod limits;
 mod meters;
 mod metrics;
 mod metrics_text;
-mod page;
-mod peer;
 mod problem;
-mod quotas;
-mod request_classes;
+mod reads;
 mod resources;
 mod routes;
 mod secrets;
 mod serve;
-mod server_list;
-mod session_socket;
-mod shared_event_tail;
-mod summaries;
+mod streams;
 mod tls;
-mod token_freshness;
-mod token_uses;
-mod waits;
 
-pub use access_rules::{Needs, Rule};
 pub use app::{Api, Options};
-pub use quotas::Quota;
-pub use request_classes::{Limits, Machine, RequestClass};
+pub use auth::access_rules::{Needs, Rule};
+pub use auth::denials;
+pub use limits::quotas::Quota;
+pub use limits::request_classes::{Limits, Machine, RequestClass};
 
 pub use routes::{openapi, router, rules};
 pub use secrets::Secrets;

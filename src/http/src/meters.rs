@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::metrics_text::MetricsText;
+use crate::metrics_text::MetricsText;
 
 /// Upper bounds of the buckets of proposal latency, in milliseconds; a bucket without a bound follows.
 const BOUNDS_MS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000];

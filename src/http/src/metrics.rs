@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{app::App, metrics_text::MetricsText, problem::Problem};
+use crate::{app::App, metrics_text::MetricsText, problem::Problem};
 use swell_model::{
     build::{
         BuildCount, BuildState, Resources,

@@ -28,14 +28,19 @@ use utoipa::{
 };
 use utoipa_axum::router::OpenApiRouter;
 
-use super::{
-    access,
-    access_rules::{Needs, Rule, Rules},
+use crate::{
     app::{Api, App},
-    constraints, endpoints, framing,
+    auth::{
+        access,
+        access_rules::{Needs, Rule, Rules},
+    },
+    constraints, endpoints,
     input::JSON_BYTES_MAX,
+    limits::{
+        framing,
+        request_classes::{RequestClass, RequestSlots},
+    },
     problem::{Problem, ProblemView},
-    request_classes::{RequestClass, RequestSlots},
 };
 use swell_model::digest::Digest;
 

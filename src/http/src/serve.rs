@@ -28,12 +28,14 @@ use tokio_util::{
     task::{AbortOnDropHandle, TaskTracker},
 };
 
-use super::{
+use crate::{
     Api,
-    connections::{Connection, Connections},
-    peer::{PeerStream, Transport},
+    auth::peer::{PeerStream, Transport},
+    limits::{
+        connections::{Connection, Connections},
+        request_classes::{RequestClass, RequestSlots, hold},
+    },
     problem::Problem,
-    request_classes::{RequestClass, RequestSlots, hold},
     router,
     tls::ApiTls,
 };

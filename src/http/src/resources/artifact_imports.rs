@@ -18,7 +18,7 @@ use utoipa::IntoParams;
 use super::builds::build_id;
 use crate::{
     app::{Answer, App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Guards, Params},
     problem::Problem,
 };

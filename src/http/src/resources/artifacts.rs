@@ -13,11 +13,10 @@ use utoipa::IntoParams;
 
 use crate::{
     app::{Answer, App, existing},
-    authentication::token_of,
-    caller::Caller,
+    auth::{authentication::token_of, caller::Caller},
     input::{At, Params},
-    page::{self, Page},
     problem::Problem,
+    reads::page::{self, Page},
 };
 use swell_api::release::ArtifactView;
 use swell_artifacts::{

@@ -4,7 +4,7 @@ use axum::extract::State;
 use futures::future::try_join_all;
 
 use super::attempts::{runner_of, stale};
-use crate::{app::App, caller::Caller, input::At, problem::Problem};
+use crate::{app::App, auth::caller::Caller, input::At, problem::Problem};
 use swell_model::{
     build::{
         assignment::{AttemptKey, assigned_build},

@@ -14,9 +14,9 @@ use tokio::time::timeout;
 
 use crate::{
     app::App,
-    attempt_uploads::OBJECTS_MAX,
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Guards, Params},
+    limits::attempt_uploads::OBJECTS_MAX,
     problem::Problem,
 };
 use swell_artifacts::{

@@ -4,7 +4,7 @@ use axum::{Json, extract::State};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use crate::{app::App, archive, event_reads::read_events, input::Params, problem::Problem};
+use crate::{app::App, input::Params, problem::Problem, reads::archive, streams::event_reads::read_events};
 use swell_api::cluster::ChainView;
 use swell_artifacts::segments::events::Wanted;
 use swell_model::event::{EventSeq, follow_chain};

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     app::App,
-    caller::Caller,
+    auth::caller::Caller,
     input::{Body, Guards, Why},
     problem::Problem,
 };

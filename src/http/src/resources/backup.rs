@@ -9,7 +9,7 @@ use hyper::{StatusCode, header::CONTENT_TYPE};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{app::App, caller::Caller, input::Body, problem::Problem};
+use crate::{app::App, auth::caller::Caller, input::Body, problem::Problem};
 use swell_api::cluster::BackupStatusView;
 use swell_backup::{BackupError, Backups, Recipients};
 use swell_model::backup::BackupStatus;

@@ -8,12 +8,14 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App, existing},
-    archive::{self, Part},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params, Why},
-    page::{self, Page},
     problem::Problem,
-    waits::Waits,
+    reads::{
+        archive::{self, Part},
+        page::{self, Page},
+        waits::Waits,
+    },
 };
 use swell_api::build::BuildView;
 use swell_artifacts::segments::records::Order;

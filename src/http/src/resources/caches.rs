@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::attempts::{runner_of, stale};
 use crate::{
     app::App,
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Guards},
     problem::Problem,
 };

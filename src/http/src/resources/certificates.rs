@@ -9,11 +9,10 @@ use utoipa::ToSchema;
 
 use crate::{
     app::App,
-    authentication::token_of,
-    caller::Caller,
+    auth::{authentication::token_of, caller::Caller},
     input::{At, Body, Guards, Params},
-    page::{self, Listing, Page},
     problem::Problem,
+    reads::page::{self, Listing, Page},
 };
 use swell_api::certificate::CertificateView;
 use swell_model::{

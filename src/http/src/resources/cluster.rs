@@ -2,7 +2,11 @@
 
 use axum::{Json, extract::State};
 
-use crate::{app::App, authentication::token_of, caller::Caller, problem::Problem};
+use crate::{
+    app::App,
+    auth::{authentication::token_of, caller::Caller},
+    problem::Problem,
+};
 use swell_api::{cluster::ClusterView, token::WhoamiView};
 use swell_model::{
     build::Runner,

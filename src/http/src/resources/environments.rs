@@ -8,10 +8,10 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params},
-    page::{self, Listing, Page},
     problem::Problem,
+    reads::page::{self, Listing, Page},
 };
 use swell_api::{
     fleet::{DeploymentView, EnvironmentView},

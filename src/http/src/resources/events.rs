@@ -23,15 +23,19 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::App,
-    archive, browser,
-    event_pages::{Only, Selection, newest_first, oldest_first},
-    event_stream::{EventStream, StreamItem, SubjectFilter},
+    auth::browser,
     input::Params,
-    page::{self, Page},
+    limits::{quotas::Share, request_classes::Slot},
     problem::{Problem, ProblemView},
-    quotas::Share,
-    request_classes::Slot,
-    shared_event_tail::json_of,
+    reads::{
+        archive,
+        page::{self, Page},
+    },
+    streams::{
+        event_pages::{Only, Selection, newest_first, oldest_first},
+        event_stream::{EventStream, StreamItem, SubjectFilter},
+        shared_event_tail::json_of,
+    },
 };
 use swell_api::event::EventView;
 use swell_artifacts::segments::events::NewestEvents;
@@ -239,7 +243,7 @@ pub async fn about(app: &App, subject: Subject, from: Timestamp, to: Option<Time
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shared_event_tail::encode;
+    use crate::streams::shared_event_tail::encode;
     use swell_model::{
         apply::testing::{World, request},
         event::Event,

@@ -9,7 +9,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::rollbacks::chosen_deployment;
 use crate::{
     app::{Answer, App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params},
     problem::Problem,
 };

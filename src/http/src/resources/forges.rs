@@ -7,10 +7,10 @@ use utoipa::ToSchema;
 
 use crate::{
     app::{Answer, App},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params},
-    page::{self, Listing, Page},
     problem::Problem,
+    reads::page::{self, Listing, Page},
 };
 use swell_model::{
     apply,

@@ -5,8 +5,8 @@ use axum::{Json, extract::State};
 use crate::{
     app::App,
     input::Params,
-    page::{self, Listing, Page},
     problem::Problem,
+    reads::page::{self, Listing, Page},
 };
 use swell_api::fleet::GatewayView;
 use swell_model::{

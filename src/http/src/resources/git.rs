@@ -8,7 +8,7 @@ use axum::{
 use hyper::StatusCode;
 
 use super::attempts;
-use crate::{app::App, caller::Caller, input::At, problem::Problem};
+use crate::{app::App, auth::caller::Caller, input::At, problem::Problem};
 use swell_model::{ids::RepositoryName, principal::Role};
 use swell_repositories::Access;
 

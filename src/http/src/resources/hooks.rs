@@ -22,7 +22,11 @@ use tokio::{
 };
 
 use crate::{
-    app::App, authentication::line, denials::anonymous, input::At, peer::Peer, problem::Problem, request_classes::RequestClass,
+    app::App,
+    auth::{authentication::line, denials::anonymous, peer::Peer},
+    input::At,
+    limits::request_classes::RequestClass,
+    problem::Problem,
 };
 use swell_model::{
     ids::PipelineName,

@@ -13,10 +13,10 @@ use super::{
 };
 use crate::{
     app::App,
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Guards, Params},
-    page::{self, Listing, Page},
     problem::Problem,
+    reads::page::{self, Listing, Page},
 };
 use swell_api::release::ImageView;
 use swell_artifacts::image::{self as transfer, ImageError};

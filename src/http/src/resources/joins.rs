@@ -16,10 +16,8 @@ use super::{
 };
 use crate::{
     app::{Answer, App},
-    authentication::token_of,
-    caller::Caller,
+    auth::{authentication::token_of, caller::Caller, peer::Peer},
     input::{Body, Guards},
-    peer::Peer,
     problem::Problem,
 };
 use swell_api::token::TokenView;

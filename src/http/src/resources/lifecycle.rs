@@ -15,7 +15,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params, Why},
     problem::Problem,
 };

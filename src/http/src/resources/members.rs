@@ -9,7 +9,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::App,
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params},
     problem::Problem,
 };

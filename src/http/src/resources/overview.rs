@@ -6,7 +6,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::rollouts;
-use crate::{app::App, input::Params, page, problem::Problem};
+use crate::{app::App, input::Params, problem::Problem, reads::page};
 use swell_api::{
     build::BuildView,
     fleet::{DeploymentView, EnvironmentView},

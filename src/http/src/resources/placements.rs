@@ -10,8 +10,8 @@ use super::rollouts;
 use crate::{
     app::{App, existing},
     input::Params,
-    page::{self, Page},
     problem::Problem,
+    reads::page::{self, Page},
 };
 use swell_api::placement::PlacementView;
 use swell_model::{

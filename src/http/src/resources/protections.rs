@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 use super::{environments::changed, rollouts::act};
 use crate::{
     app::{Answer, App},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Why},
     problem::Problem,
 };

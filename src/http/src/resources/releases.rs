@@ -7,10 +7,12 @@ use utoipa::IntoParams;
 
 use crate::{
     app::{Answer, App, existing},
-    archive::{self, Part},
     input::{At, Params},
-    page::{self, Page},
     problem::Problem,
+    reads::{
+        archive::{self, Part},
+        page::{self, Page},
+    },
 };
 use swell_api::release::ReleaseView;
 use swell_artifacts::segments::records::Order;

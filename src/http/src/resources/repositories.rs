@@ -6,10 +6,10 @@ use utoipa::ToSchema;
 
 use crate::{
     app::{Answer, App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params},
-    page::{self, Listing, Page},
     problem::Problem,
+    reads::page::{self, Listing, Page},
 };
 use swell_api::pipeline::RepositoryView;
 use swell_model::{

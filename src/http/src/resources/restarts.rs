@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 use super::rollbacks::chosen_deployment;
 use crate::{
     app::{Answer, App},
-    caller::Caller,
+    auth::caller::Caller,
     input::{Body, Guards},
     problem::Problem,
 };

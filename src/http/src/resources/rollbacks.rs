@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use super::{releases, rollouts};
 use crate::{
     app::{Answer, App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{Body, Guards},
     problem::Problem,
 };

@@ -6,7 +6,12 @@ use futures::future::try_join_all;
 use hyper::StatusCode;
 
 use super::attempts::{runner_of, stale};
-use crate::{app::App, authentication::token_of, caller::Caller, input::At, problem::Problem};
+use crate::{
+    app::App,
+    auth::{authentication::token_of, caller::Caller},
+    input::At,
+    problem::Problem,
+};
 use swell_model::{
     build::assignment::{AttemptKey, assigned_build},
     event::Subject,

@@ -9,10 +9,10 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params},
-    page::{self, Listing, Page},
     problem::Problem,
+    reads::page::{self, Listing, Page},
 };
 use swell_api::secret::{SecretScope, SecretView};
 use swell_integrations::vault::VaultError;

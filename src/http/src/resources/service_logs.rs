@@ -19,10 +19,10 @@ use super::{
 };
 use crate::{
     app::{App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Params},
-    log_merge::MergedLog,
     problem::Problem,
+    streams::log_merge::MergedLog,
 };
 use swell_api::{log::ServiceLogEntry, targets::name_of};
 use swell_model::{

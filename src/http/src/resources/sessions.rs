@@ -11,14 +11,14 @@ use tokio::time::timeout;
 
 use super::attempts::runner_of;
 use crate::{
-    admission::Admission,
     app::App,
-    caller::Caller,
-    peer::Peer,
+    auth::{admission::Admission, caller::Caller, peer::Peer},
+    limits::request_classes::Slot,
     problem::Problem,
-    request_classes::Slot,
-    server_list::ServerList,
-    session_socket::{Frame, ReceiveError, SessionSocket, SessionUpgrade},
+    streams::{
+        server_list::ServerList,
+        session_socket::{Frame, ReceiveError, SessionSocket, SessionUpgrade},
+    },
 };
 use swell_model::{
     interfaces::{Link, LinkClosed, Outgoing},

@@ -16,11 +16,13 @@ use utoipa::ToSchema;
 
 use crate::{
     app::App,
-    authentication::{prove, token_of},
-    browser::{self, Pass, PassKind},
-    caller::Caller,
+    auth::{
+        authentication::{prove, token_of},
+        browser::{self, Pass, PassKind},
+        caller::Caller,
+        peer::Peer,
+    },
     input::Body,
-    peer::Peer,
     problem::Problem,
 };
 use swell_api::token::{BrowserSessionView, SignInLinkView};

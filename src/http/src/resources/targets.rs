@@ -9,10 +9,10 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params},
-    page::{self, Page},
     problem::Problem,
+    reads::page::{self, Page},
 };
 use swell_api::fleet::{ChunkRecords, ObservationView, TargetView};
 use swell_model::{

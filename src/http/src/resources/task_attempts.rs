@@ -8,8 +8,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use super::secret_deliveries::encode;
 use crate::{
     app::{App, existing},
-    authentication::token_of,
-    caller::Caller,
+    auth::{authentication::token_of, caller::Caller},
     input::At,
     problem::Problem,
 };

@@ -9,10 +9,10 @@ use utoipa::{IntoParams, ToSchema};
 use super::rollbacks::chosen_deployment;
 use crate::{
     app::{Answer, App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params, Why},
-    page,
     problem::Problem,
+    reads::page,
 };
 use swell_api::task::{ScheduleView, TaskOutputView, TaskView, TasksView};
 use swell_artifacts::store::read_small;

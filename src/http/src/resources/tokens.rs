@@ -12,10 +12,10 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::{
     app::{Answer, App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards, Params, Why},
-    page::{self, Page},
     problem::Problem,
+    reads::page::{self, Page},
 };
 use swell_api::token::TokenView;
 use swell_model::{

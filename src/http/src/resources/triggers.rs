@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::{
     app::{Answer, App, existing},
-    caller::Caller,
+    auth::caller::Caller,
     input::{At, Body, Guards},
     problem::Problem,
 };

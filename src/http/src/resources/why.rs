@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::{Json, extract::State};
 
 use super::{builds, events, rollouts};
-use crate::{app::App, input::At, problem::Problem, waits::Waits};
+use crate::{app::App, input::At, problem::Problem, reads::waits::Waits};
 use swell_api::{event::EventView, reason, why::WhyView};
 use swell_artifacts::segments::events::NewestEvents;
 use swell_model::{

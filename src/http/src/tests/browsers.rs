@@ -6,7 +6,7 @@ use serde_json::json;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use super::*;
-use crate::browser::{Pass, PassKind};
+use crate::auth::browser::{Pass, PassKind};
 use swell_model::{digest::Digest, units::Timestamp};
 
 const SCRIPT: &[u8] = &[b';'; 2000];

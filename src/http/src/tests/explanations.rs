@@ -6,7 +6,7 @@ use super::{
     rollouts::{carry_out, fleet_with, healthy, next_origin, push, release, start_or_reject},
     *,
 };
-use crate::waits::Waits;
+use crate::reads::waits::Waits;
 use swell_api::wait::RolloutWait;
 use swell_model::{
     apply::testing::{FILE, evidence, info, lost, name},

@@ -1,0 +1,65 @@
+//! One build: gives its attempt up when the runner does not take it, has lost it, or is silent for longer than the grace.
+
+use std::time::Duration;
+
+use crate::{
+    builds::runner_liveness::HEARTBEAT_EVERY,
+    supervision::{
+        awake_clock,
+        leader_context::LeaderContext,
+        reconciler::{ReconcileError, Reconciler, Requeue},
+    },
+};
+use swell_model::{
+    build::{AttemptEnd, Build, decide::lost},
+    command::BuildAction,
+    ids::BuildId,
+    tables::{ReadTables, key},
+    units::Millis,
+};
+
+/// How often a build at work is reconciled when nothing changes: its runner may be silent. Of a runner that is not, nothing new is known
+/// before its next heartbeat.
+const TICK: Duration = HEARTBEAT_EVERY;
+
+/// Reconciles one build.
+pub(crate) struct BuildReconciler {
+    id: BuildId,
+    /// The attempt that this leader watches, and since when by [`awake_clock`].
+    watched: Option<(u32, Duration)>,
+}
+
+impl BuildReconciler {
+    pub fn new(id: BuildId) -> Self {
+        Self { id, watched: None }
+    }
+}
+
+impl Reconciler for BuildReconciler {
+    const NAME: &'static str = "build";
+
+    fn span(&self) -> tracing::Span {
+        tracing::info_span!("reconcile", build = %self.id)
+    }
+
+    async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
+        let Some(build) = context.node.view().get::<Build>(&key(self.id.0))? else { return Ok(Requeue::Done) };
+        if build.state.is_end() {
+            return Ok(Requeue::Done);
+        }
+        // Without an attempt it is the scheduler's; an assignment is an event that wakes this actor.
+        let Some(attempt) = build.live_attempt() else { return Ok(Requeue::OnChange) };
+        let now = awake_clock::now();
+        let since = match self.watched {
+            Some((number, since)) if number == attempt.number => since,
+            _ => now,
+        };
+        self.watched = Some((attempt.number, since));
+        let heartbeat = context.runners.last_heartbeat(&attempt.runner, (self.id, attempt.number));
+        let watched = Millis(now.saturating_sub(since).as_millis() as u64);
+        let Some(reason) = lost(attempt, heartbeat, watched) else { return Ok(Requeue::After(TICK)) };
+        let end = AttemptEnd::Lost(reason);
+        context.propose(Self::NAME, BuildAction::EndAttempt { build: self.id, attempt: attempt.number, end, log: None }).await?;
+        Ok(Requeue::After(Duration::ZERO))
+    }
+}

@@ -1,0 +1,86 @@
+//! Requests the scheduled builds of one pipeline. The rules see to it that each time starts one at most, whichever leaders ask.
+
+use std::time::Duration;
+
+use crate::supervision::{
+    leader_context::LeaderContext,
+    reconciler::{ReconcileError, Reconciler, Requeue},
+};
+use swell_model::{
+    build::{Cause, queue::expected_resources},
+    command::BuildAction,
+    event::Subject,
+    ids::PipelineName,
+    interfaces::ProposeError,
+    pipeline::Pipeline,
+    tables::{ReadTables as _, key},
+    units::Timestamp,
+};
+use swell_repositories::FoundCommit;
+use swell_system::cron::next_time;
+
+/// The first and the longest pause before a build that is due is requested again. Between them it is as long as the build is late.
+const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
+/// Reconciles the cron expression of one pipeline.
+pub(crate) struct CronReconciler(pub PipelineName);
+
+/// How a try to serve the schedule ended.
+enum Served {
+    /// As far as it is due.
+    Yes(Requeue),
+    No {
+        why: String,
+        late: Duration,
+    },
+}
+
+impl Reconciler for CronReconciler {
+    const NAME: &'static str = "cron";
+
+    async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
+        let subject = Subject::Pipeline(self.0.clone());
+        match self.serve(context).await? {
+            Served::Yes(requeue) => {
+                context.task_failures.clear(Self::NAME, subject);
+                Ok(requeue)
+            }
+            Served::No { why, late } => {
+                tracing::warn!(pipeline = %self.0, error = why, "failed to request a scheduled build, trying again");
+                context.task_failures.count(Self::NAME, subject, format!("failed to request a scheduled build: {why}"));
+                Ok(Requeue::After(late.clamp(RETRY_AFTER.0, RETRY_AFTER.1)))
+            }
+        }
+    }
+}
+
+impl CronReconciler {
+    async fn serve(&self, context: &LeaderContext) -> Result<Served, ReconcileError> {
+        let pipeline: Option<Pipeline> = context.node.view().get(&key(self.0.as_str()))?;
+        let Some(pipeline) = pipeline else { return Ok(Served::Yes(Requeue::Done)) };
+        let Some(cron) = &pipeline.cron else { return Ok(Served::Yes(Requeue::OnChange)) };
+        let due = match next_time(&cron.expression, &cron.time_zone, pipeline.cron_served_until.0) {
+            Ok(due) => due,
+            Err(error) => return Ok(Served::No { why: error.to_string(), late: Duration::MAX }),
+        };
+        let Timestamp(now) = context.node.now();
+        if now < due {
+            // The leader wakes each actor now and then, which covers a clock that is set meanwhile.
+            return Ok(Served::Yes(Requeue::After(Duration::from_millis(due - now))));
+        }
+        let late = Duration::from_millis(now - due);
+        let FoundCommit { commit, git_ref } = match context.commits.resolve(&pipeline, cron.git_ref.clone()).await {
+            Ok(found) => found,
+            Err(error) => return Ok(Served::No { why: error.to_string(), late }),
+        };
+        let (cause, resources) = (Cause::Schedule(Some(Timestamp(due))), expected_resources(&context.node.view(), &self.0)?);
+        let request = BuildAction::Request { pipeline: self.0.clone(), commit, git_ref, cause, again: true, resources };
+        let _permit = context.build_requests.acquire().await;
+        match context.propose(Self::NAME, request).await {
+            Ok(_) => Ok(Served::Yes(Requeue::After(Duration::ZERO))),
+            // The queue is full, or the time of state has still to catch up after an outage.
+            Err(ProposeError::Rejected(rejection)) => Ok(Served::No { why: rejection.to_string(), late }),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Last heartbeats of the runners of all servers, by [`awake_clock`] of this one. Every server keeps them in memory, so that a new leader
+//! can assign builds at once; it gives every attempt the whole grace all the same.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::supervision::awake_clock;
+use swell_model::{
+    build::{RUNNER_GRACE, decide::LastHeartbeat, messages::RUNNER_HEARTBEAT_EVERY},
+    ids::{BuildId, RunnerName},
+    units::Millis,
+};
+
+/// Interval between heartbeats of a runner, which list its attempts.
+pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_millis(RUNNER_HEARTBEAT_EVERY.0);
+
+#[derive(Debug, Clone)]
+struct Heartbeat {
+    at: Duration,
+    attempts: BTreeSet<(BuildId, u32)>,
+    accepts_work: bool,
+    /// Whether the session that it came with is still open.
+    is_connected: bool,
+}
+
+/// The last heartbeat of a connected runner, as its server passes it on. With its age, since servers share no clock.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RelayedHeartbeat {
+    age: Duration,
+    attempts: BTreeSet<(BuildId, u32)>,
+    accepts_work: bool,
+}
+
+/// The last heartbeat of one runner at each server; `None` is this one.
+type ByServer = BTreeMap<Option<u64>, Heartbeat>;
+
+/// The last heartbeat of each runner.
+#[derive(Debug)]
+pub(crate) struct RunnerLiveness {
+    since: Duration,
+    heartbeats: Mutex<BTreeMap<RunnerName, ByServer>>,
+}
+
+impl RunnerLiveness {
+    /// Without a heartbeat of any runner.
+    pub fn new() -> Self {
+        Self { since: awake_clock::now(), heartbeats: Mutex::new(BTreeMap::new()) }
+    }
+
+    /// Records a heartbeat of `runner` with its `attempts`. A runner that does not accept work is assigned no others.
+    pub fn heartbeat(&self, runner: &RunnerName, attempts: BTreeSet<(BuildId, u32)>, accepts_work: bool) {
+        let heartbeat = Heartbeat { at: awake_clock::now(), attempts, accepts_work, is_connected: true };
+        self.heartbeats().entry(runner.clone()).or_default().insert(None, heartbeat);
+    }
+
+    /// Records that the session of `runner` has ended: it is assigned nothing, and the grace of its attempts runs.
+    pub fn disconnect(&self, runner: &RunnerName) {
+        if let Some(last) = self.heartbeats().get_mut(runner).and_then(|servers| servers.get_mut(&None)) {
+            last.is_connected = false;
+        }
+    }
+
+    /// The runners that are connected to this server.
+    pub fn status(&self) -> BTreeMap<RunnerName, RelayedHeartbeat> {
+        let now = awake_clock::now();
+        let relayed = |(runner, servers): (&RunnerName, &ByServer)| {
+            let Heartbeat { at, attempts, accepts_work, .. } = servers.get(&None).filter(|last| last.is_connected)?.clone();
+            Some((runner.clone(), RelayedHeartbeat { age: now.saturating_sub(at), attempts, accepts_work }))
+        };
+        self.heartbeats().iter().filter_map(relayed).collect()
+    }
+
+    /// Takes in the [`status`](Self::status) of another server. The sessions that it no longer lists have ended.
+    pub fn mirror(&self, server: u64, runners: BTreeMap<RunnerName, RelayedHeartbeat>) {
+        let (mut heartbeats, now) = (self.heartbeats(), awake_clock::now());
+        heartbeats.retain(|_, servers| {
+            servers.entry(Some(server)).and_modify(|last| last.is_connected = false);
+            // Beyond the grace, an old heartbeat says no more than none.
+            servers.retain(|_, last| last.is_connected || now.saturating_sub(last.at) <= RUNNER_GRACE.as_duration());
+            !servers.is_empty()
+        });
+        for (runner, RelayedHeartbeat { age, attempts, accepts_work }) in runners {
+            let heartbeat = Heartbeat { at: now.saturating_sub(age), attempts, accepts_work, is_connected: true };
+            heartbeats.entry(runner).or_default().insert(Some(server), heartbeat);
+        }
+    }
+
+    /// The lowest id of another server that has a session with `runner`.
+    pub fn other_server(&self, runner: &RunnerName) -> Option<u64> {
+        self.heartbeats().get(runner)?.iter().find_map(|(server, last)| server.filter(|_| last.is_connected))
+    }
+
+    /// Returns the last heartbeat of `runner`, as far as it concerns `attempt`.
+    pub fn last_heartbeat(&self, runner: &RunnerName, attempt: (BuildId, u32)) -> LastHeartbeat {
+        match self.heartbeats().get(runner).and_then(newest) {
+            None => LastHeartbeat::Missing(millis(awake_clock::now().saturating_sub(self.since))),
+            Some(last) if !last.is_connected => LastHeartbeat::Missing(millis(awake_clock::now().saturating_sub(last.at))),
+            Some(last) if last.attempts.contains(&attempt) => match awake_clock::now().saturating_sub(last.at) {
+                silent if silent > HEARTBEAT_EVERY * 2 => LastHeartbeat::Missing(millis(silent)),
+                _ => LastHeartbeat::WithAttempt,
+            },
+            Some(_) => LastHeartbeat::WithoutAttempt,
+        }
+    }
+
+    /// Returns the runners that are [`connected`](Self::connected) and accept work.
+    pub fn available(&self) -> BTreeSet<RunnerName> {
+        self.connected_with(|last| last.accepts_work)
+    }
+
+    /// Returns the runners that have a session, with a heartbeat within three intervals.
+    pub fn connected(&self) -> BTreeSet<RunnerName> {
+        self.connected_with(|_| true)
+    }
+
+    fn connected_with(&self, condition: fn(&Heartbeat) -> bool) -> BTreeSet<RunnerName> {
+        let (heartbeats, now) = (self.heartbeats(), awake_clock::now());
+        let is_wanted =
+            |last: &Heartbeat| last.is_connected && condition(last) && now.saturating_sub(last.at) <= HEARTBEAT_EVERY * 3;
+        heartbeats.iter().filter(|(_, servers)| newest(servers).is_some_and(is_wanted)).map(|(name, _)| name.clone()).collect()
+    }
+
+    fn heartbeats(&self) -> MutexGuard<'_, BTreeMap<RunnerName, ByServer>> {
+        self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn newest(servers: &ByServer) -> Option<&Heartbeat> {
+    servers.values().max_by_key(|last| (last.is_connected, last.at))
+}
+
+fn millis(length: Duration) -> Millis {
+    Millis(length.as_millis() as u64)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runner_whose_session_ended_is_left_out_and_has_the_grace_also_for_what_it_never_listed() {
+        let (liveness, runner) = (RunnerLiveness::new(), "r1".parse().unwrap());
+        liveness.heartbeat(&runner, BTreeSet::new(), true);
+        liveness.disconnect(&runner);
+        assert_eq!(liveness.available(), BTreeSet::new());
+        assert!(matches!(liveness.last_heartbeat(&runner, (BuildId(1), 1)), LastHeartbeat::Missing(_)));
+    }
+
+    #[test]
+    fn runner_that_accepts_no_work_keeps_its_attempts_and_is_left_out() {
+        let (liveness, runner, attempt) = (RunnerLiveness::new(), "r1".parse().unwrap(), (BuildId(1), 1));
+        liveness.heartbeat(&runner, [attempt].into(), false);
+        assert_eq!(liveness.available(), BTreeSet::new());
+        assert_eq!(liveness.last_heartbeat(&runner, attempt), LastHeartbeat::WithAttempt);
+        assert!(liveness.connected().contains(&runner));
+        liveness.heartbeat(&runner, [attempt].into(), true);
+        assert_eq!(liveness.available(), [runner].into());
+    }
+
+    #[test]
+    fn runner_of_another_server_is_available_until_that_is_silent_and_again_when_it_has_moved() {
+        let (leader, follower) = (RunnerLiveness::new(), RunnerLiveness::new());
+        let (runner, attempt) = ("r1".parse().unwrap(), (BuildId(1), 1));
+        follower.heartbeat(&runner, [attempt].into(), true);
+        leader.mirror(2, follower.status());
+        assert_eq!((leader.other_server(&runner), leader.available().len()), (Some(2), 1));
+        assert!(leader.status().is_empty(), "hearsay is not passed on");
+        leader.mirror(2, BTreeMap::new());
+        assert_eq!((leader.other_server(&runner), leader.available().len()), (None, 0));
+        assert!(matches!(leader.last_heartbeat(&runner, attempt), LastHeartbeat::Missing(silent) if silent < RUNNER_GRACE));
+        leader.mirror(3, follower.status());
+        leader.mirror(2, BTreeMap::new());
+        assert_eq!(leader.last_heartbeat(&runner, attempt), LastHeartbeat::WithAttempt);
+    }
+}

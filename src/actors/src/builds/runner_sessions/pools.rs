@@ -1,0 +1,42 @@
+//! The advice for runners of pools. Working it out reads the whole queue, so it is done once for all of this server's runners.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use crate::builds::runner_liveness::RunnerLiveness;
+use swell_model::{
+    build::{
+        messages::PoolAdvice,
+        pool::advise_pools,
+        queue::{is_queue_held, scheduler_input},
+    },
+    ids::RunnerName,
+    tables::TablesError,
+};
+use swell_raft::View;
+
+/// Age at which advice is worked out anew.
+const KEPT_FOR: Duration = Duration::from_secs(2);
+
+/// The last advice for each runner, with its time.
+#[derive(Default)]
+pub(super) struct Pools(Mutex<(Option<Instant>, BTreeMap<RunnerName, PoolAdvice>)>);
+
+impl Pools {
+    /// Returns the advice for `runner`. Blocking.
+    pub fn advice(&self, view: &View, liveness: &RunnerLiveness, runner: &RunnerName) -> Result<PoolAdvice, TablesError> {
+        if is_queue_held(view)? {
+            return Ok(PoolAdvice::Stay);
+        }
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (at, advice) = &mut *last;
+        if at.is_none_or(|at| at.elapsed() >= KEPT_FOR) {
+            *advice = advise_pools(&scheduler_input(view, &liveness.available())?);
+            *at = Some(Instant::now());
+        }
+        Ok(advice.get(runner).copied().unwrap_or_default())
+    }
+}

@@ -1,0 +1,152 @@
+//! Follows the event log for one receiver and delivers its notifications at least once. The log is the queue: memory holds one batch, however
+//! long the receiver is away. Knows nothing of how a notification travels.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use crate::supervision::{
+    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError, supervise::blocking,
+};
+use swell_model::{
+    command::ClusterAction,
+    event::EventSeq,
+    interfaces::NotificationReceiver,
+    notification::{NotificationBatch, NotificationCursor, Topic, coalesce},
+    tables::{ReadTables as _, key},
+    units::Timestamp,
+};
+use swell_raft::{EventStore, EventsError};
+use swell_system::clock::unix_ms;
+
+/// Between two reads of a log that had nothing to send.
+const READ_EVERY: Duration = Duration::from_secs(1);
+/// The pause after a batch. What happens meanwhile becomes one message for each topic.
+const BATCH_EVERY: Duration = Duration::from_secs(5);
+/// How often a cursor is recorded that only passed events of no interest.
+const RECORD_EVERY: Duration = Duration::from_secs(60);
+/// The delay after a failed delivery doubles from the first to the longest.
+const RETRY_DELAY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
+/// A batch is made of at most so many pages of so many events.
+const PAGES_MAX: usize = 100;
+const PAGE_EVENTS: usize = 1000;
+
+/// Delivers to one receiver, so that none waits for another.
+pub(crate) struct NotifierTask {
+    receiver: Arc<dyn NotificationReceiver>,
+    /// The notifications of the recorded batch that are not delivered yet.
+    unsent: NotificationBatch,
+    /// Nothing up to here is left to send. Ahead of the recorded cursor while nothing of interest happens.
+    passed: EventSeq,
+    recorded_at: Instant,
+    retry_delay: Duration,
+}
+
+impl NotifierTask {
+    pub fn new(receiver: Arc<dyn NotificationReceiver>) -> Self {
+        let (unsent, passed) = Default::default();
+        Self { receiver, unsent, passed, recorded_at: Instant::now(), retry_delay: RETRY_DELAY_FIRST }
+    }
+
+    async fn record(&mut self, context: &LeaderContext, delivered: EventSeq, batch_end: EventSeq) -> Result<(), ReconcileError> {
+        let cursor = NotificationCursor { receiver: self.receiver.name().clone(), delivered, batch_end };
+        context.propose(Self::NAME, ClusterAction::RecordNotified { cursor }).await?;
+        self.recorded_at = Instant::now();
+        Ok(())
+    }
+
+    /// Reads the batch that `cursor` names, or else a new one. Returns the time until the next step.
+    async fn next_batch(&mut self, context: &LeaderContext, cursor: &NotificationCursor) -> Result<Duration, ReconcileError> {
+        let (events, topics) = (context.node.events(), self.receiver.topics().clone());
+        let after = self.passed.max(cursor.delivered);
+        let up_to = if cursor.batch_end > after { cursor.batch_end } else { events.last() };
+        let Some(read) = blocking(move || read_batch(&events, &topics, after, up_to)).await else { return Ok(READ_EVERY) };
+        match read {
+            Ok((batch, end)) if batch.is_empty() => {
+                self.passed = end;
+                if end > cursor.batch_end && self.recorded_at.elapsed() >= RECORD_EVERY {
+                    self.record(context, end, end).await?;
+                }
+                return Ok(READ_EVERY);
+            }
+            Ok((batch, end)) => {
+                self.record(context, after, end).await?;
+                self.unsent = batch;
+            }
+            Err(EventsError::Gone { resume_after, .. }) => {
+                tracing::warn!(receiver = %cursor.receiver, %after, %resume_after, "events left the log before they were notified of");
+                self.record(context, resume_after, resume_after.max(cursor.batch_end)).await?;
+            }
+            Err(error) => {
+                tracing::error!(receiver = %cursor.receiver, %error, "failed to read events for notifications");
+                return Ok(self.back_off());
+            }
+        }
+        Ok(Duration::ZERO)
+    }
+
+    fn back_off(&mut self) -> Duration {
+        let delay = self.retry_delay;
+        self.retry_delay = (delay * 2).min(RETRY_DELAY_MAX);
+        delay
+    }
+}
+
+impl PeriodicTask for NotifierTask {
+    const NAME: &'static str = "notifier";
+    const FIRST_AFTER: Duration = Duration::ZERO;
+
+    async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
+        let cursor: Option<NotificationCursor> = context.node.view().get(&key(self.receiver.name().as_str()))?;
+        let Some(cursor) = cursor else {
+            // A new receiver is not alerted to history.
+            let newest = context.node.events().last();
+            self.record(context, newest, newest).await?;
+            return Ok(READ_EVERY);
+        };
+        let Some(notification) = self.unsent.values().next() else { return self.next_batch(context, &cursor).await };
+        let (receiver, topic, count) = (&cursor.receiver, notification.topic, notification.count);
+        match self.receiver.deliver(notification).await {
+            Ok(()) => self.retry_delay = RETRY_DELAY_FIRST,
+            Err(error) if notification.is_expired(Timestamp(unix_ms())) => {
+                tracing::error!(%receiver, ?topic, count, error, "failed to deliver a notification, giving it up");
+            }
+            Err(error) => {
+                let delay = self.back_off();
+                tracing::warn!(%receiver, ?topic, error, retry_in_ms = delay.as_millis() as u64, "failed to deliver a notification");
+                return Ok(delay);
+            }
+        }
+        self.unsent.remove(&topic);
+        if !self.unsent.is_empty() {
+            return Ok(Duration::ZERO);
+        }
+        self.record(context, cursor.batch_end, cursor.batch_end).await?;
+        tracing::info!(%receiver, up_to = %cursor.batch_end, "batch of notifications ended");
+        Ok(BATCH_EVERY)
+    }
+}
+
+/// The notifications about the events after `after`, and how far was read: `up_to`, unless there are too many or a gap follows. Blocking.
+fn read_batch(
+    events: &EventStore,
+    topics: &BTreeSet<Topic>,
+    after: EventSeq,
+    up_to: EventSeq,
+) -> Result<(NotificationBatch, EventSeq), EventsError> {
+    let (mut batch, mut end) = (NotificationBatch::new(), after);
+    for _ in 0..PAGES_MAX {
+        let mut page = match events.range(end, PAGE_EVENTS) {
+            Err(EventsError::Gone { .. }) if end > after => break,
+            page => page?,
+        };
+        page.retain(|event| event.seq <= up_to);
+        let Some(last) = page.last() else { break };
+        end = last.seq;
+        page.iter().for_each(|event| coalesce(&mut batch, topics, event));
+    }
+    Ok((batch, end))
+}

@@ -1,0 +1,505 @@
+//! The gateways connected to this server: publishes routes to them, keeps their measurements, and says which routes the gateways of all
+//! servers have applied. Knows nothing of agents.
+
+mod known;
+mod measured;
+mod obeyed;
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
+    time::Duration,
+};
+
+use futures::{SinkExt as _, StreamExt as _};
+use tokio::{
+    sync::watch,
+    time::{Instant, interval, sleep_until, timeout, timeout_at},
+};
+
+use swell_model::{
+    backup::first_routes,
+    change::Change,
+    ids::PipelineName,
+    interfaces::Link,
+    rollout::assignment::StateVersion,
+    routing::{
+        messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+        traffic::{RecentTotals, TrialKey, TrialTraffic},
+    },
+    tables::TablesError,
+    units::Millis,
+    wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal, SILENCE_MAX},
+};
+use swell_peers::Peers;
+use swell_projections::routes::{GatewayRoutes, Routes, Step};
+use swell_raft::{FeedItem, Node, View};
+
+use crate::{
+    fleet::{disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text},
+    supervision::{awake_clock, supervise::blocking},
+};
+use measured::Measured;
+use obeyed::ObeyedRoutes;
+pub(crate) use obeyed::{GATEWAY_GRACE, GatewayStatus};
+
+/// The most gateways of one server: each is compared with every change of routes that it serves.
+const GATEWAYS_MAX: usize = 1024;
+
+/// The least time between two updates of the routes, and the most items of the change feed in one. Each update wakes a thread, which takes
+/// longer than a small batch does.
+const FOLLOW_EVERY: Duration = Duration::from_millis(5);
+const FEED_ITEMS_MAX: usize = 256;
+
+/// The least time between two updates of one gateway: what changes meanwhile is sent as one update.
+const UPDATE_EVERY: Duration = Duration::from_millis(10);
+
+/// The same, as a multiple of what comparing took: services with thousands of instances change many times a second while a wave goes on,
+/// and take some milliseconds for each gateway.
+const UPDATE_EVERY_COMPARISONS: u32 = 50;
+
+/// However long comparing takes, a gateway waits no longer for what changed.
+const UPDATE_WITHIN: Duration = Duration::from_millis(250);
+
+/// The least time between two whole tables that one gateway asks for.
+const SNAPSHOT_EVERY: Duration = Duration::from_secs(1);
+
+/// How often a server that lags behind a gateway compares again.
+const BEHIND_EVERY: Duration = Duration::from_millis(100);
+
+/// How often lost gateways are looked at.
+const EXPIRY_EVERY: Duration = Duration::from_secs(1);
+
+/// How long a gateway waits that this server cannot take now.
+const RETRY_AFTER: Millis = Millis::from_secs(5);
+
+/// The other reason for which a gateway is ahead, for the server's log.
+const OTHER_CLUSTER: &str = "if the gateway served another cluster before, stop it and delete its saved routes";
+
+/// Serves gateways' sessions, from routes that a task of its own keeps up to date. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct GatewaySessions(Arc<Shared>);
+
+struct Shared {
+    /// `None` before the first view of state.
+    routes: RwLock<Option<Routes>>,
+    /// State version of `routes`; the default before the first view. Who waits for a change of it is woken only when routes change.
+    published: watch::Sender<StateVersion>,
+    gateways: Mutex<ObeyedRoutes>,
+    measured: Mutex<Measured>,
+    peers: Option<Peers>,
+    obeyed: watch::Sender<Option<u64>>,
+}
+
+impl GatewaySessions {
+    /// A gateway counts for `grace` without a confirmation; [`GATEWAY_GRACE`] in production.
+    pub fn new(grace: Duration, peers: Option<Peers>) -> Self {
+        let (published, obeyed) = (watch::Sender::default(), watch::Sender::new(Some(0)));
+        let gateways = Mutex::new(ObeyedRoutes::new(grace));
+        Self(Arc::new(Shared { routes: RwLock::default(), published, gateways, measured: Mutex::default(), peers, obeyed }))
+    }
+
+    /// The sessions of this server, for the others.
+    pub fn status(&self) -> Vec<GatewayStatus> {
+        self.0.gateways().status()
+    }
+
+    /// Takes in the [`status`](Self::status) of another server.
+    pub fn mirror(&self, server: u64, sessions: Vec<GatewayStatus>) {
+        self.0.gateways().mirror(server, sessions, awake_clock::now());
+        self.0.publish_obeyed();
+    }
+
+    /// What the gateways of this server have measured in the round `key`.
+    pub fn trial_traffic(&self, key: &TrialKey) -> TrialTraffic {
+        self.0.measured().trial(key, awake_clock::now())
+    }
+
+    /// The requests of the last minute at the gateways of this server: of `pipeline`, or of all pipelines.
+    pub fn recent_traffic(&self, pipeline: Option<&PipelineName>) -> RecentTotals {
+        self.0.measured().recent(pipeline, awake_clock::now())
+    }
+
+    /// The gateways that have a session with any server.
+    pub fn connected_ids(&self) -> std::collections::BTreeSet<GatewayId> {
+        self.0.gateways().connected_ids().collect()
+    }
+
+    /// Lets the grace of lost gateways begin anew.
+    pub fn renew_grace(&self) {
+        self.0.gateways().renew_grace(awake_clock::now());
+    }
+
+    /// Registered gateways that have had no session for their grace, as many as one command takes. Blocking.
+    pub fn departed(&self, view: &View) -> Result<Vec<GatewayId>, TablesError> {
+        let followed = self.0.published.borrow().index;
+        let known = self.0.gateways().known(awake_clock::now());
+        let noted = known::registered(view)?.into_iter().filter(|gateway| gateway.revision <= followed);
+        Ok(noted.map(|gateway| gateway.id).filter(|id| !known.contains(id)).take(GATEWAYS_MAX).collect())
+    }
+
+    /// The log index up to which every gateway obeys routes, those within their grace among them; `None` without any. An index without
+    /// a change of routes counts as obeyed with the one before it.
+    pub fn obeyed(&self) -> watch::Receiver<Option<u64>> {
+        self.0.obeyed.subscribe()
+    }
+
+    /// Keeps routes up to date until the node stops.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub async fn publish(self, node: Node) -> Result<(), TablesError> {
+        let mut feed = node.changes();
+        let mut expiry = interval(EXPIRY_EVERY);
+        loop {
+            let shared = Arc::clone(&self.0);
+            tokio::select! {
+                items = feed.next_chunk(FEED_ITEMS_MAX) => {
+                    let Some(items) = items else { return Ok(()) };
+                    let (view, next_at) = (node.view(), Instant::now() + FOLLOW_EVERY);
+                    // Those who compare hold the routes for some milliseconds.
+                    let follow = move || items.into_iter().try_for_each(|item| shared.follow(item, &view));
+                    let Some(followed) = blocking(follow).await else { return Ok(()) };
+                    followed?;
+                    sleep_until(next_at).await;
+                }
+                _ = expiry.tick() => shared.publish_obeyed(),
+            }
+        }
+    }
+
+    /// Serves a gateway until its session ends.
+    pub async fn serve(&self, node: &Node, hello: GatewayHello, link: &mut Link<GatewayToServer, ServerToGateway>) {
+        if hello.version != PROTOCOL_VERSION {
+            tracing::warn!(gateway = %hello.name, version = hello.version, "gateway refused, it speaks another version");
+            send(link, ServerToGateway::Refused(Refusal::Version { server: PROTOCOL_VERSION })).await.ok();
+            return;
+        }
+        if let Err(refusal) =
+            check_text("id", &hello.gateway.0).and(check_text("region", &hello.region)).and(check_text("zone", &hello.zone))
+        {
+            tracing::warn!(gateway = %hello.name, ?refusal, "gateway refused");
+            send(link, ServerToGateway::Refused(refusal)).await.ok();
+            return;
+        }
+        let Some(session) = Session::open(Arc::clone(&self.0), &hello) else {
+            tracing::warn!(gateway = %hello.name, gateways = GATEWAYS_MAX, "gateway turned away, there are too many");
+            send(link, ServerToGateway::Busy { retry_after: RETRY_AFTER }).await.ok();
+            return;
+        };
+        tracing::info!(gateway = %hello.name, zone = %hello.zone, state_version = %hello.state_version, "gateway connected");
+        let Err(reason) = session.exchange_messages(node, &hello, link).await;
+        tracing::info!(gateway = %hello.name, ?reason, "gateway disconnected");
+    }
+}
+
+impl Shared {
+    /// Updates the routes by an item of the change feed. `view` shows that item, or a later state. Blocking.
+    fn follow(&self, item: FeedItem, view: &View) -> Result<(), TablesError> {
+        self.note_registrations(&item)?;
+        match item {
+            FeedItem::StartOver(view) => {
+                let routes = Routes::from_tables(&view, view.applied())?;
+                self.replace(|_| Ok(Some((routes, true))))
+            }
+            FeedItem::Applied(batch) => self.replace(|routes| {
+                let Some(mut routes) = routes else { return Ok(None) };
+                let cluster = routes.state_version().cluster;
+                let are_changed = !routes.update(&batch, view)?.is_empty() || routes.state_version().cluster != cluster;
+                Ok(Some((routes, are_changed)))
+            }),
+        }
+    }
+
+    /// Waits for the gateways that were registered since the last item, at whichever server. Blocking.
+    fn note_registrations(&self, item: &FeedItem) -> Result<(), TablesError> {
+        let (followed, now) = (self.published.borrow().index, awake_clock::now());
+        match item {
+            FeedItem::StartOver(view) => {
+                for gateway in known::registered(view)?.iter().filter(|gateway| gateway.revision > followed) {
+                    self.gateways().remember(&gateway.id, &gateway.name, now);
+                }
+            }
+            FeedItem::Applied(batch) => {
+                for change in &batch.changes {
+                    if let Change::Gateway(gateway) = change {
+                        self.gateways().remember(&gateway.id, &gateway.name, now);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the routes by those of a newer state and publishes them; `change` says whether they differ. After a panic or an error in it
+    /// there are none until the task starts over.
+    fn replace(
+        &self,
+        change: impl FnOnce(Option<Routes>) -> Result<Option<(Routes, bool)>, TablesError>,
+    ) -> Result<(), TablesError> {
+        let mut routes = self.routes.write().unwrap_or_else(PoisonError::into_inner);
+        let Some((newest, are_changed)) = change(routes.take())? else { return Ok(()) };
+        let state_version = newest.state_version();
+        *routes = Some(newest);
+        drop(routes);
+        self.gateways().published(state_version, are_changed);
+        self.published.send_if_modified(|published| {
+            *published = state_version;
+            are_changed
+        });
+        self.publish_obeyed();
+        Ok(())
+    }
+
+    fn gateways(&self) -> MutexGuard<'_, ObeyedRoutes> {
+        self.gateways.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn measured(&self) -> MutexGuard<'_, Measured> {
+        self.measured.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn publish_obeyed(&self) {
+        // Held to the end, so that an earlier result cannot replace a later one.
+        let mut gateways = self.gateways();
+        let published = *self.published.borrow();
+        let lowest = gateways.lowest(awake_clock::now());
+        // Of a former generation of the cluster nothing counts.
+        let now = lowest.map(|lowest| if lowest.cluster == published.cluster { lowest.index } else { 0 });
+        // State that was not followed yet may have gateways of other servers, or from before a restart.
+        let may_have_more = published.index == 0 || self.peers.as_ref().is_some_and(|peers| !peers.others().is_empty());
+        let now = now.into_iter().chain(may_have_more.then_some(published.index)).min();
+        self.obeyed.send_if_modified(|obeyed| std::mem::replace(obeyed, now) != now);
+    }
+}
+
+/// A gateway's session, which counts until it is dropped, and as lost for a while after.
+struct Session {
+    shared: Arc<Shared>,
+    number: u64,
+}
+
+impl Session {
+    fn open(shared: Arc<Shared>, hello: &GatewayHello) -> Option<Self> {
+        let held = (hello.state_version != StateVersion::default()).then(|| hello.oldest());
+        let number = {
+            let published = *shared.published.borrow();
+            let mut gateways = shared.gateways();
+            let number = (gateways.connected() < GATEWAYS_MAX).then(|| gateways.connect(&hello.gateway, &hello.name, held))?;
+            if hello.state_version > published {
+                gateways.found_ahead(number);
+            } else if held.is_none() {
+                // Its first table may be the present one.
+                gateways.sent(number, published, awake_clock::now());
+            }
+            number
+        };
+        shared.measured().open(number, hello);
+        shared.publish_obeyed();
+        Some(Self { shared, number })
+    }
+
+    /// Sends what changes and takes what the gateway says, until either side ends the session. The error says why it ended.
+    async fn exchange_messages(
+        &self,
+        node: &Node,
+        hello: &GatewayHello,
+        link: &mut Link<GatewayToServer, ServerToGateway>,
+    ) -> Result<Infallible, DisconnectReason> {
+        let mut pace = UpdatePace::new(self.shared.published.subscribe());
+        let (mut gateway, index_min) = (GatewayRoutes::new(hello), known::admit(node, hello).await?);
+        let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
+        let mut silent_at = Instant::now() + SILENCE_MAX.as_duration();
+        let (began, mut reported) = (Instant::now(), None);
+        loop {
+            tokio::select! {
+                due = pace.due(), if !gateway.is_unacknowledged() => {
+                    due?;
+                    reported = reported.or_else(|| first_routes(&node.view(), hello.state_version, began.elapsed()).ok()?);
+                    if reported.is_none() {
+                        self.shared.gateways().found_ahead(self.number);
+                        pace.compare_again_after(BEHIND_EVERY);
+                    } else if self.shared.published.borrow().index < index_min.max(reported.unwrap_or(0)) {
+                        pace.wait_for_routes(link).await?;
+                    } else {
+                        gateway = self.send_changes(node, hello, gateway, &mut pace, link).await?;
+                    }
+                }
+                message = timeout_at(silent_at, link.incoming.next()) => {
+                    silent_at = Instant::now() + SILENCE_MAX.as_duration();
+                    let message = message.map_err(|_| DisconnectReason::Silent)?.ok_or(DisconnectReason::ConnectionClosed)?;
+                    self.receive(message, &mut gateway, &mut pace)?;
+                }
+                _ = heartbeat.tick() => {
+                    if gateway.is_unacknowledged() && pace.sent_at.elapsed() > SILENCE_MAX.as_duration() {
+                        return Err(DisconnectReason::RoutesUnacknowledged);
+                    }
+                    send(link, ServerToGateway::Heartbeat).await?;
+                    // The leader may have forgotten it just as it came back.
+                    if !known::is_registered(&node.view(), hello)? {
+                        known::admit(node, hello).await?;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Sends what changed of the routes that the gateway serves, if anything did.
+    async fn send_changes(
+        &self,
+        node: &Node,
+        hello: &GatewayHello,
+        gateway: GatewayRoutes,
+        pace: &mut UpdatePace,
+        link: &mut Link<GatewayToServer, ServerToGateway>,
+    ) -> Result<GatewayRoutes, DisconnectReason> {
+        let (gateway, step, took) = self.compare(gateway).await.ok_or(DisconnectReason::ComparisonFailed)?;
+        pace.next_update = Instant::now() + (UPDATE_EVERY_COMPARISONS * took).clamp(UPDATE_EVERY, UPDATE_WITHIN);
+        pace.behind_since = pace.behind_since.filter(|_| step == Step::Stale);
+        match step {
+            Step::Wait => self.note_progress(&gateway),
+            Step::Stale => {
+                if let Some(refusal) = restored_state::refusal(node, gateway.sent()).await {
+                    tracing::warn!(?refusal, hint = restored_state::WAY_OUT, or = OTHER_CLUSTER, "gateway refused");
+                    // The session is too short for other servers to hear of it, and they must go on waiting too.
+                    known::register(node, hello).await?;
+                    send(link, ServerToGateway::Refused(refusal)).await.ok();
+                    return Err(DisconnectReason::AheadOfCluster);
+                }
+                pace.wait_for_routes(link).await?;
+            }
+            Step::Send(update) => {
+                self.note_sent(gateway.obeyed());
+                for frame in update.into_frames(FRAME_BYTES_MAX) {
+                    send(link, ServerToGateway::Routes(frame)).await?;
+                }
+                pace.sent_at = Instant::now();
+            }
+        }
+        Ok(gateway)
+    }
+
+    /// Takes what the gateway says.
+    fn receive(
+        &self,
+        message: GatewayToServer,
+        gateway: &mut GatewayRoutes,
+        pace: &mut UpdatePace,
+    ) -> Result<(), DisconnectReason> {
+        self.shared.gateways().note_alive(self.number);
+        match message {
+            GatewayToServer::Routed { state_version } => {
+                if gateway.acknowledge(state_version) {
+                    self.note_progress(gateway);
+                }
+            }
+            GatewayToServer::Saved { state_version } => {
+                gateway.saved(state_version);
+                self.note_progress(gateway);
+            }
+            GatewayToServer::SnapshotWanted => {
+                gateway.start_over();
+                pace.compare_again_after(SNAPSHOT_EVERY);
+            }
+            // A gateway has no say about services that it was not sent, such as those of other environments.
+            GatewayToServer::Trials(mut reports) => {
+                reports.retain(|report| gateway.has_service(&report.service));
+                self.shared.measured().record_trials(self.number, reports, awake_clock::now());
+            }
+            GatewayToServer::Recent(mut totals) => {
+                totals.retain(|totals| gateway.has_service(&totals.service));
+                self.shared.measured().record_recent(self.number, totals, awake_clock::now());
+            }
+            GatewayToServer::Heartbeat => {}
+            GatewayToServer::Hello(_) => return Err(DisconnectReason::SecondHello),
+        }
+        Ok(())
+    }
+
+    /// Compares what the gateway holds with the routes, on a thread that may block, and says how long that took. `None` when that failed.
+    async fn compare(&self, mut gateway: GatewayRoutes) -> Option<(GatewayRoutes, Step, Duration)> {
+        let shared = Arc::clone(&self.shared);
+        let compare = move || {
+            let routes = shared.routes.read().unwrap_or_else(PoisonError::into_inner);
+            let began = Instant::now();
+            let step = routes.as_ref().map_or(Step::Wait, |routes| gateway.next(routes));
+            (gateway, step, began.elapsed())
+        };
+        tokio::task::spawn_blocking(compare).await.ok()
+    }
+
+    fn note_sent(&self, obeyed: StateVersion) {
+        self.shared.gateways().sent(self.number, obeyed, awake_clock::now());
+        self.shared.publish_obeyed();
+    }
+
+    fn note_progress(&self, gateway: &GatewayRoutes) {
+        if gateway.is_confirmed() {
+            self.shared.gateways().confirmed(self.number, gateway.obeyed());
+        } else if gateway.is_compared() {
+            self.shared.gateways().advanced(self.number, gateway.obeyed(), awake_clock::now());
+        }
+        self.shared.publish_obeyed();
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.shared.measured().close(self.number);
+        self.shared.gateways().disconnect(self.number, awake_clock::now());
+        self.shared.publish_obeyed();
+    }
+}
+
+/// Paces the updates of one gateway.
+struct UpdatePace {
+    /// Marked as changed where routes are to be compared although they stand.
+    published: watch::Receiver<StateVersion>,
+    /// Routes are not compared before.
+    next_update: Instant,
+    /// When routes were sent last.
+    sent_at: Instant,
+    /// Since when this server has been behind what the gateway follows, if it is.
+    behind_since: Option<Instant>,
+}
+
+impl UpdatePace {
+    /// The first update is due at once.
+    fn new(mut published: watch::Receiver<StateVersion>) -> Self {
+        published.mark_changed();
+        let now = Instant::now();
+        Self { published, next_update: now, sent_at: now, behind_since: None }
+    }
+
+    /// Waits until routes are to be compared.
+    async fn due(&mut self) -> Result<(), DisconnectReason> {
+        sleep_until(self.next_update).await;
+        self.published.changed().await.map_err(|_| DisconnectReason::ServerStopping)
+    }
+
+    /// Compares again soon, since the routes of this server lag. Sends the gateway to another server when they do for long.
+    async fn wait_for_routes(&mut self, link: &mut Link<GatewayToServer, ServerToGateway>) -> Result<(), DisconnectReason> {
+        if self.behind_since.get_or_insert_with(Instant::now).elapsed() > SILENCE_MAX.as_duration() {
+            send(link, ServerToGateway::Busy { retry_after: RETRY_AFTER }).await.ok();
+            return Err(DisconnectReason::ServerBehind);
+        }
+        self.compare_again_after(BEHIND_EVERY);
+        Ok(())
+    }
+
+    fn compare_again_after(&mut self, delay: Duration) {
+        self.next_update = Instant::now() + delay;
+        self.published.mark_changed();
+    }
+}
+
+async fn send(link: &mut Link<GatewayToServer, ServerToGateway>, message: ServerToGateway) -> Result<(), DisconnectReason> {
+    match timeout(SILENCE_MAX.as_duration(), link.outgoing.send(message)).await {
+        Ok(Ok(())) => Ok(()),
+        _ => Err(DisconnectReason::NotReading),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

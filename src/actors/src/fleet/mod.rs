@@ -1,0 +1,10 @@
+//! The sessions of agents and gateways, and the actors that notice when they are gone.
+
+pub mod absence_clock;
+pub mod certificates;
+pub mod disconnect_reason;
+pub mod fleet_check;
+pub mod gateway_sessions;
+pub mod restored_state;
+pub mod session_bounds;
+pub mod sessions;

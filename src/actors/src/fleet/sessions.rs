@@ -1,0 +1,252 @@
+//! The agents connected to this server: desired state down, reports up. Each session is a small task; what they share is kept by tasks of
+//! their own. Knows nothing of gateways but which routes they obey.
+//!
+//! - `agent`: one session; `receiver`: its half that receives
+//! - `table`: all sessions, by target number
+//! - `outbox`: what waits to be sent to one agent
+//! - `shared`: what all sessions have at hand; `view`: what they read of state
+//! - `reports`, `trim`: what agents report, on its way into state
+//! - `fetches`: what they report of the artifacts that they fetch
+//! - `routed`: tells sessions what gateways obey
+//! - `recorder`: presence and heartbeats
+//! - `other_servers`: sessions elsewhere
+
+mod agent;
+mod fetches;
+mod other_servers;
+mod outbox;
+mod receiver;
+mod recorder;
+mod reports;
+mod routed;
+pub(crate) mod series;
+mod shared;
+mod table;
+mod trim;
+mod view;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use futures::future::BoxFuture;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{
+    builds::{runner_liveness::RunnerLiveness, runner_sessions::RunnerSessions},
+    fleet::gateway_sessions::{GATEWAY_GRACE, GatewaySessions},
+    supervision::{
+        lease::{self, Lease},
+        supervise::keep_running,
+        threads::Threads,
+    },
+};
+use other_servers::OtherServers;
+use recorder::PresenceError;
+use reports::{Reports, ReportsInbox};
+use routed::AwaitedRoutes;
+use shared::Shared;
+use swell_artifacts::store::ContentStore;
+use swell_model::{
+    build::messages::{RunnerToServer, ServerToRunner},
+    distribution::{FetchTotals, Spread},
+    ids::{PipelineName, RolloutId, RunnerName},
+    interfaces::{Link, LogSource, Proposer, SessionSink},
+    routing::{
+        messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+        traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
+    },
+    service_logs::LogRequest,
+    tables::TablesError,
+    wire::{AgentToServer, ServerToAgent},
+};
+use swell_raft::Node;
+use table::SessionTable;
+use view::FleetView;
+
+/// Takes over the sessions of agents, gateways and runners. Cheap to clone.
+#[derive(Clone)]
+pub struct Sessions {
+    agents: Arc<Shared>,
+    gateways: GatewaySessions,
+    runners: Arc<RunnerSessions>,
+}
+
+/// The tasks behind [`Sessions`]; dropping them ends them.
+pub(crate) struct SessionTasks {
+    _tasks: Vec<AbortOnDropHandle<()>>,
+}
+
+impl Sessions {
+    /// Starts what serves the sessions of server number `server`. The change feed is followed on `threads`, ahead of all sessions.
+    pub(super) fn start(node: Node, server: u64, content: Arc<dyn ContentStore>, threads: &Threads) -> (Self, SessionTasks) {
+        let gateways = GatewaySessions::new(GATEWAY_GRACE, node.peers().cloned());
+        Self::start_with(node, server, content, gateways, threads)
+    }
+
+    /// Begins the series of the present step of `rollout`, which all servers can then read.
+    pub(super) fn begin_series(&self, rollout: RolloutId) -> series::BakeSeries {
+        self.agents.others.series.begin(rollout)
+    }
+
+    fn start_with(
+        node: Node,
+        server: u64,
+        content: Arc<dyn ContentStore>,
+        gateways: GatewaySessions,
+        threads: &Threads,
+    ) -> (Self, SessionTasks) {
+        let (sessions, view) = (Arc::new(SessionTable::new()), Arc::new(FleetView::new()));
+        let (reports, inbox) = ReportsInbox::new();
+        let (renewed_lease, lease) = watch::channel(Lease::initial(&node));
+        let runners = RunnerSessions::new(node.clone(), server);
+        let others = Arc::new(OtherServers {
+            mesh: Default::default(),
+            lease: lease.clone(),
+            agents: Arc::clone(&sessions),
+            gateways: gateways.clone(),
+            runners: Arc::clone(&runners.liveness),
+            series: Default::default(),
+            fetches: Default::default(),
+            answering: Default::default(),
+        });
+        let awaited_routes = AwaitedRoutes::new(gateways.obeyed());
+        let agents = Arc::new(Shared {
+            node: node.clone(),
+            sessions: Arc::clone(&sessions),
+            view: Arc::clone(&view),
+            reports,
+            opening: Semaphore::new(agent::OPENING_MAX),
+            reading: Arc::new(Semaphore::new(receiver::READING_MAX)),
+            server,
+            lease,
+            others: Arc::clone(&others),
+        });
+        let this = Self { agents, gateways: gateways.clone(), runners: Arc::clone(&runners) };
+        let mut tasks = vec![
+            threads.enter(|| keep_running("assignments of runners", move || Arc::clone(&runners).follow_changes())),
+            threads.enter(|| {
+                let node = node.clone();
+                keep_running("routes", move || gateways.clone().publish(node.clone()))
+            }),
+            threads.enter(|| {
+                let (node, sessions) = (node.clone(), Arc::clone(&sessions));
+                keep_running("fleet view", move || {
+                    let (node, sessions, view) = (node.clone(), Arc::clone(&sessions), Arc::clone(&view));
+                    async move { view.follow(node, sessions).await }
+                })
+            }),
+            {
+                let (proposer, awaited_routes): (Arc<dyn Proposer>, _) = (Arc::new(node.clone()), awaited_routes.clone());
+                let sessions = Arc::clone(&sessions);
+                keep_running("reports", move || {
+                    let (inbox, awaited_routes) = (Arc::clone(&inbox), awaited_routes.clone());
+                    let (proposer, content, sessions) = (Arc::clone(&proposer), Arc::clone(&content), Arc::clone(&sessions));
+                    Reports { proposer, content, inbox, sessions, awaited_routes }.run()
+                })
+            },
+            keep_running("routed", move || awaited_routes.clone().run()),
+            {
+                let (node, sessions) = (node.clone(), Arc::clone(&sessions));
+                keep_running("presence", move || recorder::record_presence(node.clone(), server, Arc::clone(&sessions)))
+            },
+            {
+                let sessions = Arc::clone(&sessions);
+                keep_running("heartbeats", move || recorder::turn_wheel(Arc::clone(&sessions)))
+            },
+        ];
+        if let Some(peers) = node.peers().cloned() {
+            tasks.push(threads.enter(|| keep_running("mesh", move || Arc::clone(&others).run(peers.clone()))));
+            tasks.push(threads.enter(|| keep_running("lease", move || lease::renew(node.clone(), renewed_lease.clone()))));
+        }
+        (this, SessionTasks { _tasks: tasks })
+    }
+
+    /// The logs of the attempts whose runners are connected to any server.
+    pub fn build_logs(&self) -> Arc<dyn LogSource> {
+        self.runners.clone()
+    }
+
+    /// The last heartbeats of the runners.
+    pub(super) fn runner_liveness(&self) -> Arc<RunnerLiveness> {
+        Arc::clone(&self.runners.liveness)
+    }
+
+    /// The lease of this server.
+    pub(super) fn lease(&self) -> watch::Receiver<Lease> {
+        self.agents.lease.clone()
+    }
+
+    /// The other servers that are alive and hold their lease.
+    pub(super) fn answering_servers(&self) -> BTreeSet<u64> {
+        self.agents.others.answering().clone()
+    }
+
+    /// The registered gateways that have had no session with any server for their grace. Blocking.
+    pub(super) fn departed_gateways(&self) -> Result<Vec<GatewayId>, TablesError> {
+        self.gateways.departed(&self.agents.node.view())
+    }
+
+    /// Records which agents are connected to this server, whose number is `server`, by now. Otherwise that is done once a second.
+    pub(super) async fn record_presence(&self, server: u64) -> Result<(), PresenceError> {
+        recorder::record_changes(&self.agents.node, server, &self.agents.sessions).await
+    }
+}
+
+impl SessionSink for Sessions {
+    fn may_serve(&self) -> bool {
+        *self.agents.lease.borrow() != Lease::Expired
+    }
+
+    fn agent<'s>(&'s self, link: &'s mut Link<AgentToServer, ServerToAgent>) -> BoxFuture<'s, ()> {
+        Box::pin(agent::serve(&self.agents, link))
+    }
+
+    fn request_logs(&self, target: u32, request: LogRequest) -> bool {
+        self.agents.sessions.outbox(target).is_some_and(|outbox| outbox.request_logs(request))
+    }
+
+    fn recent_traffic(&self, pipeline: Option<PipelineName>) -> BoxFuture<'_, RecentTotals> {
+        Box::pin(self.agents.others.recent_traffic(pipeline))
+    }
+
+    fn trial_traffic(&self, key: TrialKey) -> BoxFuture<'_, TrialTraffic> {
+        Box::pin(self.agents.others.trial_traffic(key))
+    }
+
+    fn bake_series(&self, key: SeriesKey) -> BoxFuture<'_, Vec<SeriesPoint>> {
+        Box::pin(self.agents.others.bake_series(key))
+    }
+
+    fn spreads(&self, rollout: Option<RolloutId>) -> BoxFuture<'_, BTreeMap<RolloutId, Spread>> {
+        Box::pin(self.agents.others.spreads(rollout))
+    }
+
+    fn fetch_totals(&self) -> FetchTotals {
+        let (here, projections) = (self.agents.sessions.connected(), self.agents.view.read());
+        let fetching = projections.distribution.fetched_by_all().map(|(rollout, targets)| (rollout, targets & &here));
+        self.agents.others.fetches.ledger().totals(fetching)
+    }
+
+    fn connected_gateways(&self) -> BTreeSet<GatewayId> {
+        self.gateways.connected_ids()
+    }
+
+    fn runner<'s>(&'s self, name: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {
+        Box::pin(self.runners.serve(name, link))
+    }
+
+    fn available_runners(&self) -> std::collections::BTreeSet<RunnerName> {
+        self.runners.liveness.available()
+    }
+
+    fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()> {
+        Box::pin(self.gateways.serve(&self.agents.node, hello, link))
+    }
+}

@@ -1,0 +1,353 @@
+//! One agent's session: lets it in, and sends what changes. `receiver` takes what it reports; the two do not wait for each other.
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{SinkExt as _, StreamExt as _};
+use tokio::time::timeout;
+
+use super::{
+    outbox::{End, Outbox, Pending},
+    receiver::Receiver,
+    shared::Shared,
+    view::Projections,
+};
+use crate::{
+    fleet::{disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text},
+    supervision::lease::Lease,
+};
+use swell_model::{
+    command::FleetAction,
+    digest::Digest,
+    event::Subject,
+    fleet::{
+        ReturningAgent, TargetInfo,
+        observation::{AssignedBy, ReportsHash},
+    },
+    ids::{AgentId, PipelineName, TargetName},
+    interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
+    principal::{Principal, Role},
+    rejection::Rejection,
+    rollout::assignment::StateVersion,
+    task::messages::AssignedTask,
+    units::Millis,
+    wire::{AgentHello, AgentToServer, PROTOCOL_VERSION, Refusal, SILENCE_MAX, ServerToAgent},
+};
+use swell_projections::flags::SentFlags;
+
+/// Sessions being opened at once; the others wait.
+pub(super) const OPENING_MAX: usize = 256;
+
+/// How long an agent waits to be let in, as when a fleet comes back to a server that starts. Agents wait longer for an answer.
+const OPENED_WITHIN: Duration = Duration::from_secs(20);
+const _: () = assert!(OPENED_WITHIN.as_millis() < SILENCE_MAX.0 as u128);
+
+/// How long an agent stays away that this server has no room for now.
+const BUSY_FOR: Millis = Millis::from_secs(3);
+
+/// An open session.
+struct Session<'s> {
+    shared: &'s Shared,
+    target: u32,
+    /// The name that the agent joined with. A target may be renamed before its presence is recorded.
+    name: TargetName,
+    agent: AgentId,
+    number: u64,
+    outbox: Arc<Outbox>,
+    /// What the agent follows, as far as this server knows.
+    following: StateVersion,
+    desired_hash: Option<Digest>,
+    assigned_by: BTreeMap<PipelineName, AssignedBy>,
+    /// Identifies the releases that the agent has for certain, as `DesiredIdentity` does: those that this session sent last, or found it to
+    /// follow.
+    known: Vec<u64>,
+    /// This server is behind what the agent follows: it looks again with each heartbeat.
+    is_behind: bool,
+    /// Hash of the distribution plan that this session sent last.
+    plan_hash: Option<u64>,
+    /// The runs of tasks that this session listed last.
+    tasks: Vec<AssignedTask>,
+    flags: SentFlags,
+}
+
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        self.shared.sessions.close(self.target, self.number);
+        self.outbox.changes_seen();
+    }
+}
+
+/// Serves an agent until its session ends.
+///
+/// This future is part of a session at rest. What a step needs is on the heap, and only while the step lasts.
+pub(super) async fn serve(shared: &Shared, link: &mut Link<AgentToServer, ServerToAgent>) {
+    let Some((mut session, receiver, returning)) = Box::pin(begin(shared, link)).await else { return };
+    let reason = tokio::select! {
+        biased;
+        reason = receiver.run(returning, &mut link.incoming) => reason,
+        reason = session.send_changes(&mut link.outgoing) => reason,
+    };
+    tracing::info!(target = %session.name, ?reason, "agent disconnected");
+}
+
+/// Answers an agent's hello. Returns both halves of its session, unless it is refused or gone.
+async fn begin<'s>(
+    shared: &'s Shared,
+    Link { incoming, outgoing }: &mut Link<AgentToServer, ServerToAgent>,
+) -> Option<(Session<'s>, Receiver<'s>, Option<ReturningAgent>)> {
+    let first = timeout(SILENCE_MAX.as_duration(), incoming.next()).await;
+    let Ok(Some(AgentToServer::Hello(hello))) = first else {
+        tracing::warn!("session did not begin with a hello, closing it");
+        return None;
+    };
+    let (name, incarnation) = (hello.info.name.clone(), hello.incarnation);
+    let (session, returning) = match open(shared, hello).await {
+        Ok(opened) => opened,
+        Err(answer) => {
+            let is_ahead = matches!(answer, ServerToAgent::Refused(Refusal::AheadOfCluster { .. }));
+            tracing::warn!(target = %name, ?answer, hint = is_ahead.then_some(restored_state::WAY_OUT), "agent refused");
+            send(outgoing, vec![answer]).await;
+            return None;
+        }
+    };
+    if !send(outgoing, vec![ServerToAgent::Welcome { reports_known: returning.is_none() }]).await {
+        tracing::info!(target = %name, "agent left before it was let in");
+        return None;
+    }
+    tracing::info!(target = %name, "agent connected");
+    let receiver = Receiver::new(shared, session.target, Arc::clone(&session.outbox), session.agent.clone(), incarnation);
+    Some((session, receiver, returning))
+}
+
+/// Lets an agent in; `Err` is the answer where it is refused. With a [`ReturningAgent`] its target does not count as connected yet.
+async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Option<ReturningAgent>), ServerToAgent> {
+    let AgentHello { version, info, agent, following, desired_hash, assigned_by, reports_hash, reports_sequence, .. } = hello;
+    if version != PROTOCOL_VERSION {
+        return Err(ServerToAgent::Refused(Refusal::Version { server: PROTOCOL_VERSION }));
+    }
+    check_text("id", &agent.0).map_err(ServerToAgent::Refused)?;
+    // The newest is sent away, so that those who are here are served.
+    let busy = ServerToAgent::Busy { retry_after: BUSY_FOR };
+    let opening = async {
+        Box::pin(until_current(shared)).await;
+        shared.opening.acquire().await
+    };
+    let Ok(Ok(_opening)) = timeout(OPENED_WITHIN, opening).await else { return Err(busy) };
+    // Only now: the server may have lost touch while the agent waited, and has sent the others away.
+    if shared.reports.is_overloaded() || *shared.lease.borrow() == Lease::Expired {
+        return Err(busy);
+    }
+    let is_behind = shared.view.read().assignments.state_version() < following;
+    if is_behind && let Some(refusal) = Box::pin(restored_state::refusal(&shared.node, following)).await {
+        return Err(ServerToAgent::Refused(refusal));
+    }
+    let (name, address) = (info.name.clone(), info.address);
+    let target = Box::pin(join(shared, info, &agent)).await?;
+    let outbox = Arc::new(Outbox::new(shared.sessions.now()));
+    let reports_known = shared.view.read().observations.hash(target) == reports_hash;
+    let awaited = if reports_hash == ReportsHash::default() { 0 } else { reports_sequence };
+    let returning = (!reports_known).then(|| ReturningAgent::new(awaited));
+    if returning.is_some() {
+        outbox.await_reports(u64::MAX);
+    }
+    let opened = shared.sessions.open(target, agent.clone(), address, Arc::clone(&outbox));
+    let number = opened.map_err(|by| ServerToAgent::Refused(Refusal::NameInUse { by }))?;
+    outbox.desired_changed();
+    let session = Session {
+        shared,
+        target,
+        name,
+        agent,
+        number,
+        outbox,
+        following,
+        desired_hash,
+        assigned_by,
+        known: Vec::new(),
+        is_behind: false,
+        plan_hash: None,
+        tasks: Vec::new(),
+        flags: SentFlags::new(),
+    };
+    Ok((session, returning))
+}
+
+/// Waits until sessions see state as of the lease. A server that is catching up would send releases that were rolled back long ago.
+async fn until_current(shared: &Shared) {
+    let lease = shared.lease.clone().wait_for(|lease| *lease != Lease::Requested).await.map(|lease| *lease);
+    if let Ok(Lease::Held { revision }) = lease {
+        shared.view.shows(revision).await;
+    }
+}
+
+/// Records who joins, unless state knows all of it, and returns the target's number. Nothing is recorded of an agent that is refused.
+async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32, ServerToAgent> {
+    let name = info.name.clone();
+    let refused = |refusal| Err(ServerToAgent::Refused(refusal));
+    let known = {
+        let projections = shared.view.read();
+        let mut others = projections.targets.sharing(info.address, info.ports, &name);
+        // One that is gone may have left its address to this one.
+        if let Some(other) = others.find(|other| projections.presence.connected().contains(other.index)) {
+            return refused(Refusal::AddressInUse { by: other.info.name.clone() });
+        }
+        projections.targets.named(&name).cloned()
+    };
+    if let Some(target) = known {
+        let other = match shared.sessions.other_agent(target.index, agent) {
+            None => shared.others.other_agent(shared.others.mesh.servers(), target.index, agent).await,
+            here => here,
+        };
+        if let Some(by) = other {
+            return refused(Refusal::NameInUse { by });
+        }
+        if target.info == info && !target.is_displaced {
+            return Ok(target.index);
+        }
+    }
+    let principal = Principal::new(Role::Agent, name.as_str());
+    match shared.node.propose(Proposal::new(FleetAction::Join { info }, principal)).await {
+        Ok(outcome) => shared.view.shows(outcome.last_event.index).await,
+        Err(ProposeError::Rejected(Rejection::AddressInUse { holder: Subject::Target(by), .. })) => {
+            return refused(Refusal::AddressInUse { by });
+        }
+        Err(ProposeError::Rejected(rejection)) if !rejection.retryable() => {
+            return refused(Refusal::Rejected { code: rejection.code().to_owned(), reason: rejection.to_string() });
+        }
+        Err(error) => {
+            tracing::warn!(target = %name, %error, "failed to record an agent that joins");
+            return Err(ServerToAgent::Busy { retry_after: BUSY_FOR });
+        }
+    }
+    let index = shared.view.read().targets.named(&name).map(|target| target.index);
+    index.ok_or(ServerToAgent::Busy { retry_after: BUSY_FOR })
+}
+
+impl Session<'_> {
+    /// Sends what its outbox is filled with, until the session ends. Says why it ended.
+    async fn send_changes(&mut self, outgoing: &mut Outgoing<ServerToAgent>) -> DisconnectReason {
+        loop {
+            let pending = self.outbox.take().await;
+            if let Err(reason) = Box::pin(self.send_pending(pending, outgoing)).await {
+                return reason;
+            }
+        }
+    }
+
+    /// `Err` ends the session.
+    async fn send_pending(&mut self, pending: Pending, outgoing: &mut Outgoing<ServerToAgent>) -> Result<(), DisconnectReason> {
+        let Pending { desired, acknowledged, routed, heartbeat, logs, end } = pending;
+        let looks = desired || heartbeat && self.is_behind;
+        if looks && !self.is_of_target() {
+            return Err(DisconnectReason::TargetGone);
+        }
+        let changes = if looks { self.changes() } else { Vec::new() };
+        self.outbox.changes_seen();
+        // As it came, nobody could tell whether this server only lags.
+        if heartbeat
+            && self.is_behind
+            && let Some(refusal) = Box::pin(restored_state::refusal(&self.shared.node, self.following)).await
+        {
+            send(outgoing, vec![ServerToAgent::Refused(refusal)]).await;
+            return Err(DisconnectReason::AheadOfCluster);
+        }
+        if heartbeat
+            && let Some(servers) = self.preceding_servers()
+            && let Some(by) = Box::pin(self.shared.others.other_agent(servers, self.target, &self.agent)).await
+        {
+            send(outgoing, vec![ServerToAgent::Refused(Refusal::NameInUse { by })]).await;
+            return Err(DisconnectReason::NameInUse);
+        }
+        let acknowledged = acknowledged.map(|sequence| ServerToAgent::Acknowledged { sequence });
+        let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
+        let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
+        let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
+        let frames = [acknowledged, routed].into_iter().flatten().chain(changes).chain(heartbeat).chain(logs).collect();
+        if !send(outgoing, frames).await {
+            return Err(DisconnectReason::NotReading);
+        }
+        let (last, reason) = match end {
+            None => return Ok(()),
+            Some(End::Replaced) => return Err(DisconnectReason::Replaced),
+            Some(End::Silent) => return Err(DisconnectReason::Silent),
+            Some(End::Busy { retry_after }) => (ServerToAgent::Busy { retry_after }, DisconnectReason::SentAway),
+            Some(End::Refused(refusal)) => (ServerToAgent::Refused(refusal), DisconnectReason::ReportsRejected),
+        };
+        send(outgoing, vec![last]).await;
+        Err(reason)
+    }
+
+    /// The servers with lower ids that have the target too, if any. Two agents may have got in at two servers at once, or while those were
+    /// cut apart: the one at the lower id stays.
+    fn preceding_servers(&self) -> Option<Vec<u64>> {
+        let projections = self.shared.view.read();
+        let preceding = projections.presence.by_server().range(..self.shared.server);
+        let servers: Vec<u64> =
+            preceding.filter(|(_, targets)| targets.contains(self.target)).map(|(server, _)| *server).collect();
+        (!servers.is_empty()).then_some(servers)
+    }
+
+    /// Whether the agent serves the target that it joined as. Else it must join again, and may be refused.
+    fn is_of_target(&self) -> bool {
+        let projections = self.shared.view.read();
+        projections.targets.get(self.target).is_some_and(|target| !target.is_displaced && target.info.name == self.name)
+    }
+
+    /// The distribution plan, the flags, the desired state and the tasks, each if it has changed. All are read at one log index.
+    fn changes(&mut self) -> Vec<ServerToAgent> {
+        let projections = self.shared.view.read();
+        let desired = self.changed_desired(&projections);
+        // A server that is behind would name neighbors that were revoked since.
+        let plan = projections.distribution_plan(self.target).filter(|_| !self.is_behind).filter(|plan| {
+            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(plan);
+            self.plan_hash.replace(hash) != Some(hash)
+        });
+        let state_version = projections.assignments.state_version();
+        let flags = projections
+            .flags
+            .unsent(self.target, &mut self.flags)
+            .into_iter()
+            .map(|values| ServerToAgent::Flags { state_version, values });
+        let tasks = projections.tasks.of(self.target);
+        let tasks = (std::mem::replace(&mut self.tasks, tasks.clone()) != tasks).then_some(ServerToAgent::Tasks(tasks));
+        plan.map(ServerToAgent::Distribution).into_iter().chain(flags).chain(desired).chain(tasks).collect()
+    }
+
+    /// What the target should run, where the agent does not follow it yet and this server is not behind the agent. Also where it runs that
+    /// already and a rollout assigned it anew: its reports from before do not answer that.
+    fn changed_desired(&mut self, projections: &Projections) -> Option<ServerToAgent> {
+        let assigned = projections.assignments.of(self.target)?;
+        let identity = assigned.identity();
+        self.is_behind = projections.assignments.state_version() < self.following;
+        // A step whose rollout has ended waits for no answer.
+        let is_answered = assigned.assigned_by.iter().all(|(pipeline, step)| self.assigned_by.get(pipeline) == Some(step));
+        let is_followed = self.desired_hash == Some(identity.hash);
+        if is_followed {
+            // Also where a session before sent it.
+            self.known.clone_from(&identity.releases);
+        }
+        if self.is_behind || is_followed && is_answered {
+            return None;
+        }
+        let change = assigned.since(&identity, &self.known);
+        (self.desired_hash, self.assigned_by, self.known) = (Some(identity.hash), assigned.assigned_by, identity.releases);
+        self.following = change.desired.state_version;
+        let is_whole = change.unchanged.is_empty();
+        Some(if is_whole { ServerToAgent::Desired(change.desired) } else { ServerToAgent::DesiredChange(Box::new(change)) })
+    }
+}
+
+/// Sends frames together, and returns whether the agent took them.
+async fn send(outgoing: &mut Outgoing<ServerToAgent>, frames: Vec<ServerToAgent>) -> bool {
+    let sent = async {
+        for frame in frames {
+            outgoing.feed(frame).await?;
+        }
+        outgoing.flush().await
+    };
+    matches!(timeout(SILENCE_MAX.as_duration(), sent).await, Ok(Ok(())))
+}

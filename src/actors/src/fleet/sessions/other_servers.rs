@@ -1,0 +1,219 @@
+//! Sessions on other servers, as far as they matter here: each server asks each other one over the mesh. Answers are whole and repeated, so
+//! a lost one only delays. Knows nothing of how they travel.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::IpAddr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use super::{fetches::Fetches, series::RunningSeries, table::SessionTable};
+use crate::{
+    builds::runner_liveness::{RelayedHeartbeat, RunnerLiveness},
+    cluster::mesh::{Mesh, for_each_member},
+    fleet::gateway_sessions::{GatewaySessions, GatewayStatus},
+    supervision::lease::Lease,
+};
+use swell_model::{
+    distribution::Spread,
+    ids::{AgentId, PipelineName, RolloutId, RunnerName},
+    routing::traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
+};
+use swell_peers::Peers;
+
+/// Between two questions for a server's status: the most that another server adds to a departure.
+const STATUS_EVERY: Duration = Duration::from_millis(200);
+
+/// Time for a server to hand over its measurements. A verdict and a status are made without those of a slower one.
+const TRAFFIC_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+enum Question {
+    Status,
+    /// Asks for the address of another agent that serves the target there, or did so lately.
+    OtherAgent {
+        target: u32,
+        agent: AgentId,
+    },
+    TrialTraffic(TrialKey),
+    /// Asks for the last minute of this pipeline, or of all.
+    RecentTraffic(Option<PipelineName>),
+    BakeSeries(SeriesKey),
+    /// Asks for the spread of this rollout, or of the newest ones.
+    Spreads(Option<RolloutId>),
+}
+
+#[derive(Serialize, Deserialize)]
+enum Answer {
+    Status(ServerStatus),
+    OtherAgent(Option<IpAddr>),
+    TrialTraffic(TrialTraffic),
+    RecentTraffic(RecentTotals),
+    BakeSeries(Vec<SeriesPoint>),
+    Spreads(BTreeMap<RolloutId, Spread>),
+    LeaseExpired,
+}
+
+/// The gateways and runners that are connected to one server.
+#[derive(Default, Serialize, Deserialize)]
+struct ServerStatus {
+    gateways: Vec<GatewayStatus>,
+    runners: BTreeMap<RunnerName, RelayedHeartbeat>,
+}
+
+/// Asks the other servers about their sessions, and answers for those here.
+pub(super) struct OtherServers {
+    pub mesh: Mesh,
+    pub lease: watch::Receiver<Lease>,
+    pub agents: Arc<SessionTable>,
+    pub gateways: GatewaySessions,
+    pub runners: Arc<RunnerLiveness>,
+    pub series: RunningSeries,
+    pub fetches: Fetches,
+    /// The servers that answered the last question for their status.
+    pub answering: Mutex<BTreeSet<u64>>,
+}
+
+impl OtherServers {
+    /// Runs the mesh, and follows the status of each member.
+    pub async fn run(self: Arc<Self>, peers: Peers) -> io::Result<()> {
+        let this = Arc::clone(&self);
+        tokio::select! {
+            failed = self.mesh.clone().run(peers.clone(), move |question| this.answer(question)) => failed,
+            () = for_each_member(&peers, |server| Some(Watcher { servers: Arc::clone(&self), server }.run())) => Ok(()),
+            () = self.suspend_grace() => Ok(()),
+        }
+    }
+
+    /// The servers that are alive and hold their lease.
+    pub fn answering(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.answering.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The address of another agent than `agent` that serves `target` at one of `servers`. Those that are silent are not waited for.
+    pub async fn other_agent(&self, mut servers: Vec<u64>, target: u32, agent: &AgentId) -> Option<IpAddr> {
+        servers.retain(|server| self.answering().contains(server));
+        let question = Question::OtherAgent { target, agent: agent.clone() };
+        let asking: Vec<_> = servers.into_iter().map(|server| self.mesh.ask::<Answer>(server, &question)).collect();
+        join_all(asking).await.into_iter().find_map(|answer| match answer {
+            Some(Answer::OtherAgent(address)) => address,
+            _ => None,
+        })
+    }
+
+    /// What the gateways of this server and of those that answer have measured in the round `key`.
+    pub async fn trial_traffic(&self, key: TrialKey) -> TrialTraffic {
+        let mut traffic = self.gateways.trial_traffic(&key);
+        for answer in self.ask_all(&Question::TrialTraffic(key)).await {
+            if let Answer::TrialTraffic(other) = answer {
+                traffic.merge(other);
+            }
+        }
+        traffic
+    }
+
+    /// The requests of the last minute at the gateways of this server and of those that answer.
+    pub async fn recent_traffic(&self, pipeline: Option<PipelineName>) -> RecentTotals {
+        let mut totals = self.gateways.recent_traffic(pipeline.as_ref());
+        for answer in self.ask_all(&Question::RecentTraffic(pipeline)).await {
+            if let Answer::RecentTraffic(other) = answer {
+                totals.merge(other);
+            }
+        }
+        totals
+    }
+
+    /// The assessments of a running bake, from the server that watches it.
+    pub async fn bake_series(&self, key: SeriesKey) -> Vec<SeriesPoint> {
+        let own = self.series.of(&key);
+        if !own.is_empty() {
+            return own;
+        }
+        let watched = self.ask_all(&Question::BakeSeries(key)).await.into_iter().find_map(|answer| match answer {
+            Answer::BakeSeries(points) if !points.is_empty() => Some(points),
+            _ => None,
+        });
+        watched.unwrap_or_default()
+    }
+
+    /// The spread of `rollout`, or of the newest ones, by the agents of this server and of those that answer.
+    pub async fn spreads(&self, rollout: Option<RolloutId>) -> BTreeMap<RolloutId, Spread> {
+        let mut spreads = self.fetches.ledger().spreads(rollout);
+        for answer in self.ask_all(&Question::Spreads(rollout)).await {
+            if let Answer::Spreads(others) = answer {
+                others.into_iter().for_each(|(id, other)| spreads.entry(id).or_default().merge(other));
+            }
+        }
+        spreads
+    }
+
+    async fn ask_all(&self, question: &Question) -> Vec<Answer> {
+        let servers = self.answering().clone();
+        let asking: Vec<_> = servers.into_iter().map(|server| timeout(TRAFFIC_WITHIN, self.mesh.ask(server, question))).collect();
+        join_all(asking).await.into_iter().flatten().flatten().collect()
+    }
+
+    fn answer(&self, question: Question) -> Answer {
+        match question {
+            _ if *self.lease.borrow() == Lease::Expired => Answer::LeaseExpired,
+            Question::Status => Answer::Status(ServerStatus { gateways: self.gateways.status(), runners: self.runners.status() }),
+            Question::OtherAgent { target, agent } => Answer::OtherAgent(self.agents.other_agent(target, &agent)),
+            Question::TrialTraffic(key) => Answer::TrialTraffic(self.gateways.trial_traffic(&key)),
+            Question::RecentTraffic(pipeline) => Answer::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref())),
+            Question::BakeSeries(key) => Answer::BakeSeries(self.series.of(&key)),
+            Question::Spreads(rollout) => Answer::Spreads(self.fetches.ledger().spreads(rollout)),
+        }
+    }
+
+    /// Without a majority no gateway can come back. Afterwards agents may be faster than they are.
+    async fn suspend_grace(&self) {
+        let mut lease = self.lease.clone();
+        while lease.wait_for(|lease| *lease == Lease::Expired).await.is_ok() {
+            self.gateways.renew_grace();
+            sleep(STATUS_EVERY).await;
+        }
+    }
+}
+
+/// Follows the status of one server. The sessions of one that is silent or was removed count as ended.
+struct Watcher {
+    servers: Arc<OtherServers>,
+    server: u64,
+}
+
+impl Watcher {
+    async fn run(self) {
+        loop {
+            let answer = self.servers.mesh.ask(self.server, &Question::Status).await;
+            self.record(if let Some(Answer::Status(status)) = answer { Some(status) } else { None });
+            sleep(STATUS_EVERY).await;
+        }
+    }
+
+    fn record(&self, status: Option<ServerStatus>) {
+        let (servers, server) = (&self.servers, self.server);
+        match status {
+            Some(_) if servers.answering().insert(server) => tracing::info!(server, "server joined the mesh"),
+            None if servers.answering().remove(&server) => tracing::info!(server, "server left the mesh"),
+            _ => {}
+        }
+        let ServerStatus { gateways, runners } = status.unwrap_or_default();
+        servers.gateways.mirror(server, gateways);
+        servers.runners.mirror(server, runners);
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.record(None);
+    }
+}

@@ -1,0 +1,135 @@
+//! The half of an agent's session that receives: hands its reports over to be recorded, and notices when a returning agent has said enough to
+//! count as connected. Sends nothing.
+
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream::BoxStream};
+use tokio::sync::Semaphore;
+
+use super::{outbox::Outbox, shared::Shared};
+use crate::{
+    fleet::{disconnect_reason::DisconnectReason, session_bounds::bound_reports},
+    supervision::supervise::blocking,
+};
+use swell_model::{
+    fleet::{
+        ReturningAgent,
+        observation::{Report, ReportOrigin},
+    },
+    ids::AgentId,
+    wire::AgentToServer,
+};
+
+/// Messages of one agent that are not yet applied; it is not read while it has so many.
+const CREDITS: u32 = 4;
+
+/// Returning agents whose reports are read from state at once. Each takes a thread.
+pub(super) const READING_MAX: usize = 4;
+
+/// Receives the messages of one agent.
+pub(super) struct Receiver<'s> {
+    shared: &'s Shared,
+    target: u32,
+    outbox: Arc<Outbox>,
+    agent: AgentId,
+    incarnation: u64,
+    /// A credit returns when its message is applied or given up.
+    credits: Arc<Semaphore>,
+}
+
+impl<'s> Receiver<'s> {
+    pub fn new(shared: &'s Shared, target: u32, outbox: Arc<Outbox>, agent: AgentId, incarnation: u64) -> Self {
+        Self { shared, target, outbox, agent, incarnation, credits: Arc::new(Semaphore::new(CREDITS as usize)) }
+    }
+
+    /// Runs until the agent is gone or says what it may not. Says why it ended.
+    pub async fn run(
+        &self,
+        mut returning: Option<ReturningAgent>,
+        incoming: &mut BoxStream<'static, AgentToServer>,
+    ) -> DisconnectReason {
+        let Self { shared, target, outbox, .. } = self;
+        loop {
+            // After each heartbeat too: what it has not reported on may have been taken from its target.
+            let sufficient =
+                returning.as_ref().and_then(|agent| agent.sufficient(&shared.view.read().assignments.pipelines(*target)));
+            if let Some(sequence) = sufficient
+                && let Some(returning) = returning.take()
+                && self.holding_back(Box::pin(self.count_as_returned(returning, sequence))).await.is_none()
+            {
+                return DisconnectReason::ServerStopping;
+            }
+            let Some(message) = incoming.next().await else { return DisconnectReason::ConnectionClosed };
+            outbox.frame_received(shared.sessions.now());
+            let (sequence, mut reports) = match message {
+                AgentToServer::Heartbeat => continue,
+                AgentToServer::Fetched(reports) => {
+                    shared.others.fetches.record(*target, reports, &shared.view.read());
+                    continue;
+                }
+                AgentToServer::Hello(_) => return DisconnectReason::SecondHello,
+                AgentToServer::Report { sequence, reports } => (sequence, reports),
+            };
+            {
+                let projections = shared.view.read();
+                bound_reports(&mut reports, *target, &projections.observations, || projections.assignments.pipelines(*target));
+            }
+            if let Some(returning) = &mut returning {
+                returning.report(sequence, &reports);
+            }
+            if self.holding_back(Box::pin(self.hand_over(sequence, reports))).await.is_none() {
+                return DisconnectReason::ServerStopping;
+            }
+        }
+    }
+
+    /// Waits for `work` without reading the agent, whose silence does not count meanwhile.
+    async fn holding_back<T>(&self, work: impl Future<Output = T>) -> T {
+        self.outbox.hold_back(true);
+        let done = work.await;
+        self.outbox.frame_received(self.shared.sessions.now());
+        self.outbox.hold_back(false);
+        done
+    }
+
+    /// Lets the target count as connected once the messages up to `sequence` are applied, and its [`ReturningAgent::missing_reports`]. `None`
+    /// when the server stops.
+    async fn count_as_returned(&self, returning: ReturningAgent, sequence: u64) -> Option<()> {
+        let missing = self.missing_reports(returning).await?;
+        if !missing.is_empty() {
+            self.hand_over(sequence, missing).await?;
+            // With all credits back they are applied. Until then gateways would route by the reports that they replace.
+            drop(self.credits.acquire_many(CREDITS).await.ok()?);
+        }
+        self.outbox.await_reports(sequence);
+        Some(())
+    }
+
+    async fn missing_reports(&self, returning: ReturningAgent) -> Option<Vec<Report>> {
+        let target = self.target;
+        // State need not be read for most agents: a whole fleet returns at once.
+        if !self.shared.view.read().observations.runs_others(target, returning.reported()) {
+            return Some(Vec::new());
+        }
+        let permit = Arc::clone(&self.shared.reading).acquire_owned().await.ok()?;
+        let (view, agent) = (self.shared.node.view(), self.agent.clone());
+        let read = move || {
+            // The thread goes on when the session ends.
+            let _permit = permit;
+            returning.missing_reports(&view, target, &agent)
+        };
+        let missing = blocking(read).await?;
+        Some(
+            missing
+                .inspect_err(|error| tracing::warn!(target, %error, "failed to read the reports of a target"))
+                .unwrap_or_default(),
+        )
+    }
+
+    /// Hands over a message once the agent has a credit for it. `None` when the server stops.
+    async fn hand_over(&self, sequence: u64, reports: Vec<Report>) -> Option<()> {
+        let credit = Arc::clone(&self.credits).acquire_owned().await.ok()?;
+        let origin = ReportOrigin { agent: self.agent.clone(), incarnation: self.incarnation, sequence };
+        self.shared.reports.send(self.target, origin, reports, &self.outbox, credit).await.then_some(())
+    }
+}

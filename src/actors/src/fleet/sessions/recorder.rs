@@ -1,0 +1,73 @@
+//! Records which agents this server is connected to, once a second at most, and turns the wheel of their heartbeats.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::table::{SessionTable, TICK};
+use crate::supervision::supervise::blocking;
+use swell_model::{
+    command::FleetAction,
+    fleet::connected_to,
+    interfaces::{Proposal, ProposeError, Proposer},
+    principal::Principal,
+    tables::TablesError,
+};
+use swell_raft::Node;
+
+/// At most one command in this time.
+const PRESENCE_EVERY: Duration = Duration::from_secs(1);
+
+/// Why it is not recorded which agents are connected.
+#[derive(Debug, thiserror::Error)]
+pub enum PresenceError {
+    #[error(transparent)]
+    Tables(#[from] TablesError),
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
+/// Records presence until the server stops.
+pub(super) async fn record_presence(node: Node, server: u64, sessions: Arc<SessionTable>) -> Result<(), PresenceError> {
+    let mut leadership = node.leadership();
+    let mut ticks = interval(PRESENCE_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Without a leader nothing can be recorded.
+    while leadership.wait_for(|now| now.leader.is_some()).await.is_ok() {
+        ticks.tick().await;
+        match record_changes(&node, server, &sessions).await {
+            Ok(()) => {}
+            Err(PresenceError::Propose(error)) if !matches!(error, ProposeError::Stopped(_)) => {
+                tracing::warn!(%error, "failed to record which agents are connected, trying again");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Records who connected or disconnected since it was recorded last, also by this server before it was started again. What is recorded is
+/// read from state, so that a command that seemed to fail is noticed, and what the leader took away is recorded again. Projections would not
+/// do: after a start they take a while, and until then rollouts would count on agents that may be gone.
+pub(super) async fn record_changes(node: &Node, server: u64, sessions: &SessionTable) -> Result<(), PresenceError> {
+    let view = node.view();
+    let Some(recorded) = blocking(move || connected_to(&view, server)).await else { return Ok(()) };
+    let (recorded, connected) = (recorded?, sessions.connected());
+    if recorded != connected {
+        let (connected, disconnected) = (&connected - &recorded, &recorded - &connected);
+        let action = FleetAction::RecordPresence { server, connected, disconnected };
+        node.propose(Proposal::new(action, Principal::system("presence"))).await?;
+    }
+    Ok(())
+}
+
+/// Turns the sessions' wheel.
+pub(super) async fn turn_wheel(sessions: Arc<SessionTable>) -> Result<(), ProposeError> {
+    let mut ticks = interval(TICK);
+    // Sessions must not seem silent because this process was stopped for a while.
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        sessions.turn();
+    }
+}

@@ -1,0 +1,64 @@
+//! Cleans up after pipelines and repositories that were removed or renamed. What each step deletes or moves is the model's to say.
+
+use std::time::Duration;
+
+use crate::{
+    housekeeping::retention::RetentionTask,
+    supervision::{
+        leader_context::LeaderContext,
+        periodic::PeriodicTask as _,
+        reconciler::{ReconcileError, Reconciler, Requeue},
+    },
+};
+use swell_git::GitError;
+use swell_model::{
+    command::ClusterAction,
+    event::Subject,
+    ids::RepositoryName,
+    lifecycle::Cleanup,
+    tables::{ReadTables, Scan},
+};
+
+/// Cleanups that take a step in one pass, so that a long history does not hold up a short one.
+const CLEANUPS_A_PASS: usize = 16;
+
+/// Between a cache that could not be removed and the next try.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// Takes the steps of all cleanups.
+pub(crate) struct CleanupReconciler;
+
+impl Reconciler for CleanupReconciler {
+    const NAME: &'static str = "cleanup";
+
+    async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
+        let cleanups: Vec<Cleanup> = context.node.view().scan(&Scan::all(), CLEANUPS_A_PASS)?;
+        if cleanups.is_empty() {
+            return Ok(Requeue::OnChange);
+        }
+        let mut pause = RETRY_AFTER;
+        for Cleanup { subject, .. } in cleanups {
+            if let Subject::Repository(name) = &subject
+                && !remove_cache(context, name).await
+            {
+                continue;
+            }
+            context.propose(Self::NAME, ClusterAction::CleanUp { subject }).await?;
+            pause = Duration::ZERO;
+        }
+        // Artifacts that the steps let expire go now: the pipeline may have been removed to free the disk.
+        RetentionTask.run(context).await?;
+        Ok(Requeue::After(pause))
+    }
+}
+
+/// Returns whether the cache is gone. A refresh removes that of a repository which state does not have.
+async fn remove_cache(context: &LeaderContext, name: &RepositoryName) -> bool {
+    match context.repositories.refresh(name).await {
+        Ok(_) | Err(GitError::NoRepository { .. }) => true,
+        Err(error) => {
+            tracing::warn!(%error, repository = %name, "failed to remove the cache of a repository, trying again");
+            false
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Merges the bundles of hosted repositories. When that is worth it is the model's to say, how it is done the repositories'.
+
+use std::time::Duration;
+
+use crate::supervision::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError};
+use swell_model::{
+    ids::RepositoryName,
+    repository::Repository,
+    tables::{ReadTables as _, Scan},
+};
+
+/// How often the leader looks for repositories with many bundles.
+const POLL_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// Merges the bundles of one repository after the other.
+#[derive(Default)]
+pub(crate) struct BundlesTask {
+    /// Repositories that are still to be looked at.
+    left: Vec<RepositoryName>,
+}
+
+impl PeriodicTask for BundlesTask {
+    const NAME: &'static str = "bundles";
+    const FIRST_AFTER: Duration = POLL_INTERVAL;
+
+    /// Looks at one repository, since merging may take minutes. One that fails is tried again the next time.
+    async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
+        if self.left.is_empty() {
+            context.node.view().for_each(Scan::all(), |repository: Repository| self.left.push(repository.name))?;
+        }
+        let Some(name) = self.left.pop() else { return Ok(POLL_INTERVAL) };
+        match context.repositories.merge_bundles(&name).await {
+            Ok(false) => {}
+            Ok(true) => {
+                tracing::info!(repository = %name, "merged bundles of a repository");
+                // There may be more to merge.
+                self.left.push(name);
+            }
+            Err(error) => tracing::warn!(%error, repository = %name, "failed to merge the bundles of a repository"),
+        }
+        Ok(if self.left.is_empty() { POLL_INTERVAL } else { Duration::ZERO })
+    }
+}

@@ -1,0 +1,127 @@
+//! Gathers the pipelines that skip the same push into commands: in a repository with thousands of them, nearly all skip it at once. Must not
+//! know which pushes concern a pipeline.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use tokio::sync::{Semaphore, oneshot};
+
+use swell_model::{
+    command::PipelineAction,
+    ids::PipelineName,
+    interfaces::ProposeError,
+    pipeline::{SKIPPED_AT_ONCE_MAX, SkipReason},
+    repository::CommitId,
+};
+
+/// A moved ref and its commit. None if it was deleted.
+pub(crate) type MovedTo = (String, Option<CommitId>);
+
+type Answer = Result<(), ProposeError>;
+
+struct Waiting {
+    reason: SkipReason,
+    answer: oneshot::Sender<Answer>,
+}
+
+/// The pipelines that are to be recorded as skipping a push. Each waits for its answer, so they are no more than there are pipelines.
+pub(crate) struct SkippedPushes {
+    waiting: Mutex<BTreeMap<MovedTo, BTreeMap<PipelineName, Waiting>>>,
+    /// The right to propose for those that wait.
+    turn: Semaphore,
+}
+
+impl SkippedPushes {
+    pub fn new() -> Self {
+        Self { waiting: Mutex::default(), turn: Semaphore::new(1) }
+    }
+
+    /// Records that `pipeline` skips a push. `propose` is called for it and others that wait, or another one's `propose` for it.
+    ///
+    /// # Errors
+    /// Those of the command that it was in.
+    pub async fn skip<P: Future<Output = Answer>>(
+        &self,
+        pipeline: PipelineName,
+        moved_to: MovedTo,
+        reason: SkipReason,
+        propose: impl FnOnce(PipelineAction) -> P,
+    ) -> Answer {
+        let (answer, mut answered) = oneshot::channel();
+        self.waiting().entry(moved_to.clone()).or_default().insert(pipeline.clone(), Waiting { reason, answer });
+        // Whoever proposed for it has failed, and it is considered again.
+        let lost = |_| Err(ProposeError::NoLeader);
+        let _turn = tokio::select! {
+            biased;
+            answer = &mut answered => return answer.unwrap_or_else(lost),
+            turn = self.turn.acquire() => turn,
+        };
+        let taken = self.take(&pipeline, &moved_to);
+        if !taken.is_empty() {
+            let (git_ref, commit) = moved_to;
+            let pipelines = taken.iter().map(|(pipeline, waiting)| (pipeline.clone(), waiting.reason)).collect();
+            let answer = propose(PipelineAction::SkipPush { git_ref, commit, pipelines }).await;
+            for waiting in taken.into_values() {
+                // One that does not wait any more has ended with its actor.
+                waiting.answer.send(answer.clone()).ok();
+            }
+        }
+        answered.await.unwrap_or_else(lost)
+    }
+
+    /// Takes `pipeline` and as many others that skip the same push as one command may name. Takes none where it was taken already.
+    fn take(&self, pipeline: &PipelineName, moved_to: &MovedTo) -> BTreeMap<PipelineName, Waiting> {
+        let mut waiting = self.waiting();
+        let mut taken = BTreeMap::new();
+        let Some(of_push) = waiting.get_mut(moved_to) else { return taken };
+        taken.extend(of_push.remove_entry(pipeline));
+        while (1..SKIPPED_AT_ONCE_MAX).contains(&taken.len())
+            && let Some((pipeline, other)) = of_push.pop_first()
+        {
+            if !other.answer.is_closed() {
+                taken.insert(pipeline, other);
+            }
+        }
+        if of_push.is_empty() {
+            waiting.remove(moved_to);
+        }
+        taken
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, BTreeMap<MovedTo, BTreeMap<PipelineName, Waiting>>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use swell_model::apply::testing::{commit, name};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn push_that_thousands_of_pipelines_skip_takes_a_few_commands() {
+        let (pushes, commands) = (SkippedPushes::new(), &Mutex::new(Vec::new()));
+        let propose = |action| async move {
+            let PipelineAction::SkipPush { pipelines, .. } = action else { panic!("{action:?}") };
+            tokio::task::yield_now().await;
+            let mut commands = commands.lock().unwrap();
+            commands.push(pipelines.len());
+            // As a busy cluster does with one of them.
+            if commands.len() == 2 { Err(ProposeError::Busy) } else { Ok(()) }
+        };
+        let skips = (0..2000).map(|number| {
+            let moved_to = ("refs/heads/main".to_owned(), Some(commit(1)));
+            pushes.skip(name(&format!("p{number}")), moved_to, SkipReason::NoMatchingPath, propose)
+        });
+        let answers = futures::future::join_all(skips).await;
+        let commands = commands.lock().unwrap().clone();
+        assert_eq!(commands.iter().sum::<usize>(), 2000, "each is named once");
+        assert!(commands.len() <= 2000 / SKIPPED_AT_ONCE_MAX + 1 && commands.iter().all(|count| *count <= SKIPPED_AT_ONCE_MAX));
+        assert_eq!(answers.iter().filter(|answer| answer.is_err()).count(), commands[1]);
+        assert!(pushes.waiting().is_empty());
+    }
+}

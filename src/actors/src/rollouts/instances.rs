@@ -1,0 +1,67 @@
+//! Looks after instances between rollouts: it moves those of lost targets, and has unhealthy ones replaced. The rules are
+//! `model::rollout::selection` and `model::rollout::healing`.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    time::Duration,
+};
+
+use crate::supervision::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError};
+use swell_model::{
+    command::EnvironmentAction,
+    fleet::members,
+    ids::{EnvironmentName, PipelineName},
+    rollout::{
+        Deployment,
+        healing::{self, UnhealthySince},
+        selection,
+    },
+    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError},
+    units::Timestamp,
+};
+
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+/// Reads every deployment in each run.
+#[derive(Default)]
+pub(crate) struct InstancesTask {
+    unhealthy: BTreeMap<(EnvironmentName, PipelineName), UnhealthySince>,
+}
+
+impl InstancesTask {
+    fn due<T: ReadTables>(&mut self, tables: &T, now: Timestamp) -> Result<Vec<EnvironmentAction>, TablesError> {
+        let (mut before, mut environments, mut actions) = (std::mem::take(&mut self.unhealthy), BTreeMap::new(), Vec::new());
+        for deployment in tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
+            let (name, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
+            // The start of a rollout makes the first choice.
+            if !deployment.chosen.is_empty() && selection::choose(tables, &deployment)? != deployment.chosen {
+                actions.push(EnvironmentAction::MoveInstances { name: name.clone(), pipeline: pipeline.clone() });
+            }
+            let members = match environments.entry(name.clone()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(members(tables, &name)?),
+            };
+            let key = (name.clone(), pipeline.clone());
+            let since = before.remove(&key).unwrap_or_default();
+            let targets = self.unhealthy.entry(key).or_insert(since).overdue(tables, &deployment, members, now)?;
+            if !targets.is_empty() && healing::next_round(&deployment, now).is_some() {
+                actions.push(EnvironmentAction::Heal { name, pipeline, targets });
+            }
+        }
+        Ok(actions)
+    }
+}
+
+impl PeriodicTask for InstancesTask {
+    const NAME: &'static str = "instances";
+    /// After a change of leader, agents need some seconds to connect again.
+    const FIRST_AFTER: Duration = Duration::from_secs(10);
+
+    async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
+        let actions = self.due(&context.node.view(), context.node.now())?;
+        for action in actions {
+            context.propose(Self::NAME, action).await?;
+        }
+        Ok(CHECK_EVERY)
+    }
+}

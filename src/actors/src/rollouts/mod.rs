@@ -1,0 +1,7 @@
+//! Actors that move rollouts forward, and look after deployments between rollouts.
+
+pub mod calendar;
+pub mod failing_requests;
+pub mod instances;
+pub mod rollout;
+pub mod stragglers;

@@ -1,0 +1,292 @@
+//! One rollout: asks `model::rollout::decide` what to do next, proposes it, and measures how long the present gate has been watched. Sleeps
+//! until a change concerns the rollout, until its time has come, or until its checks are to be read again.
+
+mod checks;
+mod gates;
+
+use std::time::Duration;
+
+use roaring::RoaringBitmap;
+
+use self::checks::{Checks, READ_EVERY};
+use crate::supervision::{
+    awake_clock,
+    leader_context::LeaderContext,
+    reconciler::{ReconcileError, Reconciler, Requeue},
+    supervise::blocking,
+};
+use swell_model::{
+    command::RolloutAction,
+    digest::Digest,
+    ids::RolloutId,
+    interfaces::ProposeError,
+    rejection::Rejection,
+    rollout::{
+        BlockReason, Rollout, RolloutHead, Stage, StageClock, WaitReason,
+        checks::is_checked,
+        decide::{Conditions, Cooldown, awaits_members, next, next_due, promotion_step, start_or_reject},
+    },
+    tables::{ReadTables, TablesError, key},
+    units::Millis,
+};
+
+/// Between two tries to plan a rollout, while members return or the fleet changes under its plan.
+const PLAN_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// Steps of one reconciliation, so that one rollout never starves the others.
+const STEPS_MAX: usize = 8;
+
+/// Reconciles one rollout.
+pub(crate) struct RolloutReconciler {
+    id: RolloutId,
+    clock: StageClock,
+    /// Of the last decision, which was to wait.
+    cooldown: Option<Cooldown>,
+    /// None while there is nothing to check.
+    checks: Option<Checks>,
+}
+
+/// What follows from state as it is.
+#[derive(Debug, PartialEq)]
+enum Step {
+    Propose(RolloutAction),
+    /// Plan this rollout, which takes long.
+    Plan(Box<RolloutHead>),
+    /// See whether the release of this rollout has been healthy elsewhere for long enough.
+    Promotion(Box<RolloutHead>),
+    Wait(Requeue),
+}
+
+impl RolloutReconciler {
+    pub fn new(id: RolloutId) -> Self {
+        Self { id, clock: StageClock::default(), cooldown: None, checks: None }
+    }
+
+    /// The action that follows from the checks of the present step, at `now` of a monotonic clock.
+    async fn check(&mut self, context: &LeaderContext, now: Millis) -> Result<Option<RolloutAction>, TablesError> {
+        let head: Option<RolloutHead> = context.node.view().get(&key(self.id.0))?;
+        let kept = self.checks.take();
+        let Some(head) = head.filter(is_checked) else { return Ok(None) };
+        let elapsed = self.clock.elapsed(&head, now);
+        let checks = match kept.filter(|checks| checks.stage == Stage::of(&head)) {
+            Some(checks) => checks,
+            None => Checks::start(context, &head, elapsed)?,
+        };
+        self.checks.insert(checks).next(context, &head, (elapsed, now)).await
+    }
+
+    /// Reads the rollout, and its targets where a decision is due. The rest is as for [`RolloutReconciler::step`].
+    fn step_unless_cooling<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        presence: (RoaringBitmap, RoaringBitmap),
+        clocks: (Millis, Millis),
+    ) -> Result<Step, TablesError> {
+        let head: Option<RolloutHead> = tables.get(&key(self.id.0))?;
+        let Some(head) = head.filter(|head| !head.state.is_end()) else { return Ok(Step::Wait(Requeue::Done)) };
+        if let Some(left) = self.cooldown.as_ref().and_then(|cooldown| cooldown.left(&head, clocks.0)) {
+            return Ok(Step::Wait(Requeue::After(left.as_duration())));
+        }
+        let rollout = Rollout::with_head(tables, head)?;
+        let step = self.step(tables, &rollout, presence, clocks)?;
+        self.cooldown = match &step {
+            Step::Wait(Requeue::After(wait)) => Some(Cooldown::new(&rollout, clocks.0, Some(Millis(wait.as_millis() as u64)))),
+            Step::Wait(_) => Some(Cooldown::new(&rollout, clocks.0, None)),
+            _ => None,
+        };
+        Ok(step)
+    }
+
+    /// Decides the next step at `now` of a monotonic clock, by which the leader has led for `led_for`. `presence` are the connected and the
+    /// lost targets.
+    fn step<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        rollout: &Rollout,
+        presence: (RoaringBitmap, RoaringBitmap),
+        (now, led_for): (Millis, Millis),
+    ) -> Result<Step, TablesError> {
+        let elapsed = self.clock.elapsed(rollout, now);
+        let seen = Conditions::with_presence(tables, rollout, presence, elapsed)?;
+        let mut decision = next(tables, rollout, &seen)?;
+        if let Some(action) = decision.action.take() {
+            return Ok(Step::Propose(action));
+        }
+        if decision.waits_for == Some(WaitReason::Blocked(BlockReason::Planning)) {
+            let must_wait = awaits_members(tables, rollout, &seen, led_for)?;
+            return Ok(if must_wait {
+                Step::Wait(Requeue::After(PLAN_AGAIN_AFTER))
+            } else {
+                Step::Plan(Box::new(rollout.head.clone()))
+            });
+        }
+        if matches!(decision.waits_for, Some(WaitReason::Blocked(BlockReason::Promotion(_)))) {
+            return Ok(Step::Promotion(Box::new(rollout.head.clone())));
+        }
+        let due = next_due(tables, rollout, &seen, &decision)?;
+        if let Some(record) = self.clock.due_record(rollout, elapsed, due) {
+            return Ok(Step::Propose(record));
+        }
+        let quiet = StageClock::quiet_for(rollout, elapsed, due);
+        Ok(Step::Wait(quiet.map_or(Requeue::OnChange, |quiet| Requeue::After(quiet.as_duration()))))
+    }
+}
+
+impl Reconciler for RolloutReconciler {
+    const NAME: &'static str = "rollout";
+
+    fn span(&self) -> tracing::Span {
+        tracing::info_span!("reconcile", rollout = %self.id)
+    }
+
+    async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
+        for _ in 0..STEPS_MAX {
+            let now = || Millis(awake_clock::now().as_millis() as u64);
+            if let Some(action) = self.check(context, now()).await? {
+                context.propose(Self::NAME, action).await?;
+                continue;
+            }
+            let (presence, view) = context.presence_and_view();
+            let clocks = (now(), context.absence_clock.watched_for());
+            match self.step_unless_cooling(&view, presence, clocks)? {
+                Step::Propose(action) => {
+                    context.propose(Self::NAME, action).await?;
+                }
+                Step::Plan(rollout) => {
+                    let mut secret = Digest::default();
+                    getrandom::fill(&mut secret.0).map_err(ReconcileError::Random)?;
+                    let Some(action) = blocking(move || start_or_reject(&view, &rollout, secret)).await else {
+                        return Ok(Requeue::Done);
+                    };
+                    match context.propose(Self::NAME, action?).await {
+                        Ok(_) => {}
+                        // A fleet that changes all the time makes plans outdated: no failure, and no reason to plan without a pause.
+                        Err(ProposeError::Rejected(Rejection::PlanOutdated(_))) => return Ok(Requeue::After(PLAN_AGAIN_AFTER)),
+                        Err(error) => return Err(error.into()),
+                    }
+                }
+                Step::Promotion(rollout) => {
+                    if let Some(action) = promotion_step(&view, &rollout, context.node.now())? {
+                        context.propose(Self::NAME, action).await?;
+                    }
+                    return Ok(Requeue::After(PLAN_AGAIN_AFTER));
+                }
+                Step::Wait(Requeue::OnChange) if self.checks.is_some() => return Ok(Requeue::After(READ_EVERY)),
+                Step::Wait(Requeue::After(wait)) if self.checks.is_some() => return Ok(Requeue::After(wait.min(READ_EVERY))),
+                Step::Wait(requeue) => return Ok(requeue),
+            }
+        }
+        Ok(Requeue::After(Duration::ZERO))
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use swell_model::{
+        apply::testing::{CountedReads, FILE, World},
+        command::FleetAction,
+        fleet::{connected, lost, observation::Progress},
+        rollout::{Purpose, Verdict},
+    };
+
+    /// Time that the tests let pass.
+    const HOUR: Millis = Millis::from_secs(3600);
+
+    /// Carries out what the reconciler wants for an hour in which nothing else happens. Returns how many records it read and how many
+    /// commands it proposed after it first waited.
+    fn idle_hour(world: &mut World, id: RolloutId) -> (usize, usize) {
+        let (mut reconciler, mut now) = (RolloutReconciler::new(id), Millis(0));
+        let (mut reads, mut proposals, mut has_waited) = (0, 0, false);
+        while now < HOUR {
+            let tables = CountedReads::new(&world.tables);
+            let rollout = Rollout::load(&tables, id).unwrap().unwrap();
+            let presence = (connected(&world.tables).unwrap(), lost(&world.tables).unwrap());
+            let step = reconciler.step(&tables, &rollout, presence, (now, HOUR)).unwrap();
+            reads += if has_waited { tables.reads() } else { 0 };
+            match step {
+                Step::Propose(action) => {
+                    proposals += usize::from(has_waited);
+                    world.ok(action);
+                }
+                Step::Plan(_) | Step::Promotion(_) => panic!("it was planned"),
+                Step::Wait(Requeue::After(delay)) => now.0 += delay.as_millis() as u64,
+                Step::Wait(_) => break,
+            }
+            has_waited = true;
+        }
+        (reads, proposals)
+    }
+
+    /// Six targets that run a release, and a rollout to the next one.
+    fn begun() -> (World, RolloutId) {
+        let (mut world, file) = World::with_fleet(6, FILE);
+        world.deployed(1, &file);
+        let release = world.release(2, &file);
+        let id = world.start(&release, Purpose::Deploy).unwrap();
+        (world, id)
+    }
+
+    #[test]
+    fn rollout_that_waits_for_a_person_or_another_reads_and_writes_nothing() {
+        let (mut world, id) = begun();
+        let release = world.rollout(id).release.clone();
+        let next = world.start(&release, Purpose::Deploy).unwrap();
+        assert_eq!(idle_hour(&mut world, next), (0, 0), "blocked");
+        world.ok(RolloutAction::Pause { rollout: id, why: Some("lunch".into()) });
+        assert_eq!(idle_hour(&mut world, id), (0, 0), "paused");
+        world.ok(RolloutAction::Resume { rollout: id });
+        let all = world.members();
+        world.connect(1, &RoaringBitmap::new());
+        world.ok(FleetAction::DeclareLost { targets: all });
+        // It leaves the canary out first.
+        let mut left_out = RolloutReconciler::new(id);
+        let presence = (RoaringBitmap::new(), world.members());
+        let step = left_out.step(&world.tables, &world.rollout(id), presence, (Millis(0), HOUR)).unwrap();
+        let Step::Propose(action) = step else { panic!("{step:?}") };
+        world.ok(action);
+        assert_eq!(idle_hour(&mut world, id), (0, 0), "nobody is connected");
+    }
+
+    #[test]
+    fn progress_of_a_wave_is_not_each_time_a_reason_to_read_its_targets() {
+        let (mut world, file) = World::with_fleet(6, &FILE.replace(r#"[1, "50%", "100%"]"#, r#"["100%"]"#));
+        let release = world.release(1, &file);
+        let id = world.start(&release, Purpose::Deploy).unwrap();
+        world.change_wave(id);
+        let mut reconciler = RolloutReconciler::new(id);
+        let mut at = |world: &World, millis| {
+            let (tables, presence) = (CountedReads::new(&world.tables), (world.members(), RoaringBitmap::new()));
+            let step = reconciler.step_unless_cooling(&tables, presence, (Millis(millis), HOUR)).unwrap();
+            (step, tables.reads())
+        };
+        assert!(matches!(at(&world, 0), (Step::Wait(_), reads) if reads > 1));
+        world.report(0, Some(&release), Progress::Healthy, true);
+        assert_eq!(at(&world, 5), (Step::Wait(Requeue::After(Duration::from_millis(15))), 1));
+        assert!(matches!(at(&world, 20), (Step::Wait(_), reads) if reads > 1));
+        world.report(1, Some(&release), Progress::Failed, false);
+        let (step, _) = at(&world, 21);
+        assert!(matches!(step, Step::Propose(RolloutAction::RecordVerdict { verdict: Verdict::Fail, .. })), "{step:?}");
+    }
+
+    #[test]
+    fn baking_rollout_is_looked_at_when_its_time_is_due() {
+        let (mut world, id) = begun();
+        world.change_wave(id);
+        let release = world.rollout(id).release.clone();
+        world.wave_targets(id).iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+        world.judge(id, Verdict::Pass).unwrap();
+        let mut reconciler = RolloutReconciler::new(id);
+        let mut at = |world: &World, secs| {
+            let presence = (world.members(), RoaringBitmap::new());
+            reconciler.step(&world.tables, &world.rollout(id), presence, (Millis::from_secs(secs), HOUR)).unwrap()
+        };
+        assert_eq!(at(&world, 0), Step::Wait(Requeue::After(Duration::from_secs(5))));
+        let Step::Propose(record @ RolloutAction::RecordElapsed { .. }) = at(&world, 5) else { panic!("not recorded") };
+        world.ok(record);
+        assert_eq!(at(&world, 6), Step::Wait(Requeue::After(Duration::from_secs(4))));
+        world.pass_checks(id).unwrap();
+        assert!(matches!(at(&world, 10), Step::Propose(RolloutAction::RecordVerdict { .. })));
+    }
+}

@@ -1,0 +1,128 @@
+//! Makes the requests of HTTP and Prometheus gates, each in a task of its own, so that a slow answer delays no other step of the rollout.
+//! Knows nothing of verdicts.
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use tokio::{sync::watch, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::supervision::leader_context::LeaderContext;
+use swell_analysis::Weight;
+use swell_model::{
+    interfaces::{GateClient, QueryError},
+    pipeline_file,
+    release::{Release, release_key},
+    rollout::{
+        Gate, Rollout, RolloutHead,
+        checks::{GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times, query_interval},
+        instances,
+    },
+    routing::table::ServiceKey,
+    tables::{ReadTables as _, TablesError},
+    units::Millis,
+};
+
+/// Time between two tries of a comparison.
+const COMPARE_EVERY: Duration = Duration::from_secs(5);
+
+/// Where a task puts its latest reading.
+type Latest = watch::Sender<Option<GateReading>>;
+
+/// The tasks of one step, by the places of their gates in the pipeline file.
+#[derive(Default)]
+pub(super) struct GateTasks(BTreeMap<u8, (watch::Receiver<Option<GateReading>>, AbortOnDropHandle<()>)>);
+
+impl GateTasks {
+    /// Starts a task for each pending gate of the pipeline file. The step has been watched for `elapsed`.
+    pub fn start(context: &LeaderContext, head: &RolloutHead, elapsed: Millis) -> Result<Self, TablesError> {
+        let (view, mut tasks) = (context.node.view(), Self::default());
+        let places: Vec<u8> = head.pending.iter().filter_map(|gate| gate.place()).collect();
+        let release: Option<Release> = if places.is_empty() { None } else { view.get(&release_key(&head.release))? };
+        let Some(release) = release else { return Ok(tasks) };
+        let (rollout, duration) = (Rollout::with_head(&view, head.clone())?, head.step_duration());
+        for (place, gate) in
+            (0..).zip(release.file.deploy_to(&head.environment).gates).filter(|(place, _)| places.contains(place))
+        {
+            let (client, (latest, reading)) = (Arc::clone(&context.gates), watch::channel(None));
+            let query = gate.query(&head.release, &head.environment);
+            let task = match (&gate.http, release.file.service_of(&gate), head.stable.as_ref().filter(|_| gate.compare.is_some()))
+            {
+                (Some(path), Some(service), _) => {
+                    let key = ServiceKey {
+                        pipeline: head.pipeline.clone(),
+                        environment: head.environment.clone(),
+                        service: service.clone(),
+                    };
+                    let host = release.file.service[service].health.host_of(&key);
+                    tokio::spawn(check(
+                        client,
+                        instances::checked(&view, &rollout, &release, service)?,
+                        (host, path.clone()),
+                        latest,
+                    ))
+                }
+                (_, _, Some(old)) => {
+                    // With all traffic on the new release, the old one is compared as it was before the switch.
+                    let is_idle = rollout.present_step().is_some_and(|step| step.weight == Weight::ALL);
+                    let times = comparison_times(&gate, duration);
+                    let old_times = times.iter().map(|ago| Millis(ago.0 + if is_idle { duration.0 } else { 0 })).collect();
+                    let series = [(query, times), (gate.query(old, &head.environment), old_times)];
+                    tokio::spawn(compare(client, series, Millis(duration.0.saturating_sub(elapsed.0)), latest))
+                }
+                _ => tokio::spawn(poll(client, gate, query, query_interval(duration), latest)),
+            };
+            tasks.0.insert(place, (reading, AbortOnDropHandle::new(task)));
+        }
+        Ok(tasks)
+    }
+
+    /// Ends the tasks of gates that are not `pending` any more.
+    pub fn retain(&mut self, pending: &[Gate]) {
+        self.0.retain(|place, _| pending.iter().any(|gate| gate.place() == Some(*place)));
+    }
+
+    /// The latest reading of each gate that has one.
+    pub fn readings(&self) -> BTreeMap<u8, GateReading> {
+        self.0.iter().filter_map(|(place, (reading, _))| Some((*place, reading.borrow().clone()?))).collect()
+    }
+}
+
+/// Requests `path` from `instances` in turn. The next second's requests wait for the answers to this one's.
+async fn check(client: Arc<dyn GateClient>, instances: Vec<SocketAddr>, (host, path): (String, String), latest: Latest) {
+    let (mut reading, mut turn) = (HttpReading::default(), 0);
+    loop {
+        let chosen = (turn..turn + HTTP_REQUESTS_PER_SECOND as usize).filter_map(|turn| turn.checked_rem(instances.len()));
+        let requests: Vec<_> = chosen.map(|place| client.check(instances[place], &host, &path)).collect();
+        let next_second = sleep(Duration::from_secs(1));
+        join_all(requests).await.into_iter().for_each(|result| reading.record(result));
+        latest.send_replace(Some(GateReading::Http(reading.clone())));
+        turn += HTTP_REQUESTS_PER_SECOND as usize;
+        next_second.await;
+    }
+}
+
+async fn poll(client: Arc<dyn GateClient>, gate: pipeline_file::Gate, query: String, interval: Millis, latest: Latest) {
+    let mut reading = QueryReading::default();
+    loop {
+        reading.record(&gate, client.query(&query, Millis(0)).await);
+        latest.send_replace(Some(GateReading::Query(reading.clone())));
+        sleep(interval.as_duration()).await;
+    }
+}
+
+/// Reads the series of the new and of the old release once the bake, of which `left` remains, is over.
+async fn compare(client: Arc<dyn GateClient>, [new, old]: [(String, Vec<Millis>); 2], left: Millis, latest: Latest) {
+    sleep(left.as_duration()).await;
+    loop {
+        let (new, old) = tokio::join!(series(&*client, &new.0, &new.1), series(&*client, &old.0, &old.1));
+        latest.send_replace(Some(GateReading::Series(new.and_then(|new| Ok((new, old?))))));
+        sleep(COMPARE_EVERY).await;
+    }
+}
+
+/// The values of `query` at `times` before the present, without those at which it has no data.
+async fn series(client: &dyn GateClient, query: &str, times: &[Millis]) -> Result<Vec<f64>, QueryError> {
+    let queries: Vec<_> = times.iter().map(|ago| client.query(query, *ago)).collect();
+    join_all(queries).await.into_iter().filter(|answer| *answer != Err(QueryError::NoData)).collect()
+}

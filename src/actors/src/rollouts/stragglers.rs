@@ -1,0 +1,96 @@
+//! Targets that missed a rollout of one pipeline, or that are to restart: how long they have waited, and their next steps. How many may
+//! change at once is for `model::rollout::stragglers` and `model::rollout::restart_steps` to say.
+
+use std::collections::BTreeMap;
+
+use crate::supervision::awake_clock;
+use swell_model::{
+    command::EnvironmentAction,
+    fleet::connected_of,
+    ids::{EnvironmentName, PipelineName},
+    rollout::{
+        Deployment, DeploymentByPipeline, deployment_key, restart_steps,
+        stragglers::{self, StepClock},
+    },
+    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    units::Millis,
+};
+
+/// The stragglers of one pipeline.
+#[derive(Default)]
+pub(crate) struct Stragglers {
+    /// Steps by environment, by [`awake_clock`].
+    steps: BTreeMap<EnvironmentName, StepClock>,
+    /// The same for batches of restarts.
+    batches: BTreeMap<EnvironmentName, StepClock>,
+}
+
+/// What stragglers are to do now.
+pub(crate) struct NextSteps {
+    /// At most two for each environment.
+    pub actions: Vec<EnvironmentAction>,
+    /// Whether time alone may make a further step due: some of them or of the last step are connected, and nothing holds them. The end of
+    /// that changes the deployment, which wakes the pipeline.
+    pub is_more_expected: bool,
+}
+
+impl Stragglers {
+    /// Returns the next step in each environment of `pipeline`.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn next<T: ReadTables>(&mut self, tables: &T, pipeline: &PipelineName) -> Result<NextSteps, TablesError> {
+        let now = Millis(awake_clock::now().as_millis() as u64);
+        let (mut steps, mut next) = (BTreeMap::new(), NextSteps { actions: Vec::new(), is_more_expected: false });
+        let (mut batches, mut restarts) = (BTreeMap::new(), Vec::new());
+        for there in tables.scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)? {
+            let deployment: Option<Deployment> = tables.get(&deployment_key(&there.environment, pipeline))?;
+            let Some(deployment) = deployment else { continue };
+            if let Some(restart) = deployment.open_restart() {
+                let mut clock = self.batches.remove(&there.environment).unwrap_or_default();
+                let step = restart_steps::next(tables, &deployment, clock.elapsed(&restart.batch, now))?;
+                restarts.extend(step);
+                next.is_more_expected = true;
+                batches.insert(there.environment.clone(), clock);
+            }
+            if !deployment.is_catching_up() {
+                continue;
+            }
+            next.is_more_expected |= !deployment.holds_stragglers()
+                && !connected_of(tables, &(&deployment.stragglers | &deployment.catching_up))?.is_empty();
+            let mut clock = self.steps.remove(&there.environment).unwrap_or_default();
+            next.actions.extend(stragglers::next(tables, &deployment, clock.elapsed(&deployment.catching_up, now))?);
+            steps.insert(there.environment, clock);
+        }
+        // Last, since they take what stragglers leave of the limit when they are applied.
+        next.actions.extend(restarts);
+        (self.steps, self.batches) = (steps, batches);
+        Ok(next)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use roaring::RoaringBitmap;
+    use swell_model::{
+        apply::testing::{FILE, World, name},
+        command::RolloutAction,
+        rollout::Purpose,
+    };
+
+    #[test]
+    fn stragglers_are_not_looked_at_while_a_rollout_is_under_way() {
+        let (mut world, file) = World::with_fleet(2, FILE);
+        world.deployed(1, &file);
+        world.put(&Deployment { catching_up: RoaringBitmap::from([0]), ..world.deployment() });
+        let is_more_expected = |world: &World| Stragglers::default().next(&world.tables, &name("shop")).unwrap().is_more_expected;
+        assert!(is_more_expected(&world));
+        let release = world.release(2, &file);
+        let rollout = world.start(&release, Purpose::Deploy).unwrap();
+        assert!(!is_more_expected(&world));
+        world.ok(RolloutAction::Abort { rollout, why: Some("no".into()) });
+        assert!(is_more_expected(&world));
+    }
+}

@@ -1,0 +1,119 @@
+//! The subjects that a leader moves forward, one controller each.
+
+use std::sync::Arc;
+
+use ractor::{ActorCell, SpawnErr};
+
+use crate::{
+    builds::{build::BuildReconciler, commit_statuses::StatusReconciler, cron::CronReconciler, scheduler::SchedulerReconciler},
+    cluster::{
+        membership::{ChainsTask, MembershipReconciler},
+        notifier::NotifierTask,
+    },
+    fleet::certificates::CertificatesTask,
+    housekeeping::{
+        archiver::Archiver, cleanup::CleanupReconciler, retention::RetentionTask, sweep::SweepTask, water_marks::WaterMarksTask,
+    },
+    pushes::{bundles::BundlesTask, pipeline::PipelineReconciler, trigger::TriggerReconciler},
+    rollouts::{
+        calendar::CalendarTask, failing_requests::FailingRequestsTask, instances::InstancesTask, rollout::RolloutReconciler,
+    },
+    supervision::{
+        leader_context::LeaderContext,
+        periodic::Periodic,
+        reconciler::{self, Waker},
+    },
+};
+use swell_model::{
+    event::Subject,
+    ids::{BuildId, PipelineName, RolloutId},
+};
+
+/// What an actor of the leader is responsible for.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Controller {
+    Scheduler,
+    Membership,
+    Chains,
+    Archiver,
+    Retention,
+    WaterMarks,
+    Cleanup,
+    Sweep,
+    Bundles,
+    FailingRequests,
+    Instances,
+    Calendar,
+    Certificates,
+    /// By its place in [`LeaderContext::receivers`].
+    Notifier(usize),
+    Pipeline(PipelineName),
+    Cron(PipelineName),
+    Trigger(PipelineName),
+    Statuses(PipelineName),
+    Build(BuildId),
+    Rollout(RolloutId),
+}
+
+impl Controller {
+    /// Where a failure of the actor is recorded.
+    pub fn subject(&self) -> Subject {
+        match self {
+            Controller::Scheduler => Subject::Scheduler,
+            Controller::Archiver => Subject::Archive,
+            Controller::Membership
+            | Controller::Chains
+            | Controller::Retention
+            | Controller::WaterMarks
+            | Controller::Cleanup
+            | Controller::Sweep
+            | Controller::Bundles
+            | Controller::FailingRequests
+            | Controller::Instances
+            | Controller::Calendar
+            | Controller::Certificates
+            | Controller::Notifier(_) => Subject::Cluster,
+            Controller::Cron(name) | Controller::Pipeline(name) | Controller::Trigger(name) | Controller::Statuses(name) => {
+                Subject::Pipeline(name.clone())
+            }
+            Controller::Build(id) => Subject::Build(*id),
+            Controller::Rollout(id) => Subject::Rollout(*id),
+        }
+    }
+
+    /// The controllers of a pipeline that has a trigger.
+    pub fn of_trigger(name: PipelineName) -> [Self; 2] {
+        [Controller::Trigger(name.clone()), Controller::Statuses(name)]
+    }
+
+    /// Starts the actor.
+    pub async fn spawn(&self, context: Arc<LeaderContext>, supervisor: ActorCell) -> Result<Waker, SpawnErr> {
+        match self {
+            Controller::Scheduler => reconciler::spawn(SchedulerReconciler::default(), context, supervisor).await,
+            Controller::Membership => reconciler::spawn(MembershipReconciler, context, supervisor).await,
+            Controller::Chains => reconciler::spawn(Periodic::new(ChainsTask::default()), context, supervisor).await,
+            Controller::Archiver => reconciler::spawn(Periodic::new(Archiver::of_leader(&context)), context, supervisor).await,
+            Controller::Retention => reconciler::spawn(Periodic::new(RetentionTask), context, supervisor).await,
+            Controller::WaterMarks => reconciler::spawn(Periodic::new(WaterMarksTask::default()), context, supervisor).await,
+            Controller::Cleanup => reconciler::spawn(CleanupReconciler, context, supervisor).await,
+            Controller::Sweep => reconciler::spawn(Periodic::new(SweepTask::default()), context, supervisor).await,
+            Controller::Bundles => reconciler::spawn(Periodic::new(BundlesTask::default()), context, supervisor).await,
+            Controller::FailingRequests => {
+                reconciler::spawn(Periodic::new(FailingRequestsTask::default()), context, supervisor).await
+            }
+            Controller::Instances => reconciler::spawn(Periodic::new(InstancesTask::default()), context, supervisor).await,
+            Controller::Calendar => reconciler::spawn(Periodic::new(CalendarTask::default()), context, supervisor).await,
+            Controller::Certificates => reconciler::spawn(Periodic::new(CertificatesTask::default()), context, supervisor).await,
+            Controller::Notifier(place) => {
+                let task = NotifierTask::new(Arc::clone(&context.receivers[*place]));
+                reconciler::spawn(Periodic::new(task), context, supervisor).await
+            }
+            Controller::Pipeline(name) => reconciler::spawn(PipelineReconciler::new(name.clone()), context, supervisor).await,
+            Controller::Cron(name) => reconciler::spawn(CronReconciler(name.clone()), context, supervisor).await,
+            Controller::Trigger(name) => reconciler::spawn(TriggerReconciler::new(name.clone()), context, supervisor).await,
+            Controller::Statuses(name) => reconciler::spawn(StatusReconciler::new(name.clone()), context, supervisor).await,
+            Controller::Build(id) => reconciler::spawn(BuildReconciler::new(*id), context, supervisor).await,
+            Controller::Rollout(id) => reconciler::spawn(RolloutReconciler::new(*id), context, supervisor).await,
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! What the leader's actors work with. Whatever they propose is void once another server leads.
+
+use std::{
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, atomic::AtomicU64},
+    time::Duration,
+};
+
+use roaring::RoaringBitmap;
+use tokio::sync::{Semaphore, watch};
+
+use crate::{
+    builds::runner_liveness::RunnerLiveness,
+    fleet::{absence_clock::AbsenceClock, sessions::Sessions},
+    pushes::{push_reads::PushReads, remotes::Remotes, skipped_pushes::SkippedPushes},
+    supervision::{leader_projections::LeaderProjections, task_failures::TaskFailures, threads::Threads},
+};
+use swell_artifacts::store::ContentStore;
+use swell_model::{
+    archive::decide::ArchiveSettings,
+    cluster::Epoch,
+    command::{Action, Outcome},
+    interfaces::{CertificateOrders, GateClient, NotificationReceiver, Proposal, ProposeError, Proposer},
+    principal::Principal,
+};
+use swell_raft::{Node, View};
+use swell_repositories::{Commits, HostedRepositories};
+
+/// How long an actor waits until the projections show what it proposed.
+const SHOWN_WITHIN: Duration = Duration::from_secs(5);
+
+/// Reconciliations that read state at once. They read synchronously, some for half a second.
+const RECONCILER_THREADS: usize = 4;
+
+/// Builds that pipelines request at once. A push may concern thousands of them, and a rollback that somebody asks for waits behind these.
+const BUILD_REQUESTS_MAX: usize = 100;
+
+/// What a leader is started with.
+pub(crate) struct LeaderArguments {
+    pub node: Node,
+    /// The leadership that begins.
+    pub epoch: Epoch,
+    /// This server's number.
+    pub server: u64,
+    pub sessions: Sessions,
+    pub runners: Arc<RunnerLiveness>,
+    pub content: Arc<dyn ContentStore>,
+    pub repositories: HostedRepositories,
+    pub commits: Commits,
+    pub remotes: Arc<Remotes>,
+    pub receivers: Vec<Arc<dyn NotificationReceiver>>,
+    pub gates: Arc<dyn GateClient>,
+    pub certificates: Option<Arc<dyn CertificateOrders>>,
+    pub archive: ArchiveSettings,
+}
+
+/// What the leader's actors share.
+pub(crate) struct LeaderContext {
+    pub node: Node,
+    /// The leadership for which they act.
+    pub epoch: Epoch,
+    pub sessions: Sessions,
+    pub runners: Arc<RunnerLiveness>,
+    pub absence_clock: AbsenceClock,
+    pub content: Arc<dyn ContentStore>,
+    pub repositories: HostedRepositories,
+    pub commits: Commits,
+    pub remotes: Arc<Remotes>,
+    pub pushes: PushReads,
+    pub skipped_pushes: SkippedPushes,
+    pub task_failures: TaskFailures,
+    /// Sweeps of the content store that were completed.
+    pub sweeps: AtomicU64,
+    /// The right to request a build after a push.
+    pub build_requests: Semaphore,
+    /// Where reconcilers read and decide.
+    pub threads: Threads,
+    pub archive: ArchiveSettings,
+    pub receivers: Vec<Arc<dyn NotificationReceiver>>,
+    pub gates: Arc<dyn GateClient>,
+    pub certificates: Option<Arc<dyn CertificateOrders>>,
+    projections: RwLock<LeaderProjections>,
+    /// Log index of the projections.
+    applied: watch::Sender<u64>,
+}
+
+impl LeaderContext {
+    /// Starts the threads of its reconcilers.
+    pub fn start(arguments: LeaderArguments) -> std::io::Result<Self> {
+        let LeaderArguments {
+            remotes,
+            node,
+            epoch,
+            server: _,
+            sessions,
+            runners,
+            content,
+            repositories,
+            commits,
+            receivers,
+            gates,
+            certificates,
+            archive,
+        } = arguments;
+        Ok(Self {
+            absence_clock: AbsenceClock::new(),
+            pushes: PushReads::new(repositories.clone(), Arc::clone(&remotes)),
+            skipped_pushes: SkippedPushes::new(),
+            task_failures: TaskFailures::default(),
+            sweeps: AtomicU64::new(0),
+            build_requests: Semaphore::new(BUILD_REQUESTS_MAX),
+            threads: Threads::start("reconciler", RECONCILER_THREADS)?,
+            projections: RwLock::default(),
+            applied: watch::channel(0).0,
+            node,
+            epoch,
+            sessions,
+            runners,
+            content,
+            repositories,
+            commits,
+            remotes,
+            archive,
+            receivers,
+            gates,
+            certificates,
+        })
+    }
+
+    /// The present projections. Not to be held across a wait.
+    pub fn projections(&self) -> RwLockReadGuard<'_, LeaderProjections> {
+        self.projections.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The targets whose agents are connected to any server, and those that are lost, with a view of state that is not older. A target
+    /// counts as connected once its reports are applied, which an older view may lack.
+    pub fn presence_and_view(&self) -> ((RoaringBitmap, RoaringBitmap), View) {
+        let presence = {
+            let projections = self.projections();
+            (projections.presence.connected().clone(), projections.presence.lost().clone())
+        };
+        (presence, self.node.view())
+    }
+
+    /// The projections, for the one task that keeps them up to date.
+    pub fn projections_mut(&self) -> RwLockWriteGuard<'_, LeaderProjections> {
+        self.projections.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The projections show what was applied up to `index`.
+    pub fn set_applied(&self, index: u64) {
+        self.applied.send_replace(index);
+    }
+
+    /// Waits until the projections show what was applied up to `index`.
+    pub async fn wait_until_applied(&self, index: u64) {
+        let mut applied = self.applied.subscribe();
+        if tokio::time::timeout(SHOWN_WITHIN, applied.wait_for(|applied| *applied >= index)).await.is_err() {
+            tracing::warn!(index, "projections of the leader lag behind");
+        }
+    }
+
+    /// Proposes as `actor`, in this epoch. Tests let an actor panic just after, when the step is agreed and the actor has not noted it.
+    pub async fn propose(&self, actor: &str, action: impl Into<Action>) -> Result<Outcome, ProposeError> {
+        self.propose_for(Principal::system(actor), actor, action).await
+    }
+
+    /// The same in the name of whoever caused it.
+    pub async fn propose_for(
+        &self,
+        principal: Principal,
+        actor: &str,
+        action: impl Into<Action>,
+    ) -> Result<Outcome, ProposeError> {
+        let mut proposal = Proposal::new(action, principal);
+        proposal.epoch = Some(self.epoch);
+        let outcome = self.node.propose(proposal).await;
+        swell_system::crash::panic_point(actor);
+        outcome
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+pub(crate) mod tests {
+    use std::{path::Path, sync::mpsc, thread};
+
+    use futures::future::{self, BoxFuture};
+    use ractor::Actor;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::leader::Leader;
+    use swell_artifacts::store::{Embedded, EmbeddedOptions};
+    use swell_model::{
+        apply::testing::info, command::FleetAction, fleet::connected, interfaces::QueryError, trigger::testing::AnyStatus,
+        units::Millis,
+    };
+    use swell_repositories::RaftPushSink;
+
+    const PATIENCE: Duration = Duration::from_secs(20);
+
+    /// Reaches no instance, and has no Prometheus.
+    struct NoGates;
+
+    impl GateClient for NoGates {
+        fn check(&self, _: std::net::SocketAddr, _: &str, _: &str) -> BoxFuture<'static, Result<(), String>> {
+            Box::pin(future::err("connection refused".to_owned()))
+        }
+
+        fn query(&self, _: &str, _: Millis) -> BoxFuture<'static, Result<f64, QueryError>> {
+            Box::pin(future::err(QueryError::NotConfigured))
+        }
+    }
+
+    /// What the leader of a new cluster is started with. Nobody else records presence there.
+    pub(crate) async fn arguments(dir: &Path) -> LeaderArguments {
+        let node = Node::start(swell_raft::Options::new(dir.join("node"), 1)).await.unwrap();
+        let mut leadership = node.leadership();
+        let term = timeout(PATIENCE, leadership.wait_for(|now| now.is_leader)).await.unwrap().unwrap().term;
+        let content: Arc<dyn ContentStore> =
+            Arc::new(Embedded::open(dir.join("content"), EmbeddedOptions::default()).await.unwrap());
+        let sink = RaftPushSink { node: node.clone(), proposer: Arc::new(node.clone()), content: Arc::clone(&content) };
+        LeaderArguments {
+            epoch: Epoch(term),
+            server: 1,
+            sessions: Sessions::start(node.clone(), 1, Arc::clone(&content), &Threads::start("actors", 1).unwrap()).0,
+            runners: Arc::new(RunnerLiveness::new()),
+            repositories: HostedRepositories::open(dir.join("repositories"), Arc::new(sink)).await.unwrap(),
+            commits: Commits::new(node.clone(), None),
+            remotes: Arc::new(Remotes::new(swell_git::Mirrors::open(dir.join("mirrors")).await.unwrap(), Arc::new(AnyStatus))),
+            archive: ArchiveSettings::default(),
+            receivers: Vec::new(),
+            gates: Arc::new(NoGates),
+            certificates: None,
+            content,
+            node,
+        }
+    }
+
+    async fn apply(node: &Node, action: FleetAction) -> Outcome {
+        node.propose(Proposal::new(action, Principal::system("test"))).await.unwrap()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn state_is_never_older_than_the_presence_that_is_read_with_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let context = Arc::new(LeaderContext::start(arguments(dir.path()).await).unwrap());
+        let node = context.node.clone();
+        let ((held, is_held), (release, released)) = (mpsc::channel(), mpsc::channel::<()>());
+        let updated = Arc::clone(&context);
+        let update = thread::spawn(move || {
+            let _projections = updated.projections_mut();
+            held.send(()).unwrap();
+            released.recv().unwrap();
+        });
+        is_held.recv().unwrap();
+        let reader = thread::spawn(move || context.presence_and_view().1.applied());
+        let reported = apply(&node, FleetAction::Join { info: info(0) }).await;
+        release.send(()).unwrap();
+        update.join().unwrap();
+        assert!(reader.join().unwrap() >= reported.last_event.index);
+        node.shutdown().await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn agents_that_were_connected_before_a_restart_are_not_when_the_leader_begins() {
+        let dir = tempfile::tempdir().unwrap();
+        let arguments = arguments(dir.path()).await;
+        let node = arguments.node.clone();
+        apply(&node, FleetAction::Join { info: info(0) }).await;
+        let (connected_before, none) = (RoaringBitmap::from([0]), RoaringBitmap::new());
+        apply(&node, FleetAction::RecordPresence { server: 1, connected: connected_before, disconnected: none.clone() }).await;
+        let (leader, ended) = Actor::spawn(None, Leader, arguments).await.unwrap();
+        assert_eq!(connected(&node.view()).unwrap(), none);
+        leader.stop(None);
+        ended.await.unwrap();
+        node.shutdown().await.unwrap();
+    }
+}

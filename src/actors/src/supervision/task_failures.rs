@@ -1,0 +1,66 @@
+//! Counts the failed runs of tasks that outlive their errors, so that the leader records them as it does actors that keep failing. Such a
+//! task runs too seldom for its supervisor to count restarts. Knows nothing of what the tasks do.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
+
+use swell_model::event::Subject;
+
+/// From this many failed runs in a row on, a task counts as failing.
+const FAILING_FROM: u32 = 3;
+
+/// The tasks whose last run failed.
+#[derive(Default)]
+pub(crate) struct TaskFailures {
+    tasks: Mutex<FailedTasks>,
+    is_changed: AtomicBool,
+}
+
+/// By the subject under which a failure is recorded, and the task's name.
+type FailedTasks = BTreeMap<(Subject, &'static str), FailedRuns>;
+
+#[derive(Default)]
+struct FailedRuns {
+    in_a_row: u32,
+    /// The error of the run that made it count as failing. Later ones would be an event each.
+    why: Option<String>,
+}
+
+impl TaskFailures {
+    fn lock(&self) -> MutexGuard<'_, FailedTasks> {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts a run that failed.
+    pub fn count(&self, task: &'static str, subject: Subject, why: String) {
+        let mut tasks = self.lock();
+        let failed = tasks.entry((subject, task)).or_default();
+        failed.in_a_row = failed.in_a_row.saturating_add(1);
+        if failed.in_a_row == FAILING_FROM {
+            failed.why = Some(why);
+            self.is_changed.store(true, SeqCst);
+        }
+    }
+
+    /// Forgets the failures of a task that has succeeded.
+    pub fn clear(&self, task: &'static str, subject: Subject) {
+        if self.lock().remove(&(subject, task)).is_some_and(|failed| failed.why.is_some()) {
+            self.is_changed.store(true, SeqCst);
+        }
+    }
+
+    /// Whether [`Self::failing`] has changed since the last call.
+    pub fn take_changed(&self) -> bool {
+        self.is_changed.swap(false, SeqCst)
+    }
+
+    /// The subjects of the tasks that keep failing, each with its error.
+    pub fn failing(&self) -> Vec<(Subject, String)> {
+        self.lock().iter().filter_map(|((subject, _), failed)| Some((subject.clone(), failed.why.clone()?))).collect()
+    }
+}

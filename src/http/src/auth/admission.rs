@@ -1,0 +1,75 @@
+//! Holds the hello of an agent or gateway to its token, before whoever serves the session sees it. Knows nothing of later messages.
+
+use std::net::IpAddr;
+
+use futures::{SinkExt as _, StreamExt as _, stream};
+use tokio::time::timeout;
+
+use crate::{
+    app::App,
+    auth::{authentication::token_of, caller::Caller},
+    problem::Problem,
+};
+use swell_model::{
+    interfaces::{Link, Outgoing},
+    principal::Principal,
+    routing::messages::{GatewayHello, ServerToGateway},
+    token::{
+        Denial, Grant,
+        admission::{Mismatch, admit_agent, admit_gateway},
+    },
+    wire::{AgentToServer, Refusal, SILENCE_MAX, ServerToAgent},
+};
+
+/// A machine that has proved its token and not yet said who it is.
+pub struct Admission {
+    sender: Principal,
+    peer: IpAddr,
+    grant: Box<Grant>,
+}
+
+impl Admission {
+    /// Reads what the caller's token grants.
+    pub fn of(app: &App, Caller(sender): Caller) -> Result<Self, Problem> {
+        let peer = sender.origin.as_ref().ok_or_else(|| Problem::internal("a caller has no origin"))?.address;
+        Ok(Self { grant: Box::new(token_of(app, &sender)?.grant), sender, peer })
+    }
+
+    /// Waits for an agent's first message, which stays in `link`, and says whether the session may go on. A hello at any other place
+    /// ends a session by itself.
+    pub async fn agent(self, app: &App, link: &mut Link<AgentToServer, ServerToAgent>) -> bool {
+        let Ok(Some(first)) = timeout(SILENCE_MAX.as_duration(), link.incoming.next()).await else { return false };
+        if let AgentToServer::Hello(hello) = &first
+            && let Err(mismatch) = admit_agent(&self.grant, &hello.info, self.peer)
+        {
+            self.refuse(app, mismatch, &mut link.outgoing, ServerToAgent::Refused).await;
+            return false;
+        }
+        let rest = std::mem::replace(&mut link.incoming, stream::empty().boxed());
+        link.incoming = stream::iter(vec![first]).chain(rest).boxed();
+        true
+    }
+
+    /// The hello of a gateway, narrowed to its environments. None if it is refused.
+    pub async fn gateway(self, app: &App, hello: GatewayHello, outgoing: &mut Outgoing<ServerToGateway>) -> Option<GatewayHello> {
+        match admit_gateway(&self.grant, &hello.name, &hello.serves) {
+            Ok(serves) => Some(GatewayHello { serves, ..hello }),
+            Err(mismatch) => {
+                self.refuse(app, mismatch, outgoing, ServerToGateway::Refused).await;
+                None
+            }
+        }
+    }
+
+    async fn refuse<Out>(self, app: &App, mismatch: Mismatch, outgoing: &mut Outgoing<Out>, message: fn(Refusal) -> Out) {
+        let Mismatch { property, claimed, granted } = mismatch;
+        app.denials.record(self.sender, Denial::Forbidden, &format!("session with {property} `{claimed}`"));
+        let reason = format!(
+            "its token grants {property} `{granted}`, not `{claimed}`; to change that, revoke it and join again with a token from `swell cluster token`"
+        );
+        let refusal = message(Refusal::Rejected { code: "not_granted".to_owned(), reason });
+        if !matches!(timeout(SILENCE_MAX.as_duration(), outgoing.send(refusal)).await, Ok(Ok(()))) {
+            tracing::debug!("the other side was gone before it was refused");
+        }
+    }
+}

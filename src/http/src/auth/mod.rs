@@ -1,0 +1,12 @@
+//! Who sends a request, whether they may, and the record of refusals.
+
+pub mod access;
+pub mod access_rules;
+pub mod admission;
+pub mod authentication;
+pub mod browser;
+pub mod caller;
+pub mod denials;
+pub mod peer;
+pub mod token_freshness;
+pub mod token_uses;

@@ -1,0 +1,40 @@
+//! Brings this server's state up to date before a request is refused for a token that may only be newer than that state. Strangers can
+//! ask for this, so those who wait are bounded.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use swell_raft::Node;
+use tokio::{sync::Semaphore, time::timeout};
+
+use crate::problem::Problem;
+
+const WAITING_MAX: usize = 1024;
+/// Longer than an election takes.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The requests that wait for newer state.
+pub struct TokenFreshness {
+    waiting: Semaphore,
+}
+
+impl Default for TokenFreshness {
+    fn default() -> Self {
+        Self { waiting: Semaphore::new(WAITING_MAX) }
+    }
+}
+
+impl TokenFreshness {
+    /// Waits until `node` has applied all that was acknowledged before this call. Its problem can be retried.
+    pub async fn wait(&self, node: &Node) -> Result<(), Problem> {
+        let caught_up = async {
+            let _place = self.waiting.try_acquire().ok()?;
+            node.linearizable_view().await.ok().map(drop)
+        };
+        timeout(WAIT_MAX, caught_up).await.ok().flatten().ok_or_else(|| {
+            let detail = "this server does not know the token or certificate to be valid, and cannot ask a leader now";
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_leader", detail, "retry in a moment, or use another server")
+                .retryable()
+        })
+    }
+}

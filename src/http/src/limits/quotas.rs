@@ -1,0 +1,256 @@
+//! Limits of each principal: how many requests it begins in a second, and how many of a class it has under way. The limits of classes keep
+//! kinds of load apart; these keep one sender from taking a class for itself. Knows nothing of single endpoints.
+
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher as _, RandomState},
+    num::NonZeroU32,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use axum::response::{IntoResponse as _, Response};
+use hyper::{
+    StatusCode,
+    header::{HeaderValue, RETRY_AFTER},
+};
+
+use crate::{
+    limits::request_classes::{Limits, RequestClass},
+    problem::Problem,
+};
+use swell_model::principal::{Principal, Role};
+
+/// A principal that was quiet may send the requests of this time at once.
+const BURST: Duration = Duration::from_secs(10);
+/// A runner asks for all of its builds, so its rate is so many times that of others.
+const RUNNER_RATE_TIMES: u32 = 10;
+/// Below this number of accounts, none is forgotten.
+const ACCOUNTS_MIN: usize = 1024;
+
+/// The limits that each principal has. `None`: there is no such limit.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Quota {
+    /// Requests a second.
+    pub rate: Option<NonZeroU32>,
+    /// Requests of one class under way; never more than a quarter of the class.
+    pub concurrency: Option<NonZeroU32>,
+}
+
+/// The limit that a request would exceed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exceeded {
+    Rate { per_second: u32 },
+    Concurrency { class: RequestClass, under_way: u32 },
+}
+
+impl Exceeded {
+    /// The answer to the request of `sender`.
+    pub fn answer(self, sender: Option<&Principal>) -> Response {
+        let sender = sender.map_or_else(|| "senders without a token".to_owned(), ToString::to_string);
+        let (limit, setting) = match self {
+            Self::Rate { per_second } => (format!("{per_second} requests a second"), "token_rate"),
+            Self::Concurrency { class, under_way } => (format!("{under_way} {} at once", class.name()), "token_concurrency"),
+        };
+        let detail = format!("this server allows {sender} {limit}");
+        let hint = format!(
+            "retry in a moment, and give each program a token with its own name; `{setting}` in the server's file sets the limit"
+        );
+        let mut response = Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", detail, hint).retryable().into_response();
+        // The lowest rate is one request a second.
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
+        response
+    }
+}
+
+/// The use that one principal makes of its limits.
+#[derive(Debug)]
+struct Account {
+    /// When its requests so far would have been sent at exactly its rate (the generic cell rate algorithm).
+    paid_at: Instant,
+    under_way: [u32; RequestClass::COUNT],
+}
+
+#[derive(Debug, Default)]
+struct Accounts {
+    /// By a keyed hash of role and name, so that a request copies no name.
+    by_sender: HashMap<u64, Arc<Mutex<Account>>>,
+    /// How many were left when idle ones were last forgotten.
+    active: usize,
+}
+
+/// The accounts of principals that have a request under way or sent one lately, and at most as many again.
+#[derive(Debug)]
+pub struct Quotas {
+    quota: Quota,
+    limits: Limits,
+    hasher: RandomState,
+    accounts: Mutex<Accounts>,
+}
+
+impl Quotas {
+    /// Gives each principal `quota`, of classes that have `limits`.
+    pub fn new(quota: Quota, limits: Limits) -> Self {
+        Self { quota, limits, hasher: RandomState::new(), accounts: Mutex::default() }
+    }
+
+    /// Counts a request until the returned share is dropped. A refused one costs nothing. All who send no token have one account, without a
+    /// rate: a stranger could use it up, and a load balancer would take this server for dead.
+    pub fn admit(&self, sender: Option<&Principal>, class: RequestClass, now: Instant) -> Result<Share, Exceeded> {
+        let places = u32::try_from(self.limits.of(class)).unwrap_or(u32::MAX);
+        let (rate, concurrency) = (self.quota.rate.map(u32::from), self.quota.concurrency.map(u32::from));
+        let half = concurrency.map(|_| places / 2);
+        let (rate, concurrency) = match sender.map(|sender| sender.role) {
+            None => (None, half),
+            Some(Role::Runner) if class != RequestClass::Certificates => {
+                (rate.map(|rate| rate.saturating_mul(RUNNER_RATE_TIMES)), half)
+            }
+            Some(_) => (rate, concurrency.map(|concurrency| concurrency.min(places / 4))),
+        };
+        self.count(sender, class, (rate, concurrency), now)
+    }
+
+    /// The same for a download of a regional cache. It asks for a whole region, so it has no rate and half of the class.
+    pub fn admit_cache(&self, sender: Option<&Principal>, now: Instant) -> Result<Share, Exceeded> {
+        let half = u32::try_from(self.limits.of(RequestClass::Content) / 2).unwrap_or(u32::MAX);
+        self.count(sender, RequestClass::Content, (None, self.quota.concurrency.map(|_| half)), now)
+    }
+
+    fn count(
+        &self,
+        sender: Option<&Principal>,
+        class: RequestClass,
+        (rate, concurrency): (Option<u32>, Option<u32>),
+        now: Instant,
+    ) -> Result<Share, Exceeded> {
+        let shared = self.account(sender, class, now);
+        let mut account = lock(&shared);
+        let under_way = account.under_way[class as usize];
+        if concurrency.is_some_and(|concurrency| under_way >= concurrency.max(1)) {
+            return Err(Exceeded::Concurrency { class, under_way });
+        }
+        if let Some(per_second) = rate.filter(|_| account.paid_at >= now + BURST) {
+            return Err(Exceeded::Rate { per_second });
+        }
+        let cost = rate.map_or(Duration::ZERO, |rate| Duration::from_secs(1) / rate);
+        account.paid_at = account.paid_at.max(now) + cost;
+        account.under_way[class as usize] += 1;
+        drop(account);
+        Ok(Share { account: shared, class, cost })
+    }
+
+    fn account(&self, sender: Option<&Principal>, class: RequestClass, now: Instant) -> Arc<Mutex<Account>> {
+        // Join tokens all have one name, and one that has ended must not keep the others out.
+        let token = sender.and_then(|sender| sender.origin.as_ref()?.token).filter(|_| class == RequestClass::Certificates);
+        let key = self.hasher.hash_one(sender.map(|sender| (sender.role, &sender.name, token)));
+        let mut accounts = lock(&self.accounts);
+        if accounts.by_sender.len() >= ACCOUNTS_MIN.max(2 * accounts.active) {
+            accounts.by_sender.retain(|_, account| Arc::strong_count(account) > 1 || lock(account).paid_at > now);
+            accounts.active = accounts.by_sender.len();
+        }
+        let new = || Arc::new(Mutex::new(Account { paid_at: now, under_way: [0; RequestClass::COUNT] }));
+        Arc::clone(accounts.by_sender.entry(key).or_insert_with(new))
+    }
+}
+
+/// One request in its sender's account.
+#[derive(Debug)]
+pub struct Share {
+    account: Arc<Mutex<Account>>,
+    class: RequestClass,
+    /// The time between two requests at the sender's rate.
+    cost: Duration,
+}
+
+impl Share {
+    /// Counts further work of this request as another request, and returns when it may be done. It takes nothing of the burst, which stays
+    /// for the sender's other requests.
+    pub fn reserve(&self, now: Instant) -> Instant {
+        let mut account = lock(&self.account);
+        let turn = account.paid_at.max(now);
+        account.paid_at = turn + self.cost;
+        turn
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        lock(&self.account).under_way[self.class as usize] -= 1;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use RequestClass::{Read, Watch};
+    use swell_model::{ids::TokenId, principal::Origin};
+
+    fn quotas(rate: u32, concurrency: u32) -> Quotas {
+        let quota = Quota { rate: NonZeroU32::new(rate), concurrency: NonZeroU32::new(concurrency) };
+        Quotas::new(quota, Limits { reads: 8, ..Limits::default() })
+    }
+
+    fn viewer(name: &str) -> Principal {
+        Principal::new(Role::Viewer, name)
+    }
+
+    #[test]
+    fn principal_has_its_burst_and_then_its_rate() {
+        let (quotas, now) = (quotas(2, 0), Instant::now());
+        let admitted = |sender: &Principal, at| (0..999).filter(|_| quotas.admit(Some(sender), Read, at).is_ok()).count();
+        assert_eq!(admitted(&viewer("eve"), now), 20);
+        assert_eq!(admitted(&viewer("eve"), now + Duration::from_secs(1)), 2);
+        assert_eq!(admitted(&viewer("eve"), now + 100 * BURST), 20);
+        assert_eq!(admitted(&viewer("ada"), now), 20);
+        assert_eq!(admitted(&Principal::new(Role::Runner, "ada"), now), 200);
+    }
+
+    #[test]
+    fn cache_has_no_rate_since_it_asks_for_a_whole_region() {
+        let (quotas, now, cache) = (quotas(2, 0), Instant::now(), Principal::new(Role::Agent, "cache"));
+        assert!((0..9999).all(|_| quotas.admit_cache(Some(&cache), now).is_ok()));
+    }
+
+    #[test]
+    fn nobody_takes_a_whole_class() {
+        let (quotas, now, eve) = (quotas(0, 5), Instant::now(), viewer("eve"));
+        let held = |sender, class| (0..99).filter_map(|_| quotas.admit(sender, class, now).ok()).collect::<Vec<_>>();
+        let shares = [held(Some(&eve), Watch), held(Some(&eve), Read), held(None, Read)];
+        assert_eq!(shares.map(|shares| shares.len()), [5, 2, 4]);
+        assert_eq!(held(Some(&eve), Watch).len(), 5, "those before have ended");
+    }
+
+    #[test]
+    fn join_token_keeps_no_other_out() {
+        let (quotas, now) = (quotas(0, 64), Instant::now());
+        let held = [1, 2].map(|token| {
+            let origin = Origin { token: Some(TokenId(token)), address: [192, 0, 2, 1].into() };
+            let sender = Principal::new(Role::Runner, "join").with_origin(origin);
+            (0..99).filter_map(|_| quotas.admit(Some(&sender), RequestClass::Certificates, now).ok()).collect::<Vec<_>>()
+        });
+        assert_eq!(held.map(|shares| shares.len()), [8, 8]);
+    }
+
+    #[test]
+    fn streams_of_one_principal_take_turns_at_its_rate() {
+        let (quotas, now) = (quotas(1, 0), Instant::now());
+        let streams = [(); 2].map(|()| quotas.admit(Some(&viewer("eve")), Watch, now).unwrap());
+        assert_eq!([0, 1, 0].map(|stream| (streams[stream].reserve(now) - now).as_secs()), [2, 3, 4]);
+    }
+
+    #[test]
+    fn only_idle_accounts_are_forgotten() {
+        let (quotas, now) = (quotas(1, 1), Instant::now());
+        let _held = quotas.admit(Some(&viewer("eve")), Read, now).unwrap();
+        for number in 0..5000 {
+            quotas.admit(Some(&viewer(&number.to_string())), Read, now + number * BURST).unwrap();
+        }
+        assert!(lock(&quotas.accounts).by_sender.len() <= ACCOUNTS_MIN);
+        assert!(quotas.admit(Some(&viewer("eve")), Read, now).is_err());
+    }
+}

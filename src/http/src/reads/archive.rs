@@ -1,0 +1,329 @@
+//! Reads what left state for the archive, within bounds a request, and continues lists of state there. Knows nothing of routes.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+use tokio::sync::SemaphorePermit;
+
+use crate::{app::App, problem::Problem, reads::page::DECODED_MAX};
+use swell_artifacts::{
+    segments::{
+        Limits, SegmentError, SegmentReader,
+        events::{EventsRead, NewestEvents, Wanted, events_after, events_before, newest_about},
+        records::{self, Order, RecordsRead},
+    },
+    store::StoreError,
+};
+use swell_model::{
+    archive::{ArchiveKind, SegmentSummary, segments_of},
+    build::Build,
+    cluster::Cluster,
+    event::{Event, EventSeq, Subject},
+    ids::PipelineName,
+    pipeline::Pipeline,
+    rollout::{Rollout, RolloutHead},
+    tables::{ReadTables, TablesError, key},
+    units::Timestamp,
+};
+use swell_raft::View;
+
+/// The code of the problem that a request has read all that it may.
+const OVER_LIMIT: &str = "archive_limit";
+
+/// The segments of `kind` that state names, those with the latest content first.
+pub fn roots<T: ReadTables>(tables: &T, kind: ArchiveKind) -> Result<Vec<SegmentSummary>, TablesError> {
+    Ok(segments_of(tables, kind)?.into_iter().map(|segment| segment.summary).collect())
+}
+
+/// The last event that is in the archive and no longer in the event log.
+pub fn sealed_up_to<T: ReadTables>(tables: &T) -> Result<EventSeq, TablesError> {
+    Ok(Cluster::load(tables)?.events_archived_to)
+}
+
+/// One read of the archive. What it reads may be merged meanwhile: then the segments that state names now are read instead.
+struct ArchiveRead<'a> {
+    app: &'a App,
+    kind: ArchiveKind,
+    reader: SegmentReader,
+    _permit: SemaphorePermit<'a>,
+    is_repeated: bool,
+}
+
+impl<'a> ArchiveRead<'a> {
+    /// Begins with all of a request's limits left.
+    async fn begin(app: &'a App, kind: ArchiveKind) -> Result<Self, Problem> {
+        // Never closed while the app lives.
+        let permit = app.archive_reads.acquire().await.map_err(Problem::internal)?;
+        let reader = SegmentReader::new(Arc::clone(&app.content), Limits::default());
+        Ok(Self { app, kind, reader, _permit: permit, is_repeated: false })
+    }
+
+    /// The segments that state names now.
+    async fn roots(&self) -> Result<Vec<SegmentSummary>, Problem> {
+        let kind = self.kind;
+        self.app.read(move |view| Ok(roots(view, kind)?)).await
+    }
+
+    /// The answer, or none if it is to be read once more.
+    fn answer<T>(&mut self, read: Result<T, SegmentError>) -> Option<Result<T, Problem>> {
+        let was_merged = matches!(read, Err(SegmentError::Store(StoreError::NotFound(_))));
+        if was_merged && !std::mem::replace(&mut self.is_repeated, true) {
+            return None;
+        }
+        Some(read.map_err(problem))
+    }
+}
+
+fn problem(error: SegmentError) -> Problem {
+    match error {
+        SegmentError::OverLimit { .. } => {
+            let hint = "ask for fewer items, or for those of one pipeline or subject; what is newer is read without the archive";
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, OVER_LIMIT, error.to_string(), hint)
+        }
+        SegmentError::Damaged { .. } | SegmentError::UnknownFormat { .. } => {
+            tracing::error!(%error, "archive cannot be read");
+            let hint = "what is newer than the archive is not concerned";
+            Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "archive_unreadable", error.to_string(), hint)
+        }
+        error => Problem::internal(error),
+    }
+}
+
+/// The archived record with `number`; `pipeline` is needed for releases only.
+pub async fn find<R: DeserializeOwned>(
+    app: &App,
+    kind: ArchiveKind,
+    pipeline: Option<&PipelineName>,
+    number: u64,
+) -> Result<Option<R>, Problem> {
+    let mut archive = ArchiveRead::begin(app, kind).await?;
+    loop {
+        let roots = archive.roots().await?;
+        let found = records::find(&mut archive.reader, roots, pipeline, number).await;
+        if let Some(answer) = archive.answer(found) {
+            return answer;
+        }
+    }
+}
+
+/// Up to `limit` archived records in `order`.
+pub async fn page<R: DeserializeOwned>(
+    app: &App,
+    kind: ArchiveKind,
+    order: &Order,
+    limit: usize,
+) -> Result<RecordsRead<R>, Problem> {
+    let mut archive = ArchiveRead::begin(app, kind).await?;
+    loop {
+        let roots = archive.roots().await?;
+        let page = records::page(&mut archive.reader, roots, order, limit).await;
+        if let Some(answer) = archive.answer(page) {
+            return answer;
+        }
+    }
+}
+
+/// Up to `limit` events after `cursor` that are `wanted`, from the archive.
+pub async fn events(app: &App, cursor: EventSeq, wanted: Wanted<'_>, limit: usize) -> Result<EventsRead, Problem> {
+    let mut archive = ArchiveRead::begin(app, ArchiveKind::Events).await?;
+    loop {
+        let roots = archive.roots().await?;
+        let events = events_after(&mut archive.reader, roots, cursor, wanted, limit).await;
+        if let Some(answer) = archive.answer(events) {
+            return answer;
+        }
+    }
+}
+
+/// About `limit` archived events before `before`, newest first, among which are all that are `wanted` and within `window`.
+pub async fn earlier_events(
+    app: &App,
+    before: EventSeq,
+    window: (Timestamp, Timestamp),
+    wanted: Wanted<'_>,
+    limit: usize,
+) -> Result<Vec<Event>, Problem> {
+    let mut archive = ArchiveRead::begin(app, ArchiveKind::Events).await?;
+    loop {
+        let roots = archive.roots().await?;
+        let events = events_before(&mut archive.reader, roots, before, window, (wanted, limit)).await;
+        if let Some(answer) = archive.answer(events) {
+            return answer;
+        }
+    }
+}
+
+/// The newest archived events about `subject` that happened within `window`, oldest first, at most `limit`.
+pub async fn events_about(
+    app: &App,
+    subject: &Subject,
+    window: (Timestamp, Timestamp),
+    limit: usize,
+) -> Result<NewestEvents, Problem> {
+    let mut archive = ArchiveRead::begin(app, ArchiveKind::Events).await?;
+    loop {
+        let roots = archive.roots().await?;
+        let events = newest_about(&mut archive.reader, roots, subject, window, limit).await;
+        if let Some(answer) = archive.answer(events) {
+            return answer;
+        }
+    }
+}
+
+/// A part of a list, the last first: its items, and the key of the last record that was looked at where more may follow.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Part<R, K> {
+    pub items: Vec<R>,
+    pub more_below: Option<K>,
+}
+
+/// A record that lists have by its number, newest first.
+pub trait Numbered: DeserializeOwned + Send + 'static {
+    const KIND: ArchiveKind;
+
+    fn number(&self) -> u64;
+
+    fn created_at(&self) -> Timestamp;
+
+    /// Whether state has it still, or again.
+    fn is_live(&self, view: &View) -> Result<bool, TablesError>;
+}
+
+impl Numbered for Build {
+    const KIND: ArchiveKind = ArchiveKind::Builds;
+
+    fn created_at(&self) -> Timestamp {
+        self.created_at
+    }
+
+    fn number(&self) -> u64 {
+        self.id.0
+    }
+
+    fn is_live(&self, view: &View) -> Result<bool, TablesError> {
+        Ok(view.get::<Build>(&key(self.id.0))?.is_some())
+    }
+}
+
+impl Numbered for Rollout {
+    const KIND: ArchiveKind = ArchiveKind::Rollouts;
+
+    fn created_at(&self) -> Timestamp {
+        self.created_at
+    }
+
+    fn number(&self) -> u64 {
+        self.id.0
+    }
+
+    fn is_live(&self, view: &View) -> Result<bool, TablesError> {
+        Ok(view.get::<RolloutHead>(&key(self.id.0))?.is_some())
+    }
+}
+
+/// Continues the part of a list that is in state with the records of the archive, up to `limit` in all. `order` is that of the list, below
+/// the same record. `keep` is its filter, where it has one beside the pipeline.
+pub async fn continued<R: Numbered>(
+    app: &App,
+    order: &Order,
+    limit: usize,
+    live: Part<R, u64>,
+    keep: Option<impl Fn(&R) -> bool + Send + 'static>,
+) -> Result<Part<R, u64>, Problem> {
+    let roots = app.read(|view| Ok(roots(view, R::KIND)?)).await?;
+    let newest = roots.iter().filter_map(|segment| segment.numbers.max()).max();
+    // Usually everything that is archived is older than what one page shows.
+    if newest.is_none_or(|newest| live.more_below.is_some_and(|floor| newest <= floor)) {
+        return Ok(live);
+    }
+    // In one read: each costs a block for every pipeline among its records, however few those are.
+    let count = if keep.is_some() { DECODED_MAX } else { limit };
+    let read = read_or_fewer(count, limit, |count| page::<R>(app, R::KIND, order, count)).await?;
+    let read = until_former_pipeline(app, order, read, R::created_at)?;
+    let more_below = read.more_after.map(|(_, number)| number);
+    let archived = app.read(move |view| {
+        let mut items = Vec::new();
+        for record in read.records {
+            // One that state has is what state says.
+            if keep.as_ref().is_none_or(|keep| keep(&record)) && !record.is_live(view)? {
+                items.push(record);
+            }
+        }
+        Ok(Part { items, more_below })
+    });
+    Ok(merge(live, archived.await?, limit, R::number))
+}
+
+/// Reads `count` records, or `fewer` where the store is too slow for that.
+async fn read_or_fewer<T, F>(count: usize, fewer: usize, read: impl Fn(usize) -> F) -> Result<T, Problem>
+where
+    F: Future<Output = Result<T, Problem>>,
+{
+    match read(count).await {
+        Err(problem) if problem.code == OVER_LIMIT && fewer < count => {}
+        read => return read,
+    }
+    read(fewer).await
+}
+
+/// Ends the list of a pipeline at the first record that is older than the pipeline: it and all below are of a former one of the name.
+pub fn until_former_pipeline<R>(
+    app: &App,
+    order: &Order,
+    mut read: RecordsRead<R>,
+    created_at: impl Fn(&R) -> Timestamp,
+) -> Result<RecordsRead<R>, Problem> {
+    let Order::Number { pipeline: Some(name), .. } = order else { return Ok(read) };
+    let Some(pipeline) = app.read_here(|view| Ok(view.get::<Pipeline>(&key(name.as_str()))?))? else { return Ok(read) };
+    if let Some(former) = read.records.iter().position(|record| created_at(record) < pipeline.created_at) {
+        read.records.truncate(former);
+        read.more_after = None;
+    }
+    Ok(read)
+}
+
+/// One list of both parts, with at most `limit` items. A record that both have is state's.
+pub fn merge<R, K: Ord + Clone>(live: Part<R, K>, archived: Part<R, K>, limit: usize, key: impl Fn(&R) -> K) -> Part<R, K> {
+    // Below it, one of the parts was not looked at.
+    let floor = live.more_below.clone().max(archived.more_below.clone());
+    let mut items: Vec<R> = live.items;
+    items.extend(archived.items);
+    // Stable: of two with the same key, the one of state stays first.
+    items.sort_by_key(|item| std::cmp::Reverse(key(item)));
+    items.dedup_by(|after, before| key(after) == key(before));
+    items.retain(|item| floor.as_ref().is_none_or(|floor| key(item) >= *floor));
+    let is_cut = items.len() > limit;
+    items.truncate(limit);
+    let more_below = if is_cut { items.last().map(key) } else { floor };
+    Part { items, more_below }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part(items: &[u64], more_below: Option<u64>) -> Part<u64, u64> {
+        Part { items: items.to_vec(), more_below }
+    }
+
+    #[tokio::test]
+    async fn slow_store_is_asked_for_fewer_records() {
+        let over_limit = || problem(SegmentError::OverLimit { bytes: 1, took: swell_model::units::Millis(5000) });
+        let read = |count: usize| std::future::ready(if count > 50 { Err(over_limit()) } else { Ok(count) });
+        assert_eq!(read_or_fewer(500, 50, read).await.ok(), Some(50));
+        assert_eq!(read_or_fewer(40, 10, read).await.ok(), Some(40));
+        assert_eq!(read_or_fewer(500, 60, read).await.ok(), None);
+    }
+
+    #[test]
+    fn list_of_state_and_archive_has_no_gap_and_nothing_twice() {
+        let merged = |live, archived, limit| merge(live, archived, limit, |item| *item);
+        assert_eq!(merged(part(&[9, 7], None), part(&[8, 7, 3], None), 9), part(&[9, 8, 7, 3], None));
+        // State was only read down to 7: what the archive has below would come before what state has there.
+        assert_eq!(merged(part(&[9, 7], Some(7)), part(&[8, 3], None), 9), part(&[9, 8, 7], Some(7)));
+        assert_eq!(merged(part(&[9, 2], None), part(&[8, 6], Some(6)), 9), part(&[9, 8, 6], Some(6)));
+        assert_eq!(merged(part(&[9, 7], None), part(&[8], None), 2), part(&[9, 8], Some(8)));
+        assert_eq!(merged(part(&[], None), part(&[], None), 2), part(&[], None));
+    }
+}

@@ -1,0 +1,88 @@
+//! Answers that read every pipeline or every target, worked out once for all who ask. Knows nothing of requests.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    problem::Problem,
+    reads::{memo::Memo, waits::Waits},
+};
+use swell_api::{
+    health::HealthView,
+    map::{self, FleetLayoutView, FleetMapView},
+    overview::AttentionView,
+    rollout::RolloutView,
+};
+use swell_model::{
+    attention::{AttentionKind, bad_end, failed_build},
+    fleet::{connected, map::FleetMap},
+    ids::{PipelineName, RolloutId},
+    pipeline::Pipeline,
+    rollout::{Deployment, Rollout, RolloutHead},
+    tables::{ReadTables, Scan, key},
+};
+use swell_raft::View;
+
+/// The most pipelines whose maps are remembered. One of 50,000 targets takes 140 kB.
+const MAPS_MAX: usize = 64;
+
+/// The last summaries of this server.
+pub struct Summaries {
+    pipelines: Memo<(), AllPipelines>,
+    maps: Memo<Option<PipelineName>, (FleetLayoutView, FleetMapView)>,
+}
+
+/// The names of all pipelines, and everything of theirs that a person should look at, the gravest first.
+pub struct AllPipelines {
+    pub names: Vec<PipelineName>,
+    pub attention: Vec<AttentionView>,
+}
+
+impl Default for Summaries {
+    fn default() -> Self {
+        Self { pipelines: Memo::new(1), maps: Memo::new(MAPS_MAX) }
+    }
+}
+
+impl Summaries {
+    /// The summary of all pipelines. Blocking.
+    pub fn pipelines(&self, view: &View, waits: &Waits) -> Result<Arc<AllPipelines>, Problem> {
+        self.pipelines.get((), view.applied(), Duration::ZERO, |_, _| true, || all_pipelines(view, waits))
+    }
+
+    /// The layout and the whole map, of one pipeline or of all. Blocking.
+    pub fn map(&self, view: &View, pipeline: Option<PipelineName>) -> Result<Arc<(FleetLayoutView, FleetMapView)>, Problem> {
+        let read = || Ok(map::views(FleetMap::of(view, pipeline.as_ref())?));
+        self.maps.get(pipeline.clone(), view.applied(), Duration::ZERO, |_, _| true, read)
+    }
+}
+
+fn all_pipelines(view: &View, waits: &Waits) -> Result<AllPipelines, Problem> {
+    let (mut names, mut deployments, mut attention) = (Vec::new(), Vec::new(), Vec::new());
+    view.for_each(Scan::all(), |pipeline: Pipeline| names.push(pipeline.name))?;
+    for name in &names {
+        attention.extend(failed_build(view, name)?.as_ref().map(AttentionView::build));
+    }
+    view.for_each(Scan::all(), |deployment: Deployment| deployments.push(deployment))?;
+    let connected = connected(view)?;
+    let listed = |id: RolloutId| -> Result<Option<(Rollout, RolloutView)>, Problem> {
+        let Some(head) = view.get::<RolloutHead>(&key(id.0))? else { return Ok(None) };
+        let rollout = Rollout::without_targets(view, head)?;
+        let shown = RolloutView::brief(&rollout, waits.of_listed_rollout(view, &rollout)?);
+        Ok(Some((rollout, shown)))
+    };
+    for deployment in &deployments {
+        let health = HealthView::of(view, deployment, &connected)?;
+        if health.state.is_broken() {
+            attention.push(AttentionView::broken(deployment, health));
+        }
+        let ended = bad_end(deployment).map(|(kind, past)| (kind, past.rollout));
+        let open = deployment.rollout.into_iter().chain(deployment.next).map(|id| (AttentionKind::NeedsDecision, id));
+        for (kind, id) in ended.into_iter().chain(open) {
+            if let Some((rollout, shown)) = listed(id)?.filter(|(_, shown)| shown.ended || shown.needs_person) {
+                attention.push(AttentionView::rollout(kind, &rollout, shown.waits_for));
+            }
+        }
+    }
+    attention.sort_by_key(|item| (item.kind, std::cmp::Reverse(item.at)));
+    Ok(AllPipelines { names, attention })
+}

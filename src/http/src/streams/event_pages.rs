@@ -1,0 +1,203 @@
+//! Pages of the event log in both directions, from the event store and the archive. Knows nothing of streams.
+
+use axum::Json;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use crate::{
+    app::App,
+    problem::Problem,
+    reads::{
+        archive,
+        page::{self, Page},
+    },
+    streams::{
+        event_reads::{read_audited, read_events, read_newest, read_subject},
+        event_stream::SubjectFilter,
+    },
+};
+use swell_api::event::EventView;
+use swell_artifacts::segments::events::Wanted;
+use swell_model::{
+    event::{Event, EventSeq, Subject},
+    ids::PipelineName,
+    units::Timestamp,
+};
+
+/// How many events one read of a page returns.
+const READ_EVENTS_MAX: usize = 256;
+/// How many events one page decodes, for a filter that few of them match. The page may then be short, with a cursor.
+const DECODED_MAX: usize = 2000;
+
+/// Part of the event log.
+#[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Only {
+    Audit,
+    Changes,
+}
+
+/// The events that a page is asked for.
+#[derive(Clone, Default)]
+pub struct Selection {
+    pub filter: SubjectFilter,
+    pub only: Option<Only>,
+    /// Name of a person.
+    pub by: Option<String>,
+    pub pipeline: Option<PipelineName>,
+    pub since: Option<Timestamp>,
+    pub until: Option<Timestamp>,
+}
+
+impl Selection {
+    /// The index that has them all, and as a rule the fewest others. The audit has every join of a machine, and the subject `cluster` every
+    /// change of the fleet's presence.
+    fn index(&self) -> Wanted<'_> {
+        match self.filter.wanted() {
+            Wanted::All | Wanted::About(Subject::Cluster) if matches!(self.only, Some(Only::Audit)) || self.by.is_some() => {
+                Wanted::Audited
+            }
+            wanted => wanted,
+        }
+    }
+
+    fn window(&self) -> (Timestamp, Timestamp) {
+        (self.since.unwrap_or(Timestamp(0)), self.until.unwrap_or(Timestamp(u64::MAX)))
+    }
+
+    fn matches(&self, event: &Event) -> bool {
+        let (since, until) = self.window();
+        let is_in_part = match self.only {
+            Some(Only::Audit) => event.is_audited(),
+            Some(Only::Changes) => !event.kind.is_routine(),
+            None => true,
+        };
+        is_in_part
+            && (since..=until).contains(&event.at)
+            && self.by.as_ref().is_none_or(|name| event.principal.role.is_person() && event.principal.name == *name)
+            && self.pipeline.as_ref().is_none_or(|name| event.pipeline() == Some(name.as_str()))
+            && self.filter.matches(event)
+    }
+}
+
+/// The page of events after `after`, or from the first of all.
+pub async fn oldest_first(
+    app: &App,
+    after: Option<EventSeq>,
+    selection: Selection,
+    limit: Option<usize>,
+) -> Result<Json<Page<EventView>>, Problem> {
+    let limit = page::limit(limit)?;
+    let events = app.node.events();
+    let sealed_up_to = app.read(|view| Ok(archive::sealed_up_to(view)?)).await?;
+    // Without a position, a page begins with the oldest event of all.
+    let mut cursor = after.unwrap_or_default();
+    if cursor < sealed_up_to {
+        let indexed = selection.index();
+        let decoded_max = if matches!(indexed, Wanted::All) { DECODED_MAX } else { limit };
+        let read = archive::events(app, cursor, indexed, decoded_max).await?;
+        let mut wanted = read.events.into_iter().filter(|event| selection.matches(event));
+        let found: Vec<Event> = wanted.by_ref().take(limit).collect();
+        let is_cut = wanted.next().is_some();
+        let next = found.last().filter(|_| is_cut).map_or(read.up_to, |last| last.seq);
+        let as_of = app.node.view().applied();
+        return Ok(Json(Page { items: found.into_iter().map(EventView::from).collect(), next: Some(next.to_string()), as_of }));
+    }
+    app.read(move |view| {
+        let indexed = match selection.index() {
+            Wanted::Audited => Some(read_audited(&events, cursor, limit)?),
+            Wanted::About(subject) => Some(read_subject(&events, subject, cursor, limit)?),
+            Wanted::All => None,
+        };
+        if let Some(found) = indexed {
+            let next = found.last().filter(|_| found.len() >= limit).map(|event| event.seq.to_string());
+            let wanted = found.into_iter().filter(|event| selection.matches(event));
+            return Ok(Json(Page { items: wanted.map(EventView::from).collect(), next, as_of: view.applied() }));
+        }
+        let (mut items, mut decoded) = (Vec::new(), 0);
+        loop {
+            let found = read_events(&events, cursor, READ_EVENTS_MAX)?;
+            let is_last = found.is_empty();
+            for event in found {
+                cursor = event.seq;
+                decoded += 1;
+                if selection.matches(&event) {
+                    items.push(EventView::from(event));
+                }
+                if items.len() >= limit || decoded >= DECODED_MAX {
+                    break;
+                }
+            }
+            if is_last || items.len() >= limit || decoded >= DECODED_MAX {
+                let next = (!is_last && cursor < events.last()).then(|| cursor.to_string());
+                return Ok(Json(Page { items, next, as_of: view.applied() }));
+            }
+        }
+    })
+    .await
+}
+
+/// The page of events before `before`, or from the last of all.
+pub async fn newest_first(
+    app: &App,
+    before: Option<EventSeq>,
+    selection: Selection,
+    limit: Option<usize>,
+) -> Result<Json<Page<EventView>>, Problem> {
+    let (limit, (since, _)) = (page::limit(limit)?, selection.window());
+    let (mut before, mut items, mut decoded) = (before, Vec::new(), 0);
+    let next = 'read: loop {
+        let found = earlier(app, before, &selection).await?;
+        if found.is_empty() {
+            break None;
+        }
+        decoded += found.len();
+        for event in found {
+            if event.at < since {
+                break 'read None;
+            }
+            before = Some(event.seq);
+            items.extend(selection.matches(&event).then(|| EventView::from(event)));
+            if items.len() == limit {
+                break 'read before;
+            }
+        }
+        if decoded >= DECODED_MAX {
+            break before;
+        }
+    };
+    Ok(Json(Page { items, next: next.map(|seq| seq.to_string()), as_of: app.node.view().applied() }))
+}
+
+/// Some events just before `before`, newest first, among which are all that `selection` has there. Empty at the beginning of the log.
+async fn earlier(app: &App, before: Option<EventSeq>, selection: &Selection) -> Result<Vec<Event>, Problem> {
+    let (events, wanted) = (app.node.events(), selection.clone());
+    let live = app.read(move |view| {
+        let before = match (before, wanted.until) {
+            (Some(before), _) => before,
+            (None, Some(until)) => events.end_at(until).map_err(Problem::internal)?,
+            (None, None) => EventSeq { index: u64::MAX, ordinal: 0 },
+        };
+        Ok((before, read_newest(&events, wanted.index(), (archive::sealed_up_to(view)?, before), READ_EVENTS_MAX)?))
+    });
+    match live.await? {
+        (before, found) if found.is_empty() => {
+            archive::earlier_events(app, before, selection.window(), selection.index(), READ_EVENTS_MAX).await
+        }
+        (_, found) => Ok(found),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn audit_of_the_cluster_or_of_many_subjects_is_read_from_its_own_index() {
+        let is_from_audit = |subject| {
+            let filter = SubjectFilter::parse(Some(subject)).ok()?;
+            Some(matches!(Selection { filter, only: Some(Only::Audit), ..Selection::default() }.index(), Wanted::Audited))
+        };
+        assert_eq!(["cluster", "token/", "build/b1"].map(is_from_audit), [true, true, false].map(Some));
+    }
+}

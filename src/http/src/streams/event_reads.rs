@@ -1,0 +1,72 @@
+//! Reads of the event store after a cursor. Knows nothing of pages and streams.
+
+use hyper::StatusCode;
+
+use crate::problem::Problem;
+use swell_artifacts::segments::events::Wanted;
+use swell_model::event::{Event, EventSeq, Subject};
+use swell_raft::{EventStore, EventsError};
+
+/// Up to `limit` events after `after`, or 410 with the current cursor if they were deleted.
+pub fn read_events(events: &EventStore, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
+    events.range(after, limit).map_err(|error| problem(events, error))
+}
+
+/// The same of one subject, from the index of subjects.
+pub fn read_subject(events: &EventStore, subject: &Subject, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
+    read_index(events, after, || events.by_subject(subject, Some(after), false, limit).map_err(Problem::internal))
+}
+
+/// The same of what the audit lists, from its index.
+pub fn read_audited(events: &EventStore, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
+    read_index(events, after, || events.audited(after, limit).map_err(Problem::internal))
+}
+
+/// Up to `limit` events between `after` and `before`, newest first, from the index that `wanted` names.
+pub fn read_newest(
+    events: &EventStore,
+    wanted: Wanted<'_>,
+    (after, before): (EventSeq, EventSeq),
+    limit: usize,
+) -> Result<Vec<Event>, Problem> {
+    let found = match wanted {
+        Wanted::About(subject) => events.by_subject(subject, Some(before), true, limit),
+        wanted => events.newest(before, matches!(wanted, Wanted::Audited), limit),
+    };
+    let mut found = found.map_err(Problem::internal)?;
+    found.retain(|event| event.seq > after);
+    if events.is_fetching_after(found.last().filter(|_| found.len() == limit).map_or(after, |oldest| oldest.seq)) {
+        return Err(problem(events, EventsError::Fetching));
+    }
+    Ok(found)
+}
+
+/// An index alone does not tell whether events after `after` were deleted, or are still to come from another server.
+fn read_index(
+    events: &EventStore,
+    after: EventSeq,
+    read: impl FnOnce() -> Result<Vec<Event>, Problem>,
+) -> Result<Vec<Event>, Problem> {
+    read_events(events, after, 1)?;
+    if events.is_fetching_after(after) {
+        return Err(problem(events, EventsError::Fetching));
+    }
+    let found = read()?;
+    // They may have been deleted meanwhile.
+    read_events(events, after, 1)?;
+    Ok(found)
+}
+
+fn problem(events: &EventStore, error: EventsError) -> Problem {
+    match error {
+        EventsError::Gone { .. } => {
+            let hint = "read the current state, then follow events from `cursor`";
+            Problem::new(StatusCode::GONE, "cursor_too_old", error.to_string(), hint).cursor(events.last())
+        }
+        EventsError::Fetching => {
+            let hint = "retry in a few seconds, or use another server";
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", error.to_string(), hint).retryable()
+        }
+        EventsError::Storage(error) => Problem::internal(error),
+    }
+}

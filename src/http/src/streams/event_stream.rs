@@ -1,0 +1,208 @@
+//! Live streams of events, all served from one shared tail: a stream that keeps up never reads the database. A stream that is further
+//! behind reads the event store, under a limit of its own, until the tail serves it. Knows nothing of how events are framed.
+
+use std::sync::Arc;
+
+use tokio::{sync::watch, time::Instant};
+
+use crate::{
+    app::App,
+    limits::quotas::Share,
+    problem::Problem,
+    reads::archive,
+    streams::{
+        event_reads::{read_events, read_subject},
+        shared_event_tail::encode,
+    },
+};
+use hyper::StatusCode;
+use swell_artifacts::segments::events::Wanted;
+use swell_model::event::{Event, EventSeq, Subject};
+use swell_projections::event_tail::{EncodedEvent, Read};
+
+/// How many events one read returns.
+const READ_EVENTS_MAX: usize = 256;
+/// How many subjects one filter names.
+const SUBJECTS_MAX: usize = 32;
+
+/// The subjects that a client wants; without any, all events.
+#[derive(Debug, Clone, Default)]
+pub struct SubjectFilter {
+    wanted: Vec<String>,
+    /// The only subject wanted, if it is a single one: the tail has an index of it.
+    only: Option<Subject>,
+}
+
+impl SubjectFilter {
+    /// Parses `rollout/r7,build/,cluster`: subjects, or kinds that end in a slash.
+    pub fn parse(text: Option<&str>) -> Result<Self, Problem> {
+        let wanted: Vec<String> = text.into_iter().flat_map(|text| text.split(',')).map(str::to_owned).collect();
+        let is_valid = |subject: &String| {
+            matches!(subject.as_str(), "cluster" | "archive" | "scheduler")
+                || subject.split_once('/').is_some_and(|(kind, _)| !kind.is_empty())
+        };
+        if wanted.len() > SUBJECTS_MAX || !wanted.iter().all(is_valid) {
+            let hint = format!("write up to {SUBJECTS_MAX} of `rollout/r7`, `build/`, `cluster`, separated by commas");
+            return Err(Problem::invalid("`subject` is not a filter of subjects", hint));
+        }
+        let only = match wanted.as_slice() {
+            [only] => only.parse().ok(),
+            _ => None,
+        };
+        Ok(Self { wanted, only })
+    }
+
+    /// The subject, if the filter names exactly one: the tail and the event store have an index of it.
+    pub fn only(&self) -> Option<&Subject> {
+        self.only.as_ref()
+    }
+
+    /// The events that are read from the archive for this filter; [`matches`](Self::matches) selects among them.
+    pub fn wanted(&self) -> Wanted<'_> {
+        self.only.as_ref().map_or(Wanted::All, Wanted::About)
+    }
+
+    /// Whether the event is about one of the subjects.
+    pub fn matches(&self, event: &Event) -> bool {
+        if self.wanted.is_empty() {
+            return true;
+        }
+        let subject = event.subject.to_string();
+        let is_wanted =
+            |wanted: &String| if wanted.ends_with('/') { subject.starts_with(wanted.as_str()) } else { subject == *wanted };
+        self.wanted.iter().any(is_wanted)
+    }
+}
+
+/// An item of an event stream.
+pub enum StreamItem {
+    Event(EncodedEvent),
+    /// Everything up to here was sent, or is not wanted.
+    Cursor(EventSeq),
+    /// The stream ends; the client may reconnect.
+    End(Problem),
+}
+
+/// One client's position in the event log.
+pub struct EventStream {
+    app: App,
+    share: Arc<Share>,
+    /// The newest event when the stream began. Each read up to there counts as a request of its client, as a page would.
+    history_end: EventSeq,
+    filter: SubjectFilter,
+    /// Everything up to here was sent, or is not wanted.
+    cursor: EventSeq,
+    newest: watch::Receiver<EventSeq>,
+    heartbeat_at: Instant,
+}
+
+impl EventStream {
+    /// A stream of the events after `after`; without it, of those from now on. Fails if events after it were deleted.
+    pub async fn start(app: App, share: Arc<Share>, after: Option<EventSeq>, filter: SubjectFilter) -> Result<Self, Problem> {
+        let newest = app.events.newest();
+        // The tail may be a moment behind state: a client that has just made a change does not want to see it again.
+        let history_end = *app.node.last_event().borrow();
+        let cursor = after.unwrap_or(history_end);
+        let heartbeat_at = Instant::now() + app.options.heartbeat;
+        let stream = Self { app, share, history_end, filter, cursor, newest, heartbeat_at };
+        if stream.read_tail().is_none() {
+            let permit = stream.app.events.database_read_permit().await?;
+            let events = stream.app.node.events();
+            let check = stream.app.read(move |view| match archive::sealed_up_to(view)? {
+                // The archive has what follows.
+                sealed if cursor < sealed => Ok(()),
+                _ => read_events(&events, cursor, 1).map(drop),
+            });
+            check.await?;
+            drop(permit);
+        }
+        Ok(stream)
+    }
+
+    /// Where the stream begins or stands.
+    pub fn cursor(&self) -> EventSeq {
+        self.cursor
+    }
+
+    /// The next items; waits until there are some, or until a heartbeat is due.
+    pub async fn next(&mut self) -> Result<Vec<StreamItem>, Problem> {
+        loop {
+            if self.cursor < self.history_end {
+                tokio::time::sleep_until(self.share.reserve(std::time::Instant::now()).into()).await;
+            }
+            // Before the read, so that an event that comes during it is not missed.
+            self.newest.mark_unchanged();
+            let (events, read_up_to) = match self.read_tail() {
+                Some(read) => read,
+                None => self.read_state().await?,
+            };
+            let has_advanced = read_up_to.is_some_and(|seq| seq > self.cursor);
+            self.cursor = read_up_to.unwrap_or(self.cursor).max(self.cursor);
+            if !events.is_empty() {
+                self.heartbeat_at = Instant::now() + self.app.options.heartbeat;
+                return Ok(events.into_iter().map(StreamItem::Event).collect());
+            }
+            if has_advanced && Instant::now() < self.heartbeat_at {
+                continue;
+            }
+            match tokio::time::timeout_at(self.heartbeat_at, self.newest.changed()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => {
+                    let hint = "follow events at another server, with the same cursor";
+                    return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "stopped", "the server is stopping", hint));
+                }
+                Err(_) => {
+                    self.heartbeat_at = Instant::now() + self.app.options.heartbeat;
+                    return Ok(vec![StreamItem::Cursor(self.cursor)]);
+                }
+            }
+        }
+    }
+
+    /// The wanted events after the cursor and how far was read; none if the tail does not reach back to the cursor.
+    fn read_tail(&self) -> Option<(Vec<EncodedEvent>, Option<EventSeq>)> {
+        self.app.events.read(|tail| {
+            if let Some(only) = &self.filter.only {
+                let Read::Events(events) = tail.read_subject(only, self.cursor, READ_EVENTS_MAX) else { return None };
+                let is_all = events.len() < READ_EVENTS_MAX;
+                let read_up_to = if is_all { Some(tail.last()) } else { events.last().map(|kept| kept.event.seq) };
+                return Some((events, read_up_to));
+            }
+            let Read::Events(mut events) = tail.read(self.cursor, READ_EVENTS_MAX) else { return None };
+            let read_up_to = events.last().map(|kept| kept.event.seq);
+            events.retain(|kept| self.filter.matches(&kept.event));
+            Some((events, read_up_to))
+        })
+    }
+
+    /// The same from the database, where few streams read at a time.
+    async fn read_state(&self) -> Result<(Vec<EncodedEvent>, Option<EventSeq>), Problem> {
+        let permit = self.app.events.database_read_permit().await?;
+        let (cursor, filter, events) = (self.cursor, self.filter.clone(), self.app.node.events());
+        if cursor < self.app.read(|view| Ok(archive::sealed_up_to(view)?)).await? {
+            let read = archive::events(&self.app, cursor, filter.wanted(), READ_EVENTS_MAX).await?;
+            let wanted = read.events.into_iter().filter(|event| filter.matches(event));
+            let encoded = wanted.map(|event| EncodedEvent { encoded: encode(&event).into(), event: Arc::new(event) });
+            let encoded = encoded.collect();
+            drop(permit);
+            return Ok((encoded, Some(read.up_to)));
+        }
+        let read = self.app.read(move |_| {
+            let newest = events.last();
+            let found = match filter.only() {
+                Some(only) => read_subject(&events, only, cursor, READ_EVENTS_MAX)?,
+                None => read_events(&events, cursor, READ_EVENTS_MAX)?,
+            };
+            let last = found.last().map(|event| event.seq);
+            // All of a subject's events up to `newest` were found, unless there may be more.
+            let is_all = filter.only().is_some() && found.len() < READ_EVENTS_MAX;
+            let read_up_to = if is_all { Some(last.map_or(newest, |last| last.max(newest))) } else { last };
+            let wanted = found.into_iter().filter(|event| filter.matches(event));
+            let encoded = wanted.map(|event| EncodedEvent { encoded: encode(&event).into(), event: Arc::new(event) });
+            Ok((encoded.collect(), read_up_to))
+        });
+        let read = read.await;
+        drop(permit);
+        read
+    }
+}

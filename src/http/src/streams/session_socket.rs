@@ -1,0 +1,241 @@
+//! The server's end of a session's WebSocket (RFC 6455), in which each message is one frame. It has a buffer only while a frame is under way,
+//! so a session at rest is small whatever it has carried. Knows nothing of what the messages say.
+
+use std::{
+    io::{self, Cursor},
+    mem::MaybeUninit,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use axum::{
+    extract::{FromRequestParts, WebSocketUpgrade},
+    response::{IntoResponse as _, Response},
+};
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures::{Sink, Stream};
+use hyper::{
+    StatusCode,
+    header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE},
+    http::request::Parts,
+    upgrade::{OnUpgrade, Upgraded},
+};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tungstenite::{
+    handshake::derive_accept_key,
+    protocol::frame::{
+        FrameHeader,
+        coding::{CloseCode, Control, Data, OpCode},
+    },
+};
+
+use crate::problem::Problem;
+use swell_model::{interfaces::LinkClosed, wire::FRAME_BYTES_MAX};
+
+/// What is read at once, in bytes: one record of TLS.
+const READ_BYTES: usize = 16 << 10;
+
+/// What is buffered before it is written without a flush, in bytes.
+const WRITE_BYTES: usize = 4096;
+
+/// RFC 6455, 5.5.
+const CONTROL_BYTES_MAX: usize = 125;
+
+/// A request to open a session.
+pub struct SessionUpgrade {
+    connection: OnUpgrade,
+    accept_key: String,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for SessionUpgrade {
+    type Rejection = Problem;
+
+    async fn from_request_parts(request: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let refused = |detail: String| {
+            let hint = "agents, gateways and runners connect here by themselves";
+            Problem::new(StatusCode::UPGRADE_REQUIRED, "not_a_websocket", detail, hint)
+        };
+        // axum checks the request, and takes the connection out of it.
+        let connection = request.extensions.get::<OnUpgrade>().cloned();
+        drop(WebSocketUpgrade::from_request_parts(request, state).await.map_err(|rejection| refused(rejection.body_text()))?);
+        let opening = connection.zip(request.headers.get(SEC_WEBSOCKET_KEY));
+        let (connection, key) = opening.ok_or_else(|| refused("sessions need HTTP/1.1".to_owned()))?;
+        Ok(Self { connection, accept_key: derive_accept_key(key.as_bytes()) })
+    }
+}
+
+impl SessionUpgrade {
+    /// Returns the answer that opens the session. Once it is sent, `serve` runs in a task of its own.
+    pub fn accept<F>(self, serve: impl FnOnce(SessionSocket) -> F + Send + 'static) -> Response
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let Self { connection, accept_key } = self;
+        tokio::spawn(async move {
+            match connection.await {
+                // Another task, since this one is as large as `serve`, the connection and the session together.
+                Ok(connection) => drop(tokio::spawn(serve(SessionSocket::new(TokioIo::new(connection))))),
+                Err(error) => tracing::debug!(%error, "session ended before it began"),
+            }
+        });
+        let headers = [(CONNECTION, "upgrade"), (UPGRADE, "websocket"), (SEC_WEBSOCKET_ACCEPT, accept_key.as_str())];
+        (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
+    }
+}
+
+/// A frame that the server sends.
+#[derive(Debug)]
+pub enum Frame {
+    Binary(Vec<u8>),
+    /// Must be UTF-8.
+    Text(Bytes),
+}
+
+/// Why a session receives nothing more.
+#[derive(Debug, thiserror::Error)]
+pub enum ReceiveError {
+    #[error("the connection broke off: {0}")]
+    Io(#[from] io::Error),
+    #[error("a frame of {0} bytes exceeds the limit")]
+    TooLarge(u64),
+    #[error("a frame is not binary, masked and whole")]
+    Malformed,
+}
+
+/// A stream of the payloads that a client sends, each at most [`FRAME_BYTES_MAX`], and a sink of frames to it. The stream ends when the client
+/// closes the session, and must not be read after an error.
+pub struct SessionSocket<T = TokioIo<Upgraded>> {
+    connection: T,
+    /// Grows with what arrives, not with what a header announces.
+    received: BytesMut,
+    unsent: Cursor<Vec<u8>>,
+    /// The last ping, whose answer leaves with the next frame: only the sink writes, so that neither half takes the other's wake-up.
+    ping: Option<Bytes>,
+    is_closed: bool,
+}
+
+impl<T> SessionSocket<T> {
+    fn new(connection: T) -> Self {
+        Self { connection, received: BytesMut::new(), unsent: Cursor::default(), ping: None, is_closed: false }
+    }
+
+    /// Takes the first frame out of what was received, if it is whole.
+    fn take_frame(&mut self) -> Result<Option<(OpCode, Bytes)>, ReceiveError> {
+        let mut cursor = Cursor::new(&self.received[..]);
+        let Some((header, length)) = FrameHeader::parse(&mut cursor).map_err(|_| ReceiveError::Malformed)? else {
+            return Ok(None);
+        };
+        let FrameHeader { is_final: true, rsv1: false, rsv2: false, rsv3: false, opcode, mask: Some(mask) } = header else {
+            return Err(ReceiveError::Malformed);
+        };
+        let bytes_max = match opcode {
+            OpCode::Data(Data::Binary) => FRAME_BYTES_MAX,
+            OpCode::Data(_) => return Err(ReceiveError::Malformed),
+            OpCode::Control(_) => CONTROL_BYTES_MAX,
+        };
+        let bytes = usize::try_from(length).ok().filter(|bytes| *bytes <= bytes_max).ok_or(ReceiveError::TooLarge(length))?;
+        if cursor.remaining() < bytes {
+            return Ok(None);
+        }
+        self.received.advance(self.received.len() - cursor.remaining());
+        let mut payload = self.received.split_to(bytes);
+        // What follows a frame would keep its buffer. Copying that after each of many small frames would take quadratic time.
+        if self.received.is_empty() || bytes > READ_BYTES {
+            self.received = BytesMut::from(&self.received[..]);
+        }
+        unmask(&mut payload, mask);
+        Ok(Some((opcode, payload.freeze())))
+    }
+
+    fn append(&mut self, opcode: OpCode, payload: &[u8]) -> Result<(), LinkClosed> {
+        let (header, unsent) = (FrameHeader { opcode, ..FrameHeader::default() }, self.unsent.get_mut());
+        unsent.reserve(header.len(payload.len() as u64) + payload.len());
+        header.format(payload.len() as u64, unsent).map_err(closed)?;
+        unsent.extend_from_slice(payload);
+        Ok(())
+    }
+}
+
+impl<T: AsyncRead + Unpin> Stream for SessionSocket<T> {
+    type Item = Result<Bytes, ReceiveError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        loop {
+            match self.take_frame()? {
+                Some((OpCode::Data(_), payload)) => return Poll::Ready(Some(Ok(payload))),
+                Some((OpCode::Control(Control::Close), _)) => return Poll::Ready(None),
+                // A copy, which does not keep the buffer.
+                Some((OpCode::Control(Control::Ping), payload)) => self.ping = Some(Bytes::copy_from_slice(&payload)),
+                Some((OpCode::Control(_), _)) => {}
+                None => {
+                    let mut space = [MaybeUninit::uninit(); READ_BYTES];
+                    let mut read = ReadBuf::uninit(&mut space);
+                    ready!(Pin::new(&mut self.connection).poll_read(context, &mut read))?;
+                    if read.filled().is_empty() {
+                        return Poll::Ready(None);
+                    }
+                    self.received.extend_from_slice(read.filled());
+                }
+            }
+        }
+    }
+}
+
+impl<T: AsyncWrite + Unpin> Sink<Frame> for SessionSocket<T> {
+    type Error = LinkClosed;
+
+    fn poll_ready(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), LinkClosed>> {
+        if self.unsent.get_ref().len() < WRITE_BYTES { Poll::Ready(Ok(())) } else { self.poll_flush(context) }
+    }
+
+    fn start_send(mut self: Pin<&mut Self>, frame: Frame) -> Result<(), LinkClosed> {
+        if self.is_closed {
+            return Err(LinkClosed);
+        }
+        if let Some(ping) = self.ping.take() {
+            self.append(OpCode::Control(Control::Pong), &ping)?;
+        }
+        match frame {
+            Frame::Binary(payload) => self.append(OpCode::Data(Data::Binary), &payload),
+            Frame::Text(payload) => self.append(OpCode::Data(Data::Text), &payload),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), LinkClosed>> {
+        let Self { connection, unsent, .. } = &mut *self;
+        while unsent.has_remaining() {
+            match ready!(Pin::new(&mut *connection).poll_write(context, unsent.chunk())).map_err(closed)? {
+                0 => return Poll::Ready(Err(LinkClosed)),
+                written => unsent.advance(written),
+            }
+        }
+        *unsent = Cursor::default();
+        Pin::new(connection).poll_flush(context).map_err(closed)
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), LinkClosed>> {
+        if !std::mem::replace(&mut self.is_closed, true) {
+            self.append(OpCode::Control(Control::Close), &u16::from(CloseCode::Normal).to_be_bytes())?;
+        }
+        self.poll_flush(context)
+    }
+}
+
+/// RFC 6455, 5.3.
+fn unmask(payload: &mut [u8], mask: [u8; 4]) {
+    let (words, rest) = payload.as_chunks_mut();
+    for word in words {
+        *word = (u32::from_ne_bytes(*word) ^ u32::from_ne_bytes(mask)).to_ne_bytes();
+    }
+    rest.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
+}
+
+fn closed(error: impl std::fmt::Display) -> LinkClosed {
+    tracing::debug!(%error, "a session takes no more frames");
+    LinkClosed
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
