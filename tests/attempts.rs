@@ -44,7 +44,7 @@ use swell_model::{
     units::{ByteSize, Millis, Timestamp},
 };
 use swell_runner::{
-    AttemptJob, Attempts, AttemptsOptions, FETCH_PATIENCE, GitSource,
+    AttemptJob, Attempts, AttemptsOptions, FETCH_TIMEOUT, GitSource,
     cluster::{Cluster, ClusterError},
 };
 use swell_sandbox::{
@@ -54,7 +54,7 @@ use swell_sandbox::{
 use tokio::sync::watch;
 
 const SWELL: &str = env!("CARGO_BIN_EXE_swell");
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_MAX: Duration = Duration::from_secs(120);
 const GOOD: &str =
     "[build]\nrun = \"make\"\nmemory = \"256MiB\"\n[test]\nrun = \"make check\"\n[package]\nrun = \"make install prefix=$OUT\"\n";
 const MAKEFILE: &str = "all:\n\t@echo built $$SWELL_PIPELINE >> built; echo compiling\ncheck:\n\t@test -f built; echo café; echo warned >&2\n\
@@ -253,10 +253,10 @@ impl Place {
 
     /// What a runner does when it starts.
     async fn open(root: &Path, isolation: Level) -> Self {
-        Self::open_with(root, isolation, FETCH_PATIENCE).await
+        Self::open_with(root, isolation, FETCH_TIMEOUT).await
     }
 
-    async fn open_with(root: &Path, isolation: Level, fetch_patience: Duration) -> Self {
+    async fn open_with(root: &Path, isolation: Level, fetch_timeout: Duration) -> Self {
         let state = State::open(root);
         let content = Arc::new(Embedded::open(root.join("content"), EmbeddedOptions::default()).await.unwrap());
         let sources = GitSettings { local_roots: vec![root.join("repository").display().to_string()], ..GitSettings::default() };
@@ -268,7 +268,7 @@ impl Place {
             allow_unisolated: true,
             caps: CAPS,
             network: Default::default(),
-            fetch_patience,
+            fetch_timeout,
         };
         let attempts = Attempts::open(options, mirrors, Arc::new(Server(state.clone(), content.clone()))).await.unwrap();
         Self { root: root.to_owned(), _owned: None, state, content, attempts }
@@ -308,7 +308,7 @@ impl Place {
 
     async fn run_to_end(&self, build: BuildId) -> Build {
         let (_stop, stopped) = watch::channel(false);
-        tokio::time::timeout(PATIENCE, self.attempts.run(self.job(build), stopped)).await.unwrap();
+        tokio::time::timeout(WAIT_MAX, self.attempts.run(self.job(build), stopped)).await.unwrap();
         self.state.build(build)
     }
 
@@ -386,7 +386,7 @@ fn processes_of(root: &str) -> Vec<String> {
 async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let started = Instant::now();
     while !condition() {
-        assert!(started.elapsed() < PATIENCE, "never happened: {what}");
+        assert!(started.elapsed() < WAIT_MAX, "never happened: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -622,13 +622,13 @@ async fn a_build_is_followed_live_and_canceled() {
     let mut lines = place.attempts.follow(build, 1, 0).unwrap();
     let mut text = String::new();
     while !text.contains("begun\n") {
-        text += &tokio::time::timeout(PATIENCE, lines.next()).await.unwrap().unwrap().text;
+        text += &tokio::time::timeout(WAIT_MAX, lines.next()).await.unwrap().unwrap().text;
     }
     place.state.say(BuildAction::Cancel { build, why: None }).unwrap();
     stop.send(true).unwrap();
-    tokio::time::timeout(PATIENCE, run).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_MAX, run).await.unwrap().unwrap();
     assert_eq!(place.state.build(build).state, BuildState::Canceled);
-    while let Some(chunk) = tokio::time::timeout(PATIENCE, lines.next()).await.unwrap() {
+    while let Some(chunk) = tokio::time::timeout(WAIT_MAX, lines.next()).await.unwrap() {
         text += &chunk.text;
     }
     assert!(text.ends_with("canceled\n"), "{text}");
@@ -655,7 +655,7 @@ async fn an_attempt_that_is_not_live_is_killed_and_removed() {
     eventually("the phase runs", || place.state.build(build).attempts[1].phases.len() == 2).await;
     place.state.say(BuildAction::EndAttempt { build, attempt: 2, end, log: None }).unwrap();
     stop.send(true).unwrap();
-    tokio::time::timeout(PATIENCE, run).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_MAX, run).await.unwrap().unwrap();
     place.assert_nothing_left();
     assert_eq!(place.state.build(build).state, BuildState::Queued);
 }
@@ -846,7 +846,7 @@ async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
             after.state.say(BuildAction::Cancel { build, why: None }).unwrap();
         }
         let (_stop, stopped) = watch::channel(why == "canceled");
-        tokio::time::timeout(PATIENCE, after.attempts.run(after.job(build), stopped)).await.unwrap();
+        tokio::time::timeout(WAIT_MAX, after.attempts.run(after.job(build), stopped)).await.unwrap();
         let ended = after.state.build(build);
         assert_eq!(ended.state, expected, "{why}: {:?}", ended.attempts);
         if why == "disk" {
@@ -885,7 +885,7 @@ async fn a_killed_shim_loses_the_attempt() {
     let pid: serde_json::Value = serde_json::from_slice(&fs::read(shim.with_file_name("shim.pid")).unwrap()).unwrap();
     let pid = nix::unistd::Pid::from_raw(pid["pid"].as_i64().unwrap() as i32);
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
-    tokio::time::timeout(PATIENCE, run).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_MAX, run).await.unwrap().unwrap();
     let lost = place.state.build(build);
     assert!(
         matches!(&lost.attempts[0].end, Some(AttemptEnd::Lost(_))) && lost.state == BuildState::Queued,
@@ -901,15 +901,15 @@ async fn an_attempt_that_is_dropped_anywhere_is_taken_up() {
     needs_isolation!();
     let place = Place::new(GOOD).await;
     let build = place.assign(&place.head());
-    let mut patience = Duration::from_millis(1);
+    let mut max_wait = Duration::from_millis(1);
     let mut drops = 0;
     while place.state.build(build).live_attempt().is_some() {
         let (_stop, stopped) = watch::channel(false);
-        if tokio::time::timeout(patience, place.attempts.run(place.job(build), stopped)).await.is_err() {
+        if tokio::time::timeout(max_wait, place.attempts.run(place.job(build), stopped)).await.is_err() {
             drops += 1;
         }
-        patience += Duration::from_millis(7);
-        assert!(patience < PATIENCE, "never ended");
+        max_wait += Duration::from_millis(7);
+        assert!(max_wait < WAIT_MAX, "never ended");
     }
     let built = place.state.build(build);
     assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);

@@ -28,7 +28,7 @@ use swell_sandbox::{
 };
 
 const SWELL: &str = env!("CARGO_BIN_EXE_swell");
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A folder for one shim, removed with everything in it at the end, also of a failed test.
 struct Place {
@@ -95,7 +95,7 @@ impl Place {
 
     async fn run(&self, spec: &ShimSpec) -> ExitRecord {
         let shim = self.start(spec).await;
-        let record = tokio::time::timeout(PATIENCE, shim.wait()).await.unwrap().unwrap().unwrap();
+        let record = tokio::time::timeout(WAIT_MAX, shim.wait()).await.unwrap().unwrap().unwrap();
         self.assert_nothing_left();
         record
     }
@@ -153,7 +153,7 @@ fn is_alive(pid: i32) -> bool {
 async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let started = Instant::now();
     while !condition() {
-        assert!(started.elapsed() < PATIENCE, "never happened: {what}");
+        assert!(started.elapsed() < WAIT_MAX, "never happened: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -580,7 +580,7 @@ async fn how_a_command_ended_is_kept_although_it_filled_the_disk() {
     let dir = disk.0.join("shim");
     let fill = format!("head -c 10m /dev/zero > '{}'; exit 3", disk.0.join("fill").display());
     let shim = ShimRuntime::with_executable(SWELL).start(&dir, &place.process(None, &fill)).await.unwrap();
-    let record = tokio::time::timeout(PATIENCE, shim.wait()).await.unwrap().unwrap();
+    let record = tokio::time::timeout(WAIT_MAX, shim.wait()).await.unwrap().unwrap();
     assert_eq!(record.map(|record| record.outcome), Some(Outcome::Exited(3)));
     assert!(runtime::is_disk_full(&dir));
     drop(disk);

@@ -44,7 +44,7 @@ const SLOW_MODES: [(&str, &str); 4] = [("headers", "-H"), ("bodies", "-B"), ("ra
 const SLOW_CONNECTIONS: u32 = 3000;
 
 /// How long `main` may take to be built before the benchmark gives up.
-const PATIENCE: Duration = Duration::from_secs(600);
+const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The times of each of [`PROBES`].
 type Times = [Vec<Duration>; PROBES.len()];
@@ -195,7 +195,7 @@ impl Scene {
                 ensure!(build["release"].is_string(), "the build of main failed: {build}");
                 return Ok(began.elapsed());
             }
-            ensure!(began.elapsed() < PATIENCE, "main is not built after {PATIENCE:?}");
+            ensure!(began.elapsed() < WAIT_MAX, "main is not built after {WAIT_MAX:?}");
             sleep(Duration::from_millis(100)).await;
         }
     }

@@ -36,7 +36,7 @@ const EVENTS_PER_BUILD: u64 = 20;
 const PIPELINES: usize = 100;
 
 /// The longest that a build may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The builds that succeeded, by id, with the moment at which their runner learned of them.
 type Built = watch::Sender<BTreeMap<String, Instant>>;
@@ -106,7 +106,7 @@ async fn build(cluster: &Cluster, built: &Built, number: usize, further_events: 
         connection.json(Method::POST, &freeze_path(0), Some(&json!({ "why": id }))).await?;
     }
     let mut built = built.subscribe();
-    let ended = timeout(PATIENCE, built.wait_for(|built| built.contains_key(id))).await;
-    let assigned = ended.with_context(|| format!("{id} has not ended after {PATIENCE:?}"))??[id];
+    let ended = timeout(WAIT_MAX, built.wait_for(|built| built.contains_key(id))).await;
+    let assigned = ended.with_context(|| format!("{id} has not ended after {WAIT_MAX:?}"))??[id];
     Ok(assigned - requested)
 }

@@ -33,7 +33,7 @@ const ROUNDS: usize = 15;
 const COMMITS: usize = 500;
 
 /// Time for one build, and between two looks at it.
-const PATIENCE: Duration = Duration::from_secs(1800);
+const WAIT_MAX: Duration = Duration::from_secs(1800);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
@@ -148,7 +148,7 @@ impl<'a> Project<'a> {
         self.git(&["add", "--all"]).await?;
         self.git(&["commit", "--quiet", "--allow-empty", "--message", "next"]).await?;
         self.git(&["push", "--quiet", &self.url, "main"]).await?;
-        let (mut connection, deadline) = (self.server.api()?.connect().await?, Instant::now() + PATIENCE);
+        let (mut connection, deadline) = (self.server.api()?.connect().await?, Instant::now() + WAIT_MAX);
         loop {
             let page = connection.json(Method::GET, &format!("/v1/builds?pipeline={}&limit=1", self.name), None).await?;
             let build = &page["items"][0];
@@ -158,7 +158,7 @@ impl<'a> Project<'a> {
                 let path = format!("/v1/builds/{}", build["id"].as_str().unwrap_or_default());
                 return Ok(connection.json(Method::GET, &path, None).await?);
             }
-            ensure!(Instant::now() < deadline, "a build has not ended after {PATIENCE:?}: {build}");
+            ensure!(Instant::now() < deadline, "a build has not ended after {WAIT_MAX:?}: {build}");
             sleep(POLL_INTERVAL).await;
         }
     }

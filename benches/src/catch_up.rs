@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A leader purges its log only between two attempts to reach the server that is away.
 const PURGED_WITHIN: Duration = Duration::from_secs(3);
 /// The longest that each step may take.
-const PATIENCE: Duration = Duration::from_secs(900);
+const WAIT_MAX: Duration = Duration::from_secs(900);
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[("swell-loadgen", env!("CARGO_PKG_VERSION").to_owned())]);
@@ -84,9 +84,9 @@ async fn absence(
 
 /// Waits for `condition`, unless the load has failed, which stopping it tells.
 async fn until(load: &Load, condition: impl AsyncFn() -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while load.runs() && !condition().await? {
-        ensure!(Instant::now() < deadline, "a step has not ended after {PATIENCE:?}");
+        ensure!(Instant::now() < deadline, "a step has not ended after {WAIT_MAX:?}");
         sleep(POLL_INTERVAL).await;
     }
     Ok(())

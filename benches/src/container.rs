@@ -41,7 +41,7 @@ const ROUNDS: usize = 50;
 const WARM_UP: usize = 3;
 
 /// How long a container may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Limits of a build's phase, as a pipeline file gives them by default.
 const MEMORY_BYTES: u64 = 2 << 30;
@@ -123,7 +123,7 @@ impl Place {
     pub async fn swell_once(&self, round: usize) -> Result<Duration> {
         let started = Instant::now();
         let (dir, mut shim) = self.start_shim(&format!("swell-{round}"), &["/bin/true"])?;
-        let status = timeout(PATIENCE, shim.wait()).await.context("the shim does not end")??;
+        let status = timeout(WAIT_MAX, shim.wait()).await.context("the shim does not end")??;
         let took = started.elapsed();
         let exit: Value = serde_json::from_slice(&fs::read(dir.join("exit.json")).context("no exit record")?)?;
         let log = fs::read_to_string(dir.join("shim.log")).unwrap_or_default();
@@ -138,7 +138,7 @@ impl Place {
         let mut command = Command::new(runc);
         command.arg("--root").arg(self.runc_state.path()).arg("run").arg("--bundle").arg(bundle);
         command.arg(format!("swell-bench-{}-{round}", std::process::id())).env_clear().kill_on_drop(true);
-        let output = timeout(PATIENCE, command.output()).await.context("runc does not end")??;
+        let output = timeout(WAIT_MAX, command.output()).await.context("runc does not end")??;
         ensure!(output.status.success(), "runc failed: {}", String::from_utf8_lossy(&output.stderr).trim());
         Ok(started.elapsed())
     }
@@ -150,12 +150,12 @@ impl Place {
         // SIGUSR1 is how a shim is told to kill what it runs.
         let pid = Pid::from_raw(i32::try_from(shim.id().context("the shim ended")?)?);
         kill(pid, Signal::SIGUSR1).context("failed to end the model")?;
-        timeout(PATIENCE, shim.wait()).await.context("the model does not end")??;
+        timeout(WAIT_MAX, shim.wait()).await.context("the model does not end")??;
         copied
     }
 
     async fn copy_model(&self, dir: &Path) -> Result<PathBuf> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         let (config, root) = loop {
             if let Some(found) = running(dir) {
                 break found;

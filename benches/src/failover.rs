@@ -29,7 +29,7 @@ const TRANSFERS: usize = 30;
 /// Interval at which the client begins writes.
 const WRITE_EVERY: Duration = Duration::from_millis(10);
 /// The longest wait for a write.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Clients that write at each server during transfers.
 const CLIENTS: usize = 2;
 
@@ -109,7 +109,7 @@ async fn next_write(api: &Api, path: &str, body: &Value) -> Result<f64> {
             }
         }
     };
-    timeout(PATIENCE, accepted).await.with_context(|| format!("{} accepts no write within {PATIENCE:?}", api.server))
+    timeout(WAIT_MAX, accepted).await.with_context(|| format!("{} accepts no write within {WAIT_MAX:?}", api.server))
 }
 
 /// Hands the leadership over while clients write at every server. A write that fails ends the benchmark.

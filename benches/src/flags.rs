@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::{
     Setup,
     fleet::{
-        PATIENCE,
+        WAIT_MAX,
         scale::{ENVIRONMENT, Scale, pipeline_name},
     },
     goal::Goal,
@@ -32,7 +32,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         let (variants, began) = (json!({ "on": format!("{round}%"), "off": format!("{}%", 100 - round) }), Instant::now());
         api.post(&path, &json!({ "environment": ENVIRONMENT, "variants": variants })).await?;
         while fleet.counters().flag_frames.load(Ordering::Relaxed) < round * u64::from(agents) {
-            ensure!(began.elapsed() < PATIENCE, "some agents never got the flag");
+            ensure!(began.elapsed() < WAIT_MAX, "some agents never got the flag");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         times.push(began.elapsed().as_secs_f64());

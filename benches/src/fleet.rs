@@ -18,7 +18,7 @@ use self::{
 use crate::{Setup, goal::Goal, report::Report, sample::Paired};
 
 /// How long any step may take before the benchmark gives up.
-pub const PATIENCE: Duration = Duration::from_secs(600);
+pub const WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[("swell-loadgen", env!("CARGO_PKG_VERSION").to_owned())]);

@@ -19,7 +19,7 @@ use crate::{
 const ROUNDS: usize = 3;
 
 /// How long a build or a command may take.
-const PATIENCE: Duration = Duration::from_secs(300);
+const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Between two looks at memory, or at a build.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -42,7 +42,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     for (number, (log, command, bytes)) in LOGS.into_iter().enumerate() {
         let bytes = if setup.quick { bytes / 64 } else { bytes };
         let (pipeline, script) = (format!("log-{number}"), format!("({command} || true) | head -c {bytes}"));
-        let id = timeout(PATIENCE, build(&server, &git, &pipeline, &script)).await.context("the build does not end")??;
+        let id = timeout(WAIT_MAX, build(&server, &git, &pipeline, &script)).await.context("the build does not end")??;
         // The bound of a log counts the heads of its frames too.
         let all = bytes * 99 / 100;
         for (case, flags, bytes_min, ms_max) in [
@@ -52,7 +52,7 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         ] {
             let mut readings = Vec::new();
             for _ in 0..setup.rounds(ROUNDS) {
-                let reading = timeout(PATIENCE, read(&server, &id, flags)).await.context("swell logs does not end")??;
+                let reading = timeout(WAIT_MAX, read(&server, &id, flags)).await.context("swell logs does not end")??;
                 ensure!(reading.printed_bytes >= bytes_min, "{log}, {case}: only {} bytes were printed", reading.printed_bytes);
                 readings.push(reading);
             }

@@ -43,7 +43,7 @@ const INDEX: &str = "index.test";
 const DEPLOY: &str = "\n[deploy.production]\nauto = [\"main\"]\nwaves = [\"100%\"]\nbake = \"1s\"\n";
 
 /// Time for each step: fetching, a build, a rollout.
-const PATIENCE: Duration = Duration::from_secs(15 * 60);
+const WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A cluster on this machine, and the index.
@@ -172,7 +172,7 @@ fn received(attempt: &Value) -> Result<f64> {
 
 /// The build or rollout of a pipeline that follows `before` others, once it has ended.
 async fn ended(api: &Api, collection: &str, pipeline: &str, before: usize) -> Result<Value> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         let page = api.get(&format!("/v1/{collection}?pipeline={pipeline}")).await?;
         let items = page["items"].as_array().filter(|items| items.len() > before);
@@ -180,7 +180,7 @@ async fn ended(api: &Api, collection: &str, pipeline: &str, before: usize) -> Re
         if let Some(id) = newest.filter(|item| item["ended"] == true).and_then(|item| item["id"].as_str()) {
             return Ok(api.get(&format!("/v1/{collection}/{id}")).await?);
         }
-        ensure!(Instant::now() < deadline, "the {collection} have not ended after {PATIENCE:?}: {page}");
+        ensure!(Instant::now() < deadline, "the {collection} have not ended after {WAIT_MAX:?}: {page}");
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -188,7 +188,7 @@ async fn ended(api: &Api, collection: &str, pipeline: &str, before: usize) -> Re
 async fn output_of(command: &mut Command) -> Result<String> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     let output =
-        timeout(PATIENCE, command.kill_on_drop(true).output()).await?.with_context(|| format!("failed to run {program}"))?;
+        timeout(WAIT_MAX, command.kill_on_drop(true).output()).await?.with_context(|| format!("failed to run {program}"))?;
     ensure!(output.status.success(), "{program} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -14,7 +14,7 @@ use tokio::time::{sleep, sleep_until};
 use crate::{
     Setup,
     fleet::{
-        PATIENCE,
+        WAIT_MAX,
         scale::{ENVIRONMENT, Scale, clients, pipeline_name, rolling},
     },
     goal::Goal,
@@ -122,9 +122,9 @@ async fn round(server: &Server, control: &Server, fleet: &Fleet, agents: u32, re
     fleet.counters().clear_timeline();
     let began = Instant::now();
     let rollout = server.deploy(&pipeline_name(0), ENVIRONMENT, release).await?;
-    fleet.counters().wait("changing all targets", PATIENCE, |_, timeline| timeline.release(&id).healthy.count >= all).await?;
+    fleet.counters().wait("changing all targets", WAIT_MAX, |_, timeline| timeline.release(&id).healthy.count >= all).await?;
     let rollout_ms = ms(began.elapsed());
-    let state = server.ended(&rollout, PATIENCE).await?;
+    let state = server.ended(&rollout, WAIT_MAX).await?;
     ensure!(state == "deployed", "rollout {rollout} ended as {state}");
 
     let mut lists = Lists { ours: server.api()?.connect().await?, control: control.api()?.connect().await? };

@@ -34,7 +34,7 @@ const FILES: usize = 200;
 const FILE_BYTES: usize = 2000;
 
 /// How long a build may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Between two looks at a build.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -110,14 +110,14 @@ pub async fn run_git(git: &Path, folder: &Path, arguments: &[&str]) -> Result<()
 /// Milliseconds from when the newest build was asked for until its command ran; waits until it has ended.
 async fn until_first_command(server: &Server, round: usize) -> Result<f64> {
     let mut connection = server.api()?.connect().await?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     let build = loop {
         let page = connection.json(Method::GET, &format!("/v1/builds?pipeline={PIPELINE}&limit=500"), None).await?;
         let builds = page["items"].as_array().map(Vec::as_slice).unwrap_or_default();
         if builds.len() > round && builds.iter().all(|build| build["ended"] == true) {
             break builds.iter().max_by_key(|build| build["created_at"].as_u64()).cloned().unwrap_or_default();
         }
-        ensure!(Instant::now() < deadline, "build {round} has not ended after {PATIENCE:?}: {page}");
+        ensure!(Instant::now() < deadline, "build {round} has not ended after {WAIT_MAX:?}: {page}");
         sleep(POLL_INTERVAL).await;
     };
     ensure!(build["failure"] == json!(null), "a build failed: {build}");

@@ -33,7 +33,7 @@ use tokio::{
 };
 use tokio_tungstenite::{WebSocketStream, accept_async, tungstenite::Message as Frame};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 const AGENTS: u32 = 40;
 
 /// A server that tells every agent to run the newest release, and acknowledges what it says.
@@ -99,7 +99,7 @@ impl FakeServer {
     }
 
     async fn hello(&mut self) -> AgentHello {
-        tokio::time::timeout(PATIENCE, self.hellos.recv()).await.unwrap().unwrap()
+        tokio::time::timeout(WAIT_MAX, self.hellos.recv()).await.unwrap().unwrap()
     }
 }
 
@@ -162,14 +162,14 @@ fn options(server: SocketAddr) -> FleetOptions {
 async fn settled(counters: &Counters, release: &ReleaseId) {
     let all = u64::from(AGENTS);
     let is_settled = |spans: swell_loadgen::counters::ReleaseSpans| spans.healthy.count + spans.failed.count == all;
-    counters.wait("settling", PATIENCE, |_, timeline| is_settled(timeline.release(release))).await.unwrap();
+    counters.wait("settling", WAIT_MAX, |_, timeline| is_settled(timeline.release(release))).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fleet_follows_releases_and_counts_who_failed() {
     let server = FakeServer::start().await;
     let fleet = Fleet::start(options(server.address)).unwrap();
-    fleet.connected(PATIENCE).await.unwrap();
+    fleet.connected(WAIT_MAX).await.unwrap();
     let good = server.assign(1, "shop@1", 0);
     settled(fleet.counters(), &good).await;
     let bad = server.assign(2, "shop@2", 30);
@@ -192,7 +192,7 @@ async fn agents_that_lose_the_server_come_back_with_what_they_knew() {
         assert_eq!(server.hello().await.desired_hash, None);
     }
     let healthy = || server.healthy.load(Ordering::Relaxed);
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_MAX;
     while healthy() < u64::from(AGENTS) {
         assert!(tokio::time::Instant::now() < deadline, "reports are missing: {}", healthy());
         tokio::task::yield_now().await;
@@ -203,7 +203,7 @@ async fn agents_that_lose_the_server_come_back_with_what_they_knew() {
         assert_eq!(hello.following, StateVersion { cluster: 1, index: 1 });
         assert!(hello.desired_hash.is_some() && hello.reports_hash != Default::default());
     }
-    fleet.connected(PATIENCE).await.unwrap();
+    fleet.connected(WAIT_MAX).await.unwrap();
     let totals = fleet.counters().totals();
     assert_eq!((totals.desired_frames, totals.failures), (u64::from(AGENTS), u64::from(AGENTS)), "{totals:?}");
     let stopped = fleet.stop().await;
@@ -219,12 +219,12 @@ async fn refused_agents_stay_away_and_busy_servers_are_tried_again() {
     let fleet = Fleet::start(FleetOptions { agents: 1, ..options(address) }).unwrap();
     let answers = [ServerToAgent::Busy { retry_after: Millis(1) }, ServerToAgent::Refused(Refusal::Version { server: 3 })];
     for answer in answers {
-        let (stream, _) = tokio::time::timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+        let (stream, _) = tokio::time::timeout(WAIT_MAX, listener.accept()).await.unwrap().unwrap();
         let mut socket = accept_async(stream).await.unwrap();
         assert!(matches!(receive(&mut socket).await, Some(AgentToServer::Hello(_))));
         send(&mut socket, &answer).await;
     }
-    fleet.counters().wait("being refused", PATIENCE, |totals, _| totals.refused == 1).await.unwrap();
+    fleet.counters().wait("being refused", WAIT_MAX, |totals, _| totals.refused == 1).await.unwrap();
     assert_eq!(fleet.counters().totals().busy, 1);
     fleet.stop().await;
 }

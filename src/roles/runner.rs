@@ -12,7 +12,7 @@ use swell_model::{
     units::ByteSize,
 };
 use swell_runner::{
-    AttemptsOptions, FETCH_PATIENCE,
+    AttemptsOptions, FETCH_TIMEOUT,
     scale_hook::ScaleHook,
     service::{self, Membership, RunnerError},
 };
@@ -65,7 +65,7 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         allow_unisolated,
         network,
         caps,
-        fetch_patience: FETCH_PATIENCE,
+        fetch_timeout: FETCH_TIMEOUT,
     };
     let is_once = machine.is_once();
     let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else { return Ok(()) };

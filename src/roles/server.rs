@@ -248,7 +248,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const WAIT_MAX: Duration = Duration::from_secs(60);
 
     #[test]
     fn runner_is_started_from_the_running_program_whatever_became_of_its_file() {
@@ -306,8 +306,8 @@ mod tests {
             runner: None,
         };
         let server = tokio::spawn(run(options, CancellationToken::new()));
-        let client = reqwest::Client::builder().timeout(PATIENCE).build().unwrap();
-        let ended = tokio::time::timeout(PATIENCE, async {
+        let client = reqwest::Client::builder().timeout(WAIT_MAX).build().unwrap();
+        let ended = tokio::time::timeout(WAIT_MAX, async {
             let incompressible: String =
                 (0..6250_u32).map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex()).collect();
             let mut filled = false;

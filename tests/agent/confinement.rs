@@ -51,7 +51,7 @@ fn shell(server: &FakeServer, pipeline: &str, number: u64, ports: &[u16], more: 
 
 fn run(port: u16, line: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     writeln!(stream, "{line}").unwrap();
     let mut said = String::new();
     stream.read_to_string(&mut said).unwrap();

@@ -46,7 +46,7 @@ use crate::ports::ReservedPorts;
 pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 /// Names the file of [`AgentOptions`] for [`agent_process`].
 const AGENT_CONFIG: &str = "SWELL_TEST_AGENT_CONFIG";
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Whether the tests can run here; says so where they cannot.
 pub fn can_run() -> bool {
@@ -301,8 +301,8 @@ impl FakeServer {
                 }
                 changed = routes.changed() => {
                     changed.unwrap();
-                    let obeyed = *routes.borrow_and_update() && acknowledged > 0;
-                    if obeyed && !say(&mut socket, &ServerToAgent::Routed { sequence: acknowledged }).await { return }
+                    let applied_routes = *routes.borrow_and_update() && acknowledged > 0;
+                    if applied_routes && !say(&mut socket, &ServerToAgent::Routed { sequence: acknowledged }).await { return }
                 }
                 message = receive(&mut socket) => match message {
                     None => return,
@@ -312,8 +312,8 @@ impl FakeServer {
                         self.apply(&hello, sequence, reports);
                         acknowledged = sequence;
                         if !say(&mut socket, &ServerToAgent::Acknowledged { sequence }).await { return }
-                        let obeyed = *routes.borrow_and_update();
-                        if obeyed && !say(&mut socket, &ServerToAgent::Routed { sequence }).await { return }
+                        let applied_routes = *routes.borrow_and_update();
+                        if applied_routes && !say(&mut socket, &ServerToAgent::Routed { sequence }).await { return }
                     }
                 }
             }
@@ -333,8 +333,8 @@ impl FakeServer {
     }
 
     /// Whether connected gateways obey from now on.
-    pub fn route(&self, obeyed: bool) {
-        self.state.routes.send_replace(obeyed);
+    pub fn route(&self, applied_routes: bool) {
+        self.state.routes.send_replace(applied_routes);
     }
 
     /// What it says in place of a welcome, the next time that an agent says hello.
@@ -416,7 +416,7 @@ impl FakeServer {
     /// Waits until the last report of `pipeline` is as it should be.
     pub async fn until(&self, pipeline: &str, what: &str, is_so: impl Fn(&Report) -> bool) -> Report {
         let mut reports = self.state.reports.subscribe();
-        let waited = tokio::time::timeout(PATIENCE, reports.wait_for(|all| all.get(pipeline).is_some_and(&is_so))).await;
+        let waited = tokio::time::timeout(WAIT_MAX, reports.wait_for(|all| all.get(pipeline).is_some_and(&is_so))).await;
         match waited {
             Ok(all) => all.unwrap()[pipeline].clone(),
             Err(_) => panic!(
@@ -684,7 +684,7 @@ impl Target {
     pub fn wait(&mut self) {
         let started = Instant::now();
         while self.agent.as_mut().unwrap().try_wait().unwrap().is_none() {
-            if started.elapsed() > PATIENCE {
+            if started.elapsed() > WAIT_MAX {
                 self.show_log();
                 panic!("the agent does not end");
             }
@@ -771,7 +771,7 @@ impl Drop for Target {
 pub async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let started = Instant::now();
     while !is_so() {
-        assert!(started.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        assert!(started.elapsed() < WAIT_MAX, "not within {WAIT_MAX:?}: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -43,6 +43,10 @@ enum Scope {
 /// Replaced words, where they may not stand, and the word to use.
 const REPLACED: &[(&str, Scope, &str)] = &[
     ("told", Scope::Word, "assigned_release"),
+    ("obey", Scope::Word, "apply_routes"),
+    ("obeyed", Scope::Word, "applied_routes"),
+    ("patience", Scope::Word, "timeout"),
+    ("debt", Scope::Word, "missing_replicas"),
     ("belated", Scope::Word, "late"),
     ("goable", Scope::Word, "rollback_candidates"),
     ("held", Scope::Item, "retained"),

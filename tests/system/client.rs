@@ -23,7 +23,7 @@ use crate::ports::ReservedPorts;
 pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 
 /// How long a build, a rollout or a change of state may take before a test gives up.
-pub const PATIENCE: Duration = Duration::from_secs(360);
+pub const WAIT_MAX: Duration = Duration::from_secs(360);
 
 /// A user of one server. Cheap to clone; the cluster's folder goes with the last clone.
 #[derive(Clone)]
@@ -163,14 +163,14 @@ impl Client {
     /// Waits for a condition, with a deadline.
     #[track_caller]
     pub fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
-        let patience = std::env::var("PATIENCE_S").map_or(PATIENCE, |secs| Duration::from_secs(secs.parse().unwrap()));
-        let deadline = Instant::now() + patience;
+        let max_wait = std::env::var("PATIENCE_S").map_or(WAIT_MAX, |secs| Duration::from_secs(secs.parse().unwrap()));
+        let deadline = Instant::now() + max_wait;
         loop {
             assert!(!self.shared.has_failed.load(Ordering::Relaxed), "another thread of the test has failed");
             if condition(self) {
                 return;
             }
-            assert!(Instant::now() < deadline, "waited {patience:?} until {what}");
+            assert!(Instant::now() < deadline, "waited {max_wait:?} until {what}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }

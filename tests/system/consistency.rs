@@ -8,12 +8,12 @@ use serde_json::json;
 use crate::servers::{Servers, Setup};
 
 /// Longer than a server waits for a leader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[test]
 fn every_server_shows_a_change_at_once_and_one_without_a_leader_only_what_may_be_stale() {
     let servers = Servers::start(Setup::default());
-    let get = |server, path: &str| servers.at(server).request(Method::GET, path, |request| request.timeout(PATIENCE)).unwrap();
+    let get = |server, path: &str| servers.at(server).request(Method::GET, path, |request| request.timeout(WAIT_MAX)).unwrap();
     for round in 0..18 {
         let (writer, reader, name) = (round % 3 + 1, (round + 1) % 3 + 1, format!("stage-{round}"));
         // So that the reader is behind when it is asked.
@@ -23,7 +23,7 @@ fn every_server_shows_a_change_at_once_and_one_without_a_leader_only_what_may_be
         }
         let created = servers
             .at(writer)
-            .request(Method::POST, "/v1/environments", |request| request.timeout(PATIENCE).json(&json!({ "name": name })));
+            .request(Method::POST, "/v1/environments", |request| request.timeout(WAIT_MAX).json(&json!({ "name": name })));
         if is_paused {
             servers.resume(reader);
         }

@@ -14,9 +14,9 @@ fn objects(servers: &Servers, server: u64) -> BTreeSet<OsString> {
 }
 
 /// The debt of each server that answers.
-fn debts(servers: &Servers, server: u64) -> Vec<u64> {
+fn missing_counts(servers: &Servers, server: u64) -> Vec<u64> {
     let status = servers.at(server).get("/v1/cluster/servers");
-    status["servers"].as_array().unwrap().iter().filter_map(|member| member["content"]["debt"].as_u64()).collect()
+    status["servers"].as_array().unwrap().iter().filter_map(|member| member["content"]["missing_replicas"].as_u64()).collect()
 }
 
 #[test]
@@ -45,14 +45,16 @@ fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_r
     assert_eq!([cloned(survivor, "shop"), cloned(leader, "shop")], [first.as_str(); 2]);
     servers.add_runner(1, Some(survivor));
     assert_built_once(&client, &client.newest_build("shop", 0));
-    servers.wait_until("bundle, archive and manifest are owed", |servers| debts(servers, survivor).iter().any(|debt| *debt >= 3));
+    servers.wait_until("bundle, archive and manifest are owed", |servers| {
+        missing_counts(servers, survivor).iter().any(|missing_replicas| *missing_replicas >= 3)
+    });
     assert!(client.ok(&["cluster", "status"]).contains("lack a copy"));
 
     std::fs::remove_dir_all(servers.data(victim).join("content")).unwrap();
     servers.restart(victim);
     servers.wait_ready(victim);
     servers.wait_until("the copies are repaired", |servers| objects(servers, victim) == objects(servers, survivor));
-    servers.wait_until("no debt is left", |servers| debts(servers, survivor) == [0; 3]);
+    servers.wait_until("no debt is left", |servers| missing_counts(servers, survivor) == [0; 3]);
 
     // The push waits for the next leader, which reads a file that was pushed to another server or to itself.
     let second = repo.write("swell.toml", "[package]\nrun = 'echo 2 > $OUT/version'\n").commit("second");

@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    client::PATIENCE,
+    client::WAIT_MAX,
     harness::{Client, Dev, copy, isolation_is_here},
     pusher::{Pusher, Version},
     runners::{assert_built_once, gate, push_build, wait_for_gate},
@@ -40,7 +40,7 @@ fn started_and_stopped(client: &Client) -> (usize, usize) {
 /// Asks for the stream of events, and returns the answer's status with the connection.
 fn follow_events(client: &Client, token: &str) -> (u16, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(client.api).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     write!(
         stream,
         "GET /v1/events HTTP/1.1\r\nHost: swell\r\nAccept: text/event-stream\r\nAuthorization: Bearer {token}\r\n\r\n"

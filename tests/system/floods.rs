@@ -7,11 +7,11 @@ use std::{
 
 use nix::sys::signal::Signal;
 
-use crate::{harness::PATIENCE, lone_server::LoneServer};
+use crate::{harness::WAIT_MAX, lone_server::LoneServer};
 
 fn send(server: &LoneServer, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(server.api).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     stream.write_all(bytes).unwrap();
     stream
 }

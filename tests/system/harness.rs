@@ -10,7 +10,7 @@ use std::{
 
 use nix::{sys::signal::Signal, unistd::Pid};
 
-pub use crate::client::{Client, PATIENCE, SWELL, text};
+pub use crate::client::{Client, SWELL, WAIT_MAX, text};
 
 /// Whether this machine lets tests run builds in containers. In CI it must.
 pub fn isolation_is_here() -> bool {

@@ -9,7 +9,7 @@ use std::{
 use reqwest::Method;
 
 use crate::{
-    harness::{Dev, PATIENCE},
+    harness::{Dev, WAIT_MAX},
     spare_gateway::SpareGateway,
     traffic::ask,
 };
@@ -52,7 +52,7 @@ fn deploy(dev: &Dev, pipeline: &str, environment: &str) {
 /// Returns the status of the answer, and the rest of it.
 fn send(address: SocketAddr, request: &str) -> (u16, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let (mut answer, mut line) = (BufReader::new(stream), String::new());
     answer.read_line(&mut line).unwrap();

@@ -9,7 +9,7 @@ use swell_model::{digest::Digest, identity::Applicant};
 use swell_security::{Identity, JoinToken, MachineKey, ServerIdentity};
 
 use crate::{
-    harness::{PATIENCE, text},
+    harness::{WAIT_MAX, text},
     servers::{Servers, Setup},
 };
 
@@ -29,7 +29,7 @@ pub fn ask(
 ) -> String {
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let answer: reqwest::Result<String> = block_on(async {
-        let http = reqwest::Client::builder().no_proxy().timeout(PATIENCE).tls_backend_preconfigured(tls).build()?;
+        let http = reqwest::Client::builder().no_proxy().timeout(WAIT_MAX).tls_backend_preconfigured(tls).build()?;
         let answer = complete(http.request(method, format!("https://{to}{path}"))).send().await?;
         Ok(format!("{} {}", answer.status().as_u16(), text(&answer.bytes().await?)))
     });

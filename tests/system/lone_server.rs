@@ -9,7 +9,7 @@ use std::{
 
 use nix::sys::signal::Signal;
 
-use crate::harness::{PATIENCE, SWELL, free_port, signal, text};
+use crate::harness::{SWELL, WAIT_MAX, free_port, signal, text};
 
 /// A server in a folder of its own.
 pub struct LoneServer {
@@ -63,7 +63,7 @@ impl LoneServer {
 
     #[track_caller]
     pub fn wait_for_log(&mut self, words: &str) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while !self.log().contains(words) {
             self.child.take_if(|child| child.try_wait().unwrap().is_some());
             assert!(self.child.is_some() && Instant::now() < deadline, "no `{words}` in the log:\n{}", self.log());

@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::{
-    harness::{PATIENCE, Repo, example, isolation_is_here, text},
+    harness::{Repo, WAIT_MAX, example, isolation_is_here, text},
     lone_server::LoneServer,
 };
 
@@ -58,7 +58,7 @@ fn failed_builds_reach_a_receiver_across_a_crash_while_another_never_answers() {
     let mut server = LoneServer::start(&format!("runner = true\n{}", webhooks.concat()));
     let (accepted, connections) = mpsc::sync_channel(100);
     std::thread::spawn(move || chat.incoming().flatten().try_for_each(|stream| accepted.send(stream)));
-    let next = |status| receive(&connections.recv_timeout(PATIENCE).unwrap(), status);
+    let next = |status| receive(&connections.recv_timeout(WAIT_MAX).unwrap(), status);
 
     server.ok(&["repo", "create", "shop"]);
     server.ok(&["pipeline", "create", "shop", "--repo", "shop"]);

@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::{
-    harness::{PATIENCE, copy},
+    harness::{WAIT_MAX, copy},
     register::Register,
     servers::{Servers, Setup},
 };
@@ -111,7 +111,7 @@ fn write_to_a_follower_succeeds_across_the_death_of_the_leader() {
         let follower = servers.at(servers.others(leader)[0]);
         let body = json!({ "name": format!("term-{}", follower.get("/v1/cluster")["term"]) });
         servers.kill(leader);
-        let answer = follower.request(Method::POST, "/v1/repositories", |request| request.json(&body).timeout(PATIENCE));
+        let answer = follower.request(Method::POST, "/v1/repositories", |request| request.json(&body).timeout(WAIT_MAX));
         servers.restart(leader);
         match answer.unwrap() {
             (201, _) => Ok(()),

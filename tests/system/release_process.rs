@@ -14,7 +14,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    client::PATIENCE,
+    client::WAIT_MAX,
     harness::{Client, Dev, isolation_is_here, text},
 };
 
@@ -56,7 +56,7 @@ impl Ledger {
 
     #[track_caller]
     fn next(&self) -> Call {
-        self.calls.recv_timeout(PATIENCE).unwrap()
+        self.calls.recv_timeout(WAIT_MAX).unwrap()
     }
 
     #[track_caller]

@@ -70,7 +70,7 @@ fn hostile_sources_and_slow_fetches_harm_nobody() {
     let begin = |_| {
         let mut stream = TcpStream::connect(dev.api).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
-        stream.set_read_timeout(Some(crate::harness::PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(crate::harness::WAIT_MAX)).unwrap();
         is_served(&stream);
         stream
     };

@@ -24,7 +24,7 @@ use swell_session::{Client, Credential, Session};
 use tokio::{runtime::Runtime, sync::watch, time::timeout};
 
 use crate::{
-    harness::{Dev, PATIENCE, example, isolation_is_here},
+    harness::{Dev, WAIT_MAX, example, isolation_is_here},
     runners::{TOO_LARGE_FOR_DEV, push_build},
 };
 
@@ -46,7 +46,7 @@ impl Intruder {
     /// Opens a session, and returns it with the server's first message.
     fn hello(&self, version: u16) -> (Session<ServerToRunner, RunnerToServer>, ServerToRunner) {
         self.runtime.block_on(async {
-            let client = Client { step_timeout: PATIENCE, ..Client::RUNNER };
+            let client = Client { step_timeout: WAIT_MAX, ..Client::RUNNER };
             let mut session = Session::connect(&client, &self.server, &Credential::Token(self.token.clone())).await.unwrap();
             let resources = Resources { cpu_millis: 1_000_000, memory: ByteSize(1 << 40) };
             session.send(&RunnerToServer::Hello { version, info: resources.into() }).await.unwrap();
@@ -74,14 +74,14 @@ impl Intruder {
                 }
             }
         });
-        let first = async { timeout(PATIENCE, assigned.wait_for(Option::is_some)).await.unwrap().unwrap().clone() };
+        let first = async { timeout(WAIT_MAX, assigned.wait_for(Option::is_some)).await.unwrap().unwrap().clone() };
         self.runtime.block_on(first).unwrap().build
     }
 
     /// The code of the problem that a request gets, or [`ACCEPTED`].
     fn ask(&self, method: Method, path: &str, body: Vec<u8>) -> String {
         self.runtime.block_on(async {
-            let request = reqwest::Client::new().request(method, format!("http://{}{path}", self.server)).timeout(PATIENCE);
+            let request = reqwest::Client::new().request(method, format!("http://{}{path}", self.server)).timeout(WAIT_MAX);
             let answer = request.bearer_auth(&self.token).body(body).send().await.unwrap();
             if answer.status().is_success() {
                 return ACCEPTED.to_owned();
@@ -177,7 +177,7 @@ fn reach_for_content_through_a_cache(intruder: &Intruder) {
     let offer: Offer = intruder.runtime.block_on(async {
         let lookup = rmp_serde::to_vec(&Lookup { inputs: Digest::default(), caches: Vec::new() }).unwrap();
         let request = reqwest::Client::new().post(format!("http://{}/v1/attempts/b1/1/caches/lookup", intruder.server));
-        let answer = request.timeout(PATIENCE).bearer_auth(&intruder.token).body(lookup).send().await.unwrap();
+        let answer = request.timeout(WAIT_MAX).bearer_auth(&intruder.token).body(lookup).send().await.unwrap();
         rmp_serde::from_slice(&answer.bytes().await.unwrap()).unwrap()
     });
     let index = CacheIndex { disk_bytes: 1, chunks: vec![Digest::of(&foreign)] }.to_object(offer.owner).unwrap();

@@ -13,7 +13,7 @@ use serde_json::Value;
 use swell_security::{Identity, JoinToken, ServerIdentity};
 
 use crate::{
-    harness::{Client, Dev, PATIENCE, Repo, SWELL, example, git, isolation_is_here, text},
+    harness::{Client, Dev, Repo, SWELL, WAIT_MAX, example, git, isolation_is_here, text},
     pusher::{host, quick},
     runners::{assert_built_once, gate, wait_for_gate},
     servers::{Servers, Setup},
@@ -197,7 +197,7 @@ fn try_the_port(servers: &Servers, outside: &str) {
 
     let answer = |request: &[u8]| {
         let (mut stream, mut answer) = (TcpStream::connect(outside).unwrap(), Vec::new());
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         stream.write_all(request).unwrap();
         stream.read_to_end(&mut answer).unwrap();
         text(&answer)

@@ -18,7 +18,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::PATIENCE;
+use super::WAIT_MAX;
 
 /// The argument with which this program is a generator.
 pub const GENERATE: &str = "generate";
@@ -123,7 +123,7 @@ impl Generator {
 
     async fn tell(&mut self, line: &str, connected: u32) -> Result<()> {
         self.child.stdin.as_mut().context("a generator without input")?.write_all(format!("{line}\n").as_bytes()).await?;
-        let met = timeout(PATIENCE, self.news.wait_for(|news| news.connected == u64::from(connected))).await;
+        let met = timeout(WAIT_MAX, self.news.wait_for(|news| news.connected == u64::from(connected))).await;
         met.context("agents did not come or leave in time")?.map(drop).context("a generator ended")
     }
 }

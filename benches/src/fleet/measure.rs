@@ -12,7 +12,7 @@ use swell_model::ids::ReleaseId;
 use tokio::time::sleep;
 
 use super::{
-    PATIENCE,
+    WAIT_MAX,
     generator::with_priority,
     scale::{ENVIRONMENT, START, Scale, canary, clients, pipeline_name, rolling},
 };
@@ -101,7 +101,7 @@ async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Ve
     settle(setup).await;
     let without = server.usage()?.anonymous;
     fleet = stopped.start()?;
-    fleet.connected(PATIENCE).await?;
+    fleet.connected(WAIT_MAX).await?;
     settle(setup).await;
     let each = (server.usage()?.anonymous - without) / f64::from(scale.agents) / 1024.0;
     figure("memory a session", each, "KiB", Goal::Max(16.0));
@@ -126,10 +126,10 @@ pub async fn canaries(setup: &Setup, server: &Server, counters: &Counters) -> Re
         counters.clear_timeline();
         let began = Instant::now();
         let rollout = server.deploy(&pipeline, ENVIRONMENT, &release).await?;
-        counters.wait("telling a canary", PATIENCE, |_, timeline| timeline.release(&id).assigned.count > 0).await?;
+        counters.wait("telling a canary", WAIT_MAX, |_, timeline| timeline.release(&id).assigned.count > 0).await?;
         took.push(since(began, timeline_span(counters, &id, |spans| spans.assigned).first)?);
         server.api()?.post(&format!("/v1/rollouts/{rollout}/abort"), &json!({ "why": "measured" })).await?;
-        server.ended(&rollout, PATIENCE).await?;
+        server.ended(&rollout, WAIT_MAX).await?;
         // An aborted release is quarantined.
         let clear = format!("/v1/environments/{ENVIRONMENT}/quarantine/{release}/clear");
         server.api()?.post(&clear, &json!({})).await?;
@@ -152,7 +152,7 @@ pub async fn abort(server: &Server, counters: &Counters, agents: u32, stable: &R
     let changed = |spans: swell_loadgen::counters::ReleaseSpans| {
         spans.assigned.count == all && spans.healthy.count + spans.failed.count >= settled
     };
-    counters.wait("changing all targets", PATIENCE, |_, timeline| changed(timeline.release(&id))).await?;
+    counters.wait("changing all targets", WAIT_MAX, |_, timeline| changed(timeline.release(&id))).await?;
 
     counters.clear_timeline();
     let (api, path, began) = (server.api()?, format!("/v1/rollouts/{rollout}/abort"), Instant::now());
@@ -161,10 +161,10 @@ pub async fn abort(server: &Server, counters: &Counters, agents: u32, stable: &R
     tokio::task::spawn_blocking(request).await??;
     eprintln!("abort accepted after {:.0?}", began.elapsed());
     let is_restored = |timeline: &swell_loadgen::counters::Timeline| timeline.release(stable).healthy.count >= all;
-    counters.wait("restoring all targets", PATIENCE, |_, timeline| is_restored(timeline)).await?;
+    counters.wait("restoring all targets", WAIT_MAX, |_, timeline| is_restored(timeline)).await?;
     let told = since(began, timeline_span(counters, stable, |spans| spans.assigned).last)?;
     let restored = since(began, timeline_span(counters, stable, |spans| spans.healthy).last)?;
-    let state = server.ended(&rollout, PATIENCE).await?;
+    let state = server.ended(&rollout, WAIT_MAX).await?;
     ensure!(state == "rolled-back", "the aborted rollout ended as {state}");
     Ok([ms(told), ms(restored.saturating_sub(Duration::from_millis(START)))])
 }
@@ -183,13 +183,13 @@ async fn restart(setup: &Setup, server: &mut Server, fleet: &Fleet, agents: u32)
     let last = server.api()?.get("/v1/cluster").await?["last_event"].as_str().context("a cluster without events")?.to_owned();
     let reports = fleet.counters().totals().report_frames;
     server.kill().await?;
-    fleet.counters().wait("losing all sessions", PATIENCE, |totals, _| totals.connected == 0).await?;
+    fleet.counters().wait("losing all sessions", WAIT_MAX, |totals, _| totals.connected == 0).await?;
     let began = Instant::now();
     server.resume().await?;
     let most = u64::from(agents) * 99 / 100;
-    fleet.counters().wait("connecting most agents", PATIENCE, |totals, _| totals.connected >= most).await?;
+    fleet.counters().wait("connecting most agents", WAIT_MAX, |totals, _| totals.connected >= most).await?;
     let most_back = began.elapsed();
-    fleet.connected(PATIENCE).await?;
+    fleet.connected(WAIT_MAX).await?;
     let back = began.elapsed();
     settle(setup).await;
     let written = events_after(server, last, "target.joined").await?;

@@ -12,7 +12,7 @@ use swell_loadgen::{
 };
 use swell_model::principal::Role;
 
-use super::PATIENCE;
+use super::WAIT_MAX;
 use crate::server::Server;
 
 /// The environment of the connected agents, and the label that selects them.
@@ -69,7 +69,7 @@ impl Scale {
             options.first = self.agents + group * size;
             options.labels = [(GROUP.to_owned(), name)].into();
             let fleet = Fleet::start(options.enrolled(&api).await?)?;
-            fleet.connected(PATIENCE).await?;
+            fleet.connected(WAIT_MAX).await?;
             fleet.stop().await;
         }
         let mut options = FleetOptions::new(server.listen, self.agents);
@@ -80,13 +80,13 @@ impl Scale {
         } else {
             options.enrolled(&api).await?
         })?;
-        fleet.connected(PATIENCE).await?;
+        fleet.connected(WAIT_MAX).await?;
         for number in 0..self.pipelines {
             let pipeline = pipeline_name(number);
             server.create_pipeline(&pipeline).await?;
             let release = server.push(&pipeline, &rolling(0, 0), "first").await?;
             let rollout = server.deploy(&pipeline, ENVIRONMENT, &release).await?;
-            let state = server.ended(&rollout, PATIENCE).await?;
+            let state = server.ended(&rollout, WAIT_MAX).await?;
             ensure!(state == "deployed", "the first rollout of {pipeline} ended as {state}");
             for group in 0..self.groups {
                 // Open for as long as nobody is connected there.

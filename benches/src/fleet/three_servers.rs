@@ -15,7 +15,7 @@ use swell_model::{fleet::TARGET_GRACE, ids::ReleaseId};
 use tokio::time::sleep;
 
 use super::{
-    PATIENCE,
+    WAIT_MAX,
     generator::{Generator, Share},
     measure::{abort, canaries, events_after, idle_cpu, settle},
     scale::{ENVIRONMENT, clients, pipeline_name, rolling},
@@ -83,7 +83,7 @@ impl Bench<'_> {
         settle(self.setup).await;
         let (server, pipeline) = (self.first(), pipeline_name(0));
         let release = server.push(&pipeline, &rolling(0, 0), &self.agents().to_string()).await?;
-        let state = server.ended(&server.deploy(&pipeline, ENVIRONMENT, &release).await?, PATIENCE).await?;
+        let state = server.ended(&server.deploy(&pipeline, ENVIRONMENT, &release).await?, WAIT_MAX).await?;
         ensure!(state == "deployed", "the rollout of {release} ended as {state}");
         settle(self.setup).await;
         Ok(release.parse()?)
@@ -103,7 +103,7 @@ impl Bench<'_> {
         let watched = if self.setup.quick { Duration::from_secs(3) } else { TARGET_GRACE.as_duration() * 2 };
         let mut back = began.elapsed();
         while began.elapsed() < watched.max(back + Duration::from_secs(1)) {
-            ensure!(back < PATIENCE, "{case}: the agents did not come back");
+            ensure!(back < WAIT_MAX, "{case}: the agents did not come back");
             if self.generators.iter().any(|generator| generator.news.borrow().connected < u64::from(generator.agents)) {
                 back = began.elapsed();
             }

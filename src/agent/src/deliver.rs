@@ -66,7 +66,7 @@ pub(super) async fn deliver(
         for (index, _) in layers::names(image).iter().enumerate().filter(|(_, name)| !layers.has(name)) {
             let (obtained, layers, image) =
                 (obtain(distributor, (&image.layers[index]).into(), stop).await?, layers.clone(), image.clone());
-            aside(move || layers.unpack(&image, index, obtained.path()).map_err(|error| not_unpacked(&error))).await?;
+            run_blocking(move || layers.unpack(&image, index, obtained.path()).map_err(|error| not_unpacked(&error))).await?;
         }
     }
     if folder.is_dir() {
@@ -74,7 +74,7 @@ pub(super) async fn deliver(
     }
     let obtained = obtain(distributor, release.into(), stop).await?;
     swell_system::crash::point("agent::fetched");
-    aside(move || lay_out(&obtained, &folder)).await
+    run_blocking(move || lay_out(&obtained, &folder)).await
 }
 
 async fn obtain(distributor: &Distributor, artifact: ArtifactRef, stop: &CancellationToken) -> Result<Obtained, DeliverError> {
@@ -82,7 +82,7 @@ async fn obtain(distributor: &Distributor, artifact: ArtifactRef, stop: &Cancell
     obtained.ok_or_else(|| DeliverError::new("another release is desired now", "", true))?.map_err(|error| not_fetched(&error))
 }
 
-async fn aside(work: impl FnOnce() -> Result<(), DeliverError> + Send + 'static) -> Result<(), DeliverError> {
+async fn run_blocking(work: impl FnOnce() -> Result<(), DeliverError> + Send + 'static) -> Result<(), DeliverError> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| Err(not_fetched(&FetchError::Stopping)))
 }
 

@@ -20,7 +20,7 @@ use swell_model::{
 /// Most reports in one message: with their texts they stay well below the bound of a frame.
 const REPORTS_MAX: usize = 200;
 /// Most messages that wait for their acknowledgement; while so many do, changes are gathered.
-const UNDER_WAY_MAX: usize = 32;
+const IN_FLIGHT_MAX: usize = 32;
 
 /// Up to which version the reports on a pipeline count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -50,7 +50,7 @@ struct State {
     /// Whose newest report is in no message of this session.
     unsent: BTreeSet<PipelineName>,
     /// Messages that were not acknowledged: the versions that they carry.
-    under_way: BTreeMap<u64, BTreeMap<PipelineName, u64>>,
+    in_flight: BTreeMap<u64, BTreeMap<PipelineName, u64>>,
     /// Of those, the ones that are to be sent again.
     again: VecDeque<u64>,
     /// The last version that the present session's hello stands for.
@@ -129,9 +129,9 @@ impl Reports {
         let mut state = self.lock();
         let state = &mut *state;
         if reports_known {
-            state.under_way.clear();
+            state.in_flight.clear();
         }
-        state.again = state.under_way.keys().copied().collect();
+        state.again = state.in_flight.keys().copied().collect();
         state.unsent.clear();
         for (name, entry) in &mut state.pipelines {
             let is_known = reports_known && entry.version <= state.said_hello_at;
@@ -162,12 +162,12 @@ impl Reports {
         let state = &mut *state;
         while let Some(sequence) = state.again.pop_front() {
             // Acknowledged meanwhile.
-            let Some(carried) = state.under_way.get_mut(&sequence) else { continue };
+            let Some(carried) = state.in_flight.get_mut(&sequence) else { continue };
             carried.retain(|name, version| state.pipelines.get(name).is_some_and(|entry| entry.version == *version));
             let entries = state.pipelines.iter_mut().filter(|(name, _)| carried.contains_key(name));
             return Some((sequence, entries.map(|(_, entry)| entry.sent_in(sequence)).collect()));
         }
-        if state.unsent.is_empty() || state.under_way.len() >= UNDER_WAY_MAX {
+        if state.unsent.is_empty() || state.in_flight.len() >= IN_FLIGHT_MAX {
             return None;
         }
         state.sequence += 1;
@@ -179,7 +179,7 @@ impl Reports {
             reports.push(entry.sent_in(state.sequence));
             carried.insert(name, entry.version);
         }
-        state.under_way.insert(state.sequence, carried);
+        state.in_flight.insert(state.sequence, carried);
         Some((state.sequence, reports))
     }
 
@@ -187,8 +187,8 @@ impl Reports {
     pub fn acknowledged(&self, sequence: u64) {
         let mut state = self.lock();
         let state = &mut *state;
-        let later = state.under_way.split_off(&sequence.saturating_add(1));
-        for (name, version) in std::mem::replace(&mut state.under_way, later).into_values().flatten() {
+        let later = state.in_flight.split_off(&sequence.saturating_add(1));
+        for (name, version) in std::mem::replace(&mut state.in_flight, later).into_values().flatten() {
             if let Some(entry) = state.pipelines.get_mut(&name) {
                 entry.confirm(|confirmed| confirmed.acknowledged = confirmed.acknowledged.max(version));
             }
@@ -358,14 +358,14 @@ mod tests {
     }
 
     #[test]
-    fn messages_under_way_are_bounded_and_changes_gathered_meanwhile() {
+    fn messages_in_flight_are_bounded_and_changes_gathered_meanwhile() {
         let reports = Reports::default();
         welcomed(&reports, false);
-        for number in 0..2 * UNDER_WAY_MAX {
+        for number in 0..2 * IN_FLIGHT_MAX {
             reports.put(report("a", if number % 2 == 0 { Starting } else { Unhealthy }));
-            assert_eq!(reports.take_now().is_some(), number < UNDER_WAY_MAX);
+            assert_eq!(reports.take_now().is_some(), number < IN_FLIGHT_MAX);
         }
         reports.acknowledged(1);
-        assert_eq!(reports.take_now(), Some((UNDER_WAY_MAX as u64 + 1, vec![report("a", Unhealthy)])));
+        assert_eq!(reports.take_now(), Some((IN_FLIGHT_MAX as u64 + 1, vec![report("a", Unhealthy)])));
     }
 }

@@ -101,7 +101,7 @@ async fn one_session(
             }
             frame = session.receive() => match session.decode(&frame?)? {
                 ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),
-                message => obey(message, server, context, offers, &logs, welcomed, &mut desired).await?,
+                message => apply_routes(message, server, context, offers, &logs, welcomed, &mut desired).await?,
             },
         }
     }
@@ -123,7 +123,7 @@ fn hello(context: &Context, following: Option<&Following>) -> AgentHello {
 }
 
 /// `desired` is the last desired state of the session; at first the one that the hello named.
-async fn obey(
+async fn apply_routes(
     message: ServerToAgent,
     server: &str,
     context: &Context,

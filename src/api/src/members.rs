@@ -63,7 +63,7 @@ pub struct MemberContentView {
     /// `normal`, `low-water` or `high-water`.
     pub level: String,
     /// Number of its objects that lack a copy elsewhere, once they are counted.
-    pub debt: Option<u64>,
+    pub missing_replicas: Option<u64>,
 }
 
 impl MembersView {

@@ -43,7 +43,7 @@ const READER_UPLOADS_MAX: usize = 8;
 /// Every refusal takes this long, which bounds the requests of a connection.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
 
-type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+type PeerResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 enum Refusal {
     /// Also for a request that makes no sense. The connection is closed.
@@ -101,7 +101,7 @@ impl Answers {
     }
 
     /// Answers a request of the machine that proved `key`.
-    pub async fn answer(self: Arc<Self>, key: Digest, request: Parts) -> Answer {
+    pub async fn answer(self: Arc<Self>, key: Digest, request: Parts) -> PeerResponse {
         let answered = match route(&request) {
             Some(("swarm", digest, wanted)) => self.for_neighbor(key, digest, wanted).await,
             Some(("cache", digest, wanted)) => self.for_reader(key, digest, wanted, &request).await,
@@ -124,7 +124,7 @@ impl Answers {
         answer
     }
 
-    async fn for_neighbor(self: &Arc<Self>, key: Digest, digest: Digest, wanted: Wanted) -> Result<Answer, Refusal> {
+    async fn for_neighbor(self: &Arc<Self>, key: Digest, digest: Digest, wanted: Wanted) -> Result<PeerResponse, Refusal> {
         if !self.state.present_plan().permits(key, digest) {
             return Err(Refusal::Forbidden);
         }
@@ -150,7 +150,7 @@ impl Answers {
         digest: Digest,
         wanted: Wanted,
         request: &Parts,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<PeerResponse, Refusal> {
         let name = request.headers.get(TARGET_HEADER).and_then(|name| name.to_str().ok()?.parse().ok());
         let (Some(cache), Some(name)) = (self.cache.clone(), name) else { return Err(Refusal::Forbidden) };
         let (reader, is_early) = (Reader { name, key }, is_early(&request.headers));
@@ -174,7 +174,7 @@ impl Answers {
     }
 
     /// Sends `bytes` at the permitted rate. `places` are free again when that ends, and after [`PIECE_WITHIN`] at the latest.
-    fn upload(self: &Arc<Self>, bytes: Bytes, places: impl Send + 'static) -> Answer {
+    fn upload(self: &Arc<Self>, bytes: Bytes, places: impl Send + 'static) -> PeerResponse {
         let (answers, length) = (Arc::clone(self), bytes.len());
         let mut answer = streamed(|body| async move {
             let sent = async {
@@ -194,7 +194,7 @@ impl Answers {
     }
 
     /// Sends the bitmap of `archive` whenever it changes, until the archive is gone or the neighbor loses its permission.
-    fn announcements(&self, key: Digest, archive: &Archive) -> Answer {
+    fn announcements(&self, key: Digest, archive: &Archive) -> PeerResponse {
         let (digest, mut pieces, mut plans) = (archive.artifact.digest, archive.pieces.subscribe(), self.state.plan.subscribe());
         streamed(|body| async move {
             let announce = async {
@@ -240,7 +240,7 @@ fn route(request: &Parts) -> Option<(&str, Digest, Wanted)> {
 }
 
 /// An answer whose body a task of its own writes.
-fn streamed<F: Future<Output = ()> + Send + 'static>(write: impl FnOnce(mpsc::Sender<Bytes>) -> F) -> Answer {
+fn streamed<F: Future<Output = ()> + Send + 'static>(write: impl FnOnce(mpsc::Sender<Bytes>) -> F) -> PeerResponse {
     let (sender, mut chunks) = mpsc::channel(1);
     tokio::spawn(write(sender));
     let frames = stream::poll_fn(move |context| chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk)))));

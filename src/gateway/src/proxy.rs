@@ -95,7 +95,7 @@ struct Upgrade {
     inbound: Arc<Inbound>,
 }
 
-type Answer = Response<ResponseBody>;
+type ProxyResponse = Response<ResponseBody>;
 
 /// An answer of the gateway itself.
 struct Refusal {
@@ -111,7 +111,7 @@ impl Refusal {
 
 impl Proxy {
     /// Answers one request of a client.
-    pub async fn answer(&self, mut request: Request<Incoming>, inbound: &Arc<Inbound>) -> Answer {
+    pub async fn answer(&self, mut request: Request<Incoming>, inbound: &Arc<Inbound>) -> ProxyResponse {
         let mut line = self.access_log.as_ref().map(|_| Box::new(Line::begin(&request, inbound.peer.ip)));
         let (version, mut is_uploading) = (request.version(), !request.body().is_end_stream());
         let (mut visitor, date) =
@@ -153,7 +153,7 @@ impl Proxy {
     }
 
     /// The answer to the challenge of a certificate authority, or the redirect to HTTPS.
-    fn own_answer(&self, request: &Request<Incoming>, inbound: &Inbound) -> Option<Answer> {
+    fn own_answer(&self, request: &Request<Incoming>, inbound: &Inbound) -> Option<ProxyResponse> {
         let (Https { certificates, redirects }, peer, path) = (&self.https, &inbound.peer, request.uri().path());
         let redirect_port = redirects.iter().find(|(pinned, _)| *pinned == inbound.pinned).map(|(_, port)| *port);
         let is_secure = peer.is_secure || self.trust_forwarded && headers::is_forwarded_https(request.headers());
@@ -278,7 +278,7 @@ impl Proxy {
         upgrade: Option<Upgrade>,
         visitor: &mut Visitor,
         mut line: Option<&mut Line>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<ProxyResponse, Refusal> {
         let mut tried: Vec<SocketAddr> = Vec::new();
         service.budget.earn();
         // By the table in force now: it may have changed while a body was read, or since the last attempt.
@@ -330,7 +330,7 @@ impl Proxy {
         in_flight: InFlight,
         mut tally: Tally,
         upgrade: Option<Upgrade>,
-    ) -> Answer {
+    ) -> ProxyResponse {
         let status = response.status();
         tally.answered(status);
         candidate.endpoint.answered_in(response.version());

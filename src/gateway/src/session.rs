@@ -180,7 +180,7 @@ async fn one_session(
             }
             frame = session.receive() => {
                 // Routes are large: not on a thread that forwards requests.
-                let message = session.decode_aside(frame?).await?;
+                let message = session.decode_blocking(frame?).await?;
                 *is_useful |= !matches!(message, ServerToGateway::Busy { .. } | ServerToGateway::Refused(_));
                 if let Some(answer) = take(message, &mut updates, server).await? {
                     session.send(&answer).await?;

@@ -74,13 +74,15 @@ impl Git {
         let mut programs = std::env::split_paths(&path).filter_map(|folder| folder.join("git").canonicalize().ok());
         let program = programs.find(|program| program.is_file()).unwrap_or_else(|| "git".into());
         let mut git = Self { confinement: Arc::new(Confinement::of(&program)), program, folder, grace: GRACE };
-        files::aside("write", &git.config(), |path| files::publish(path, CONFIG.as_bytes(), 0o644)).await?;
+        files::run_blocking("write", &git.config(), |path| files::publish(path, CONFIG.as_bytes(), 0o644)).await?;
         key_file::remove_leftovers(&git.folder);
         if geteuid().is_root() {
             git.try_jail().await?;
             let owner = git.user().unwrap_or(0);
-            files::aside("hand over the repositories in", &git.folder, move |folder| hand_over_repositories(folder, owner))
-                .await?;
+            files::run_blocking("hand over the repositories in", &git.folder, move |folder| {
+                hand_over_repositories(folder, owner)
+            })
+            .await?;
         }
         if !git.is_confined() {
             tracing::warn!(
@@ -102,7 +104,7 @@ impl Git {
 
     /// Uses a jail from now on, unless this root may make none, as in a container.
     async fn try_jail(&mut self) -> Result<(), GitError> {
-        let jail = files::aside("create", &self.folder.join(".jail"), |folder| Jail::create(folder.to_owned())).await?;
+        let jail = files::run_blocking("create", &self.folder.join(".jail"), |folder| Jail::create(folder.to_owned())).await?;
         Arc::make_mut(&mut self.confinement).jail = Some(jail);
         if let Err(GitError::Start(error)) = self.command("starting git").args(["version"]).run().await
             && matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput)

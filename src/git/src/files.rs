@@ -28,28 +28,30 @@ pub(crate) fn open(path: &Path, flags: OFlag) -> io::Result<File> {
 
 /// Returns the text of a file in a repository.
 pub async fn read(path: &Path) -> Result<String, GitError> {
-    aside("read", path, |path| io::read_to_string(open(path, OFlag::O_RDONLY)?.take(READ_BYTES_MAX))).await
+    run_blocking("read", path, |path| io::read_to_string(open(path, OFlag::O_RDONLY)?.take(READ_BYTES_MAX))).await
 }
 
 /// Appends to a file in a repository, which is created where it is missing.
 pub async fn append(path: &Path, text: String) -> Result<(), GitError> {
-    aside("write", path, move |path| open(path, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_APPEND)?.write_all(text.as_bytes()))
-        .await
+    run_blocking("write", path, move |path| {
+        open(path, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_APPEND)?.write_all(text.as_bytes())
+    })
+    .await
 }
 
 /// Writes a file in a repository whose time of modification is all that it says.
 pub(crate) async fn touch(path: &Path) -> Result<(), GitError> {
-    aside("write", path, |path| open(path, OFlag::O_WRONLY | OFlag::O_CREAT)?.write_all(b"\n")).await
+    run_blocking("write", path, |path| open(path, OFlag::O_WRONLY | OFlag::O_CREAT)?.write_all(b"\n")).await
 }
 
 /// Removes a file or a folder of any depth, if it is there.
 pub async fn remove(path: &Path) -> Result<(), GitError> {
-    aside("remove", path, remove_tree).await
+    run_blocking("remove", path, remove_tree).await
 }
 
 /// Removes all that is in a folder.
 pub(crate) async fn empty(folder: &Path) -> Result<(), GitError> {
-    aside("empty", folder, |folder| fs::read_dir(folder)?.try_for_each(|entry| remove_tree(&entry?.path()))).await
+    run_blocking("empty", folder, |folder| fs::read_dir(folder)?.try_for_each(|entry| remove_tree(&entry?.path()))).await
 }
 
 /// Writes a file outside repositories for git to read, with exactly `mode`. Renames it into place, as a git may be reading the old one.
@@ -62,7 +64,7 @@ pub(crate) fn publish(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 }
 
 /// Runs blocking `work` on a path; `what` completes "failed to …".
-pub(crate) async fn aside<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     what: &'static str,
     path: &Path,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,

@@ -12,7 +12,7 @@ use crate::error::GitError;
 /// merged; and an unfinished list of packed refs, with which no packed ref could ever be deleted.
 pub async fn remove_locks(git_dir: &Path) {
     let git_dir = git_dir.to_owned();
-    aside(move || {
+    run_blocking(move || {
         let ends_in = |ending: &'static str| move |path: &PathBuf| path.extension().is_some_and(|extension| extension == ending);
         let refs = walkdir::WalkDir::new(git_dir.join("refs")).into_iter().flatten().map(|entry| entry.into_path());
         let of_packs = below(&git_dir.join("objects/pack")).filter(ends_in("keep"));
@@ -25,13 +25,13 @@ pub async fn remove_locks(git_dir: &Path) {
 /// Removes the objects of pushes that were not accepted, which may be gigabytes: git leaves them when it is asked to end.
 pub async fn remove_pushes(git_dir: &Path) {
     let objects = git_dir.join("objects");
-    aside(move || below(&objects).filter(|path| begins(path, &["tmp_objdir-"])).for_each(|push| remove(&push))).await;
+    run_blocking(move || below(&objects).filter(|path| begins(path, &["tmp_objdir-"])).for_each(|push| remove(&push))).await;
 }
 
 /// Removes unfinished packs.
 pub async fn remove_half_packs(git_dir: &Path) {
     let packs = git_dir.join("objects/pack");
-    aside(move || below(&packs).filter(|path| begins(path, &["tmp_", ".tmp-"])).for_each(|half| remove(&half))).await;
+    run_blocking(move || below(&packs).filter(|path| begins(path, &["tmp_", ".tmp-"])).for_each(|half| remove(&half))).await;
 }
 
 /// All of these, in every repository below `root`. Errors: the disk.
@@ -48,7 +48,7 @@ pub async fn remove_all(root: &Path) -> Result<(), GitError> {
     Ok(())
 }
 
-async fn aside(work: impl FnOnce() + Send + 'static) {
+async fn run_blocking(work: impl FnOnce() + Send + 'static) {
     if let Err(error) = tokio::task::spawn_blocking(work).await {
         tracing::warn!(%error, "failed to look for leftovers of git");
     }

@@ -206,7 +206,7 @@ impl App {
         &self,
         read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
-        read_aside(self.node.view(), read).await
+        read_blocking(self.node.view(), read).await
     }
 
     /// Reads a few records on this thread. They are in memory as a rule, and then read sooner than another thread wakes up. Whatever grows
@@ -221,7 +221,7 @@ impl App {
         read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         let view = self.node.linearizable_view().await?;
-        read_aside(view, read).await
+        read_blocking(view, read).await
     }
 
     /// Proposes a change and waits until this server has applied it.
@@ -254,7 +254,7 @@ impl App {
 }
 
 /// Reads on a blocking thread, of which consensus uses none. Once this future is dropped, `read` fails at its next access to `view`.
-pub async fn read_aside<T: Send + 'static>(
+pub async fn read_blocking<T: Send + 'static>(
     view: View,
     read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {

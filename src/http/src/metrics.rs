@@ -49,8 +49,13 @@ pub async fn text(app: &App) -> Result<String, Problem> {
         if let Some(totals) = usage.totals {
             out.one("swell_content_bytes", "gauge", "Size of the objects in the content store.", totals.bytes as f64);
         }
-        if let Some(debt) = usage.debt {
-            out.one("swell_content_debt_objects", "gauge", "Objects of this server that lack a copy elsewhere.", debt as f64);
+        if let Some(missing_replicas) = usage.missing_replicas {
+            out.one(
+                "swell_content_missing_replicas",
+                "gauge",
+                "Objects of this server that lack a copy elsewhere.",
+                missing_replicas as f64,
+            );
         }
         out.one("swell_content_free_bytes", "gauge", "Free space on the disk of the content store.", usage.free_bytes as f64);
     }

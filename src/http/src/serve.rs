@@ -232,13 +232,13 @@ impl Front {
             request.extensions_mut().insert(Arc::clone(&peer));
             let begun = is_private.then(|| (counted.begin(), hyper::service::Service::call(&self.service, request)));
             async move {
-                let Some((under_way, answer)) = begun else { return Ok(tls_required()) };
+                let Some((in_flight, answer)) = begun else { return Ok(tls_required()) };
                 let response = answer.await?;
                 if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-                    under_way.forever();
+                    in_flight.forever();
                     return Ok(response);
                 }
-                Ok::<_, std::convert::Infallible>(hold(response, under_way))
+                Ok::<_, std::convert::Infallible>(hold(response, in_flight))
             }
         });
         let mut serving = std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));

@@ -241,12 +241,12 @@ async fn hand_over_here(consensus: Arc<Consensus>, to: u64) -> Option<Result<(),
         return Some(Err(invalid(to, "is not a voter")));
     }
     // openraft cannot take a transfer back, so one that fails costs an election.
-    let patience = consensus.options.election_timeout_min;
+    let max_wait = consensus.options.election_timeout_min;
     let is_ready = || {
         let member = consensus.metrics(Members::of).servers.remove(&to)?;
-        (member.last_contact? < patience && member.matched? + TRANSFER_LAG_MAX >= members.last_index).then_some(())
+        (member.last_contact? < max_wait && member.matched? + TRANSFER_LAG_MAX >= members.last_index).then_some(())
     };
-    if tokio::time::timeout(2 * patience, retry(|| std::future::ready(is_ready()))).await.is_err() {
+    if tokio::time::timeout(2 * max_wait, retry(|| std::future::ready(is_ready()))).await.is_err() {
         return Some(Err(invalid(to, "does not answer the leader, or is far behind it")));
     }
     consensus.raft.trigger().transfer_leader(to).await.ok()?;

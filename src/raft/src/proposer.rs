@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use crate::{
     clocks::Clocks,
     consensus::Consensus,
-    writes::{Answer, Writer},
+    writes::{WriteResult, Writer},
 };
 use swell_model::{
     clock::MonotonicTime,
@@ -26,7 +26,7 @@ const LONE_WAIT_MAX: Duration = Duration::from_millis(5);
 struct Waiting {
     command: Command,
     bytes: usize,
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<WriteResult>,
 }
 
 /// The queue of proposals. Its task ends when it is dropped.
@@ -49,7 +49,7 @@ impl Queue {
         Self { queue, writer, idle, consensus: Arc::clone(consensus) }
     }
 
-    pub async fn propose(&self, proposal: Proposal) -> Answer {
+    pub async fn propose(&self, proposal: Proposal) -> WriteResult {
         let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } = proposal;
         // The leader sets both.
         let (at, monotonic) = (Timestamp(0), MonotonicTime::default());
@@ -57,7 +57,7 @@ impl Queue {
         self.consensus.bounded(self.answer(command)).await?
     }
 
-    async fn answer(&self, command: Command) -> Answer {
+    async fn answer(&self, command: Command) -> WriteResult {
         // Behind an entry under way it would wait anyway, and then take a sync for itself alone.
         let is_alone = self.queue.capacity() == self.queue.max_capacity();
         if is_alone && let Ok(_busy) = self.idle.try_acquire() {

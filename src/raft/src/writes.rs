@@ -36,7 +36,7 @@ const TICKETS_MAX: u64 = 1024;
 pub const FORWARD: Method<Attempt, bool> = Method::new("raft/forward", Channel::Consensus).bytes_max(COMMANDS_BYTES_MAX);
 
 /// The answer to one command.
-pub type Answer = Result<Outcome, ProposeError>;
+pub type WriteResult = Result<Outcome, ProposeError>;
 
 /// An entry for the leader of `term`, and for no other.
 #[derive(Clone, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ impl Writer {
     }
 
     /// The answers to the commands, in their order, once this server has applied them. The caller bounds the wait.
-    pub async fn write(&self, commands: Vec<Command>) -> Vec<Answer> {
+    pub async fn write(&self, commands: Vec<Command>) -> Vec<WriteResult> {
         let mut fenced = vec![None; commands.len()];
         let (mut commands, mut ended_term) = (Arc::new(commands), 0);
         let answers = loop {

@@ -70,7 +70,7 @@ impl Run {
     async fn fetch(&self, mirrors: &Mirrors, source: GitSource) -> Result<(Tree, PipelineFile, String), Stop> {
         let commit = self.job.build.commit.clone();
         let root =
-            Tree::fetch(mirrors, source, commit.clone(), self.folder.workspace(), self.inner.options.fetch_patience).await?;
+            Tree::fetch(mirrors, source, commit.clone(), self.folder.workspace(), self.inner.options.fetch_timeout).await?;
         let path = self.job.file.as_str();
         // Before the rest is laid out, so that a mistake in it is told at once.
         let bytes = root.mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;

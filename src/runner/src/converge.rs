@@ -163,7 +163,7 @@ mod tests {
         units::{ByteSize, Millis},
     };
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const WAIT_MAX: Duration = Duration::from_secs(30);
 
     #[tokio::test]
     async fn runner_has_a_status_but_accepts_no_work_while_a_fenced_attempt_takes_long_to_delete() {
@@ -178,7 +178,7 @@ mod tests {
             allow_unisolated: true,
             network: Default::default(),
             caps,
-            fetch_patience: Duration::ZERO,
+            fetch_timeout: Duration::ZERO,
         };
         let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap();
         let servers = swell_session::Servers::local(vec!["127.0.0.1:1".to_owned()], "").unwrap();
@@ -193,7 +193,7 @@ mod tests {
             AbortOnDropHandle::new(tokio::spawn(converge(attempts.clone(), client, assignments, status, TaskTracker::new())));
         let mut until = async |accepts_work| {
             let wanted = Some(RunnerStatus { attempts: BTreeSet::new(), accepts_work });
-            timeout(PATIENCE, statuses.wait_for(|status| *status == wanted)).await.unwrap().unwrap();
+            timeout(WAIT_MAX, statuses.wait_for(|status| *status == wanted)).await.unwrap().unwrap();
         };
         until(false).await;
         assert_eq!(attempts.on_disk(), [(BuildId(1), 1)]);

@@ -88,13 +88,13 @@ impl Run {
             [folder.workspace(), folder.out(), folder.home()].iter().try_for_each(|dir| make_dir(dir))?;
             Ok(bytes)
         };
-        self.aside(make).await?
+        self.run_blocking(make).await?
     }
 
     /// Makes the disk anew, unless the bytes that it was `made` with are those that a disk of `size` would get now.
     pub(super) async fn resize_disk(&self, made: Option<u64>, size: ByteSize) -> Result<(), Stop> {
         let folder = self.folder.clone();
-        if made != Some(self.aside(move || bytes_allowed(folder.path(), size)).await??) {
+        if made != Some(self.run_blocking(move || bytes_allowed(folder.path(), size)).await??) {
             self.make_disk(size).await?;
         }
         Ok(())
@@ -106,13 +106,13 @@ impl Run {
             return Ok(ContainerSpec::ID_BASE);
         }
         let volume = self.folder.volume();
-        Ok(self.aside(move || volume.mount().and_then(|()| volume.id_base())).await?.map_err(FolderError::from)?)
+        Ok(self.run_blocking(move || volume.mount().and_then(|()| volume.id_base())).await?.map_err(FolderError::from)?)
     }
 
     /// Fails if something that was written to the disk is lost, so that no artifact is made of it.
     pub(super) async fn check_disk(&self) -> Result<(), Stop> {
         let volume = self.folder.volume();
-        Ok(self.aside(move || volume.check_writes()).await?.map_err(FolderError::from)?)
+        Ok(self.run_blocking(move || volume.check_writes()).await?.map_err(FolderError::from)?)
     }
 
     /// The space that a writer lacked, if any. It was granted `size`, and its last words were `output`.
@@ -125,7 +125,7 @@ impl Run {
             Some(Exhausted::Inodes(inodes)) => Some(Shortage::Inodes(inodes)),
             None => None,
         };
-        self.aside(look).await
+        self.run_blocking(look).await
     }
 }
 

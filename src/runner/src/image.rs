@@ -73,7 +73,7 @@ impl Run {
     pub(super) async fn unpack_image(&mut self) -> Result<(), Stop> {
         let Some(image) = self.record.image.clone() else { return Ok(()) };
         let (inner, folder, ids) = (self.inner.clone(), self.folder.clone(), image.chain_ids());
-        let pinned = self.aside(move || {
+        let pinned = self.run_blocking(move || {
             inner.layers.pin(folder.path(), &ids)?;
             Ok::<Vec<usize>, LayerError>((0..ids.len()).filter(|index| !inner.layers.has(&ids[*index])).collect())
         });

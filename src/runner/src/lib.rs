@@ -72,7 +72,7 @@ use tokio::{
 
 pub use self::folder::FolderError;
 pub use self::network::read_site_ca;
-pub use self::transfer::FETCH_PATIENCE;
+pub use self::transfer::FETCH_TIMEOUT;
 use self::{
     cluster::Cluster,
     folder::{AttemptKey, Folder},
@@ -136,7 +136,7 @@ pub struct AttemptsOptions {
     /// The most that builds may reach, and the site's CA and proxy.
     pub network: NetworkSettings,
     /// How long a fetch is repeated while its source does not answer; then the attempt is lost.
-    pub fetch_patience: Duration,
+    pub fetch_timeout: Duration,
 }
 
 /// Why attempts cannot be run here.

@@ -60,7 +60,7 @@ impl Run {
         if let Some(ca_file) = settings.ca_file.clone() {
             let source = self.folder.path().join("ca.pem");
             let bundle = source.clone();
-            self.aside(move || write_bundle(&ca_file, &bundle))
+            self.run_blocking(move || write_bundle(&ca_file, &bundle))
                 .await?
                 .map_err(|error| lost(format!("the site's CA: {error}")))?;
             container.binds.push(Bind { source, destination: BUNDLE.into(), read_only: true, owned_by_container: false });
@@ -90,7 +90,7 @@ impl Run {
             }
             sum
         };
-        self.record.facts.egress = self.aside(sum).await?;
+        self.record.facts.egress = self.run_blocking(sum).await?;
         self.keep_record().await
     }
 

@@ -106,7 +106,7 @@ impl Run {
         let (shortage, output) = if ended_well(&exit, ended_by) {
             (None, String::new())
         } else {
-            let output = self.aside(move || last_output(&dir, OUTPUT_BYTES_MAX)).await?;
+            let output = self.run_blocking(move || last_output(&dir, OUTPUT_BYTES_MAX)).await?;
             (self.shortage(granted.disk, output.clone()).await?, output)
         };
         if let Some(test) = file.test.as_ref().filter(|_| phase == Phase::Test && ended_by == EndedBy::Itself) {

@@ -68,19 +68,19 @@ impl Reporter {
         }
     }
 
-    /// Waits until every report is answered, at most for `patience`, and returns the answer to the last one.
-    pub async fn answer(&mut self, patience: Duration) -> ReportOutcome {
-        self.answer_to(self.queued, patience).await
+    /// Waits until every report is answered, at most for `max_wait`, and returns the answer to the last one.
+    pub async fn answer(&mut self, max_wait: Duration) -> ReportOutcome {
+        self.answer_to(self.queued, max_wait).await
     }
 
-    /// Waits until the first report is answered, at most for `patience`.
-    pub async fn first_answer(&mut self, patience: Duration) -> ReportOutcome {
-        self.answer_to(1, patience).await
+    /// Waits until the first report is answered, at most for `max_wait`.
+    pub async fn first_answer(&mut self, max_wait: Duration) -> ReportOutcome {
+        self.answer_to(1, max_wait).await
     }
 
-    async fn answer_to(&mut self, number: u64, patience: Duration) -> ReportOutcome {
+    async fn answer_to(&mut self, number: u64, max_wait: Duration) -> ReportOutcome {
         let answered = self.progress.wait_for(|progress| progress.fenced || progress.answered >= number);
-        match timeout(patience, answered).await {
+        match timeout(max_wait, answered).await {
             Ok(Ok(progress)) if progress.fenced => ReportOutcome::Fenced,
             Ok(Ok(progress)) if progress.refused => ReportOutcome::Refused,
             Ok(Ok(_)) => ReportOutcome::Applied,

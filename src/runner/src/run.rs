@@ -35,7 +35,7 @@ use swell_sandbox::shim::boot_id;
 use swell_system::files::failed;
 
 /// How long to wait for an answer of state before giving up until called again: longer than electing a leader takes.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long storing the log may take, also while no server answers.
 const STORE_LOG_WITHIN: Duration = Duration::from_secs(30 * 60);
@@ -143,7 +143,7 @@ impl Run {
     async fn resume(&mut self) -> Result<Option<Ending>, Stop> {
         let folder = self.folder.clone();
         let (kept, ending) = self
-            .aside(move || {
+            .run_blocking(move || {
                 folder.create()?;
                 Ok::<_, FolderError>((folder.read_record()?, folder.read_end()?))
             })
@@ -155,7 +155,7 @@ impl Run {
             tracing::warn!(folder = %self.folder.path().display(), "discarding an attempt of another cluster with the same name");
             self.inner.discard(self.key(), self.hold.clone()).await;
             let folder = self.folder.clone();
-            self.aside(move || folder.create()).await??;
+            self.run_blocking(move || folder.create()).await??;
             self.log = LogWriter::open(self.folder.log());
         } else {
             let is_fresh = kept.is_none();
@@ -241,7 +241,7 @@ impl Run {
     async fn keep(&mut self, ending: Ending) -> Result<Ending, Stop> {
         swell_system::crash::point("attempt::log_stored");
         let (folder, kept) = (self.folder.clone(), ending.clone());
-        if let Err(error) = self.aside(move || folder.write_end(&kept)).await? {
+        if let Err(error) = self.run_blocking(move || folder.write_end(&kept)).await? {
             tracing::warn!(error = %chain(&error), "failed to record how an attempt ended, reporting it all the same");
         }
         swell_system::crash::point("attempt::end_recorded");
@@ -261,28 +261,28 @@ impl Run {
             self.reporter.report(AttemptReport::Facts(Box::new(self.record.facts.clone()))).await;
         }
         self.reporter.report(report).await;
-        let mut answer = self.reporter.answer(ANSWER_PATIENCE).await;
+        let mut answer = self.reporter.answer(ANSWER_TIMEOUT).await;
         if answer == ReportOutcome::Refused {
             let reason = "the server refused how the attempt ended; the runner's log says why".to_owned();
             let end = AttemptEnd::Lost(LossReason::Reported(reason));
             self.reporter.report(AttemptReport::Ended { end, log }).await;
-            answer = self.reporter.answer(ANSWER_PATIENCE).await;
+            answer = self.reporter.answer(ANSWER_TIMEOUT).await;
         }
         swell_system::crash::point("attempt::end_told");
         match answer {
             ReportOutcome::Applied => Ok(()),
             ReportOutcome::Fenced => Err(Stop::Fenced),
             ReportOutcome::Refused => Err(Stop::Later("state refuses how it ended".to_owned())),
-            ReportOutcome::Silence => Err(Stop::Later(format!("no answer within {ANSWER_PATIENCE:?}"))),
+            ReportOutcome::Silence => Err(Stop::Later(format!("no answer within {ANSWER_TIMEOUT:?}"))),
         }
     }
 
     /// Until state has acknowledged that the attempt is this runner's: before that, nothing of the repository's is executed.
     pub async fn acknowledged(&mut self) -> Result<(), Stop> {
-        match self.reporter.first_answer(ANSWER_PATIENCE).await {
+        match self.reporter.first_answer(ANSWER_TIMEOUT).await {
             ReportOutcome::Applied | ReportOutcome::Refused => Ok(()),
             ReportOutcome::Fenced => Err(Stop::Fenced),
-            ReportOutcome::Silence => Err(Stop::Later(format!("no answer within {ANSWER_PATIENCE:?}"))),
+            ReportOutcome::Silence => Err(Stop::Later(format!("no answer within {ANSWER_TIMEOUT:?}"))),
         }
     }
 
@@ -322,7 +322,7 @@ impl Run {
 
     pub async fn keep_record(&self) -> Result<(), Stop> {
         let (folder, record) = (self.folder.clone(), self.record.clone());
-        Ok(self.aside(move || folder.write_record(&record)).await??)
+        Ok(self.run_blocking(move || folder.write_record(&record)).await??)
     }
 
     pub fn line(&mut self, phase: Phase, text: &str) -> Result<(), Stop> {
@@ -330,7 +330,7 @@ impl Run {
     }
 
     /// Blocking work, on a thread that may block. Nobody else works on this attempt before it has ended.
-    pub async fn aside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Stop> {
+    pub async fn run_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Stop> {
         let hold = self.hold.clone();
         let done = spawn_blocking(move || {
             let _held = hold;
@@ -373,7 +373,7 @@ impl Run {
     async fn store_log(&mut self) -> Option<Digest> {
         let (folder, path) = (self.folder.clone(), self.folder.part("log"));
         let to = path.clone();
-        let written = self.aside(move || write_log(folder, &to).inspect_err(|_| remove_part(&to))).await;
+        let written = self.run_blocking(move || write_log(folder, &to).inspect_err(|_| remove_part(&to))).await;
         let why = match written {
             Ok(Ok(digest)) => {
                 let stored =

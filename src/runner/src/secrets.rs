@@ -17,7 +17,7 @@ use swell_model::{
 use swell_sandbox::shim::ShimSecrets;
 
 /// How long asking is repeated while no server or Vault answers, and how often.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_MAX: Duration = Duration::from_secs(120);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 impl Run {
@@ -34,7 +34,7 @@ impl Run {
             return Ok(());
         }
         self.acknowledged().await?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         self.secrets = loop {
             let asked = self.inner.cluster.secrets(self.key(), names.clone());
             match self.unless_stopped(asked).await? {
@@ -52,7 +52,7 @@ impl Run {
             }
         };
         let secrets = self.secrets.clone();
-        self.scrubber = self.aside(move || Scrubber::new(secrets.into_values().map(|value| value.0))).await?;
+        self.scrubber = self.run_blocking(move || Scrubber::new(secrets.into_values().map(|value| value.0))).await?;
         Ok(())
     }
 

@@ -42,11 +42,11 @@ impl Tree {
         source: GitSource,
         commit: CommitId,
         folder: PathBuf,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Self, Stop> {
         let is_hosted = source.token.is_some();
         let mirror = mirrors.of(&source.url, source.token).await.map_err(stop_for)?;
-        fetch_source(patience, || mirror.fetch_commit(&commit)).await.map_err(|error| match error {
+        fetch_source(max_wait, || mirror.fetch_commit(&commit)).await.map_err(|error| match error {
             // The runner's token is at fault, not the pipeline: another runner may build it.
             GitError::Denied { .. } if is_hosted => {
                 stop_for(GitError::Failed { what: "fetching".into(), detail: "the server refused the runner's token".into() })
@@ -63,7 +63,7 @@ impl Run {
         if self.job.access.logins.is_empty() {
             return Ok(self.inner.mirrors.clone());
         }
-        match fetch_logins(&*self.inner.cluster, self.key(), self.inner.options.fetch_patience).await {
+        match fetch_logins(&*self.inner.cluster, self.key(), self.inner.options.fetch_timeout).await {
             Ok(logins) => self.inner.mirrors.with_logins(logins).map_err(stop_for),
             Err(ClusterError::Fenced) => Err(Stop::Fenced),
             Err(ClusterError::Refused(why)) => {
@@ -105,8 +105,8 @@ impl Run {
     async fn add_submodule(&self, mirrors: &Mirrors, parent: &Tree, submodule: Submodule) -> Result<Tree, Stop> {
         let source =
             self.source_named(parent, &submodule.url).map_err(|error| failed(format!("`url`: {error}"), SUBMODULE_HINT))?;
-        let (folder, patience) = (parent.folder.join(submodule.path), self.inner.options.fetch_patience);
-        let tree = Tree::fetch(mirrors, source, submodule.commit, folder, patience).await?;
+        let (folder, max_wait) = (parent.folder.join(submodule.path), self.inner.options.fetch_timeout);
+        let tree = Tree::fetch(mirrors, source, submodule.commit, folder, max_wait).await?;
         tree.mirror.checkout_submodule(&tree.commit, &tree.folder).await.map_err(stop_for)?;
         Ok(tree)
     }
@@ -115,13 +115,13 @@ impl Run {
         if !tree.mirror.has_lfs_files(&tree.folder).await.map_err(stop_for)? {
             return Ok(());
         }
-        let patience = self.inner.options.fetch_patience;
+        let max_wait = self.inner.options.fetch_timeout;
         let Some(url) = tree.mirror.lfs_url(&tree.commit, &tree.folder).await.map_err(stop_for)? else {
-            return fetch_source(patience, || tree.mirror.fill_lfs_files(&tree.folder, false)).await.map_err(stop_for);
+            return fetch_source(max_wait, || tree.mirror.fill_lfs_files(&tree.folder, false)).await.map_err(stop_for);
         };
         let source = self.source_named(tree, &url).map_err(|error| failed(format!("`lfs.url`: {error}"), LFS_HINT))?;
         let mirror = mirrors.of(&source.url, source.token).await.map_err(stop_for)?;
-        fetch_source(patience, || mirror.fill_lfs_files(&tree.folder, true)).await.map_err(stop_for)
+        fetch_source(max_wait, || mirror.fill_lfs_files(&tree.folder, true)).await.map_err(stop_for)
     }
 
     fn source_named(&self, parent: &Tree, url: &str) -> Result<GitSource, SubmoduleError> {

@@ -55,7 +55,7 @@ impl Run {
             return Ok(());
         }
         let (workspace, globs, scrubber) = (self.folder.workspace(), globs.to_vec(), self.scrubber.clone());
-        let work = self.aside(move || collect(&workspace, &globs, &scrubber, Instant::now() + COLLECT_WITHIN));
+        let work = self.run_blocking(move || collect(&workspace, &globs, &scrubber, Instant::now() + COLLECT_WITHIN));
         let (Results { mut summary, failures }, remarks) = self.unless_stopped(work).await??;
         let TestSummary { passed, failed, skipped, .. } = summary;
         let mut counts = format!("tests: {passed} passed, {failed} failed, {skipped} skipped");

@@ -28,7 +28,7 @@ const READ_BYTES: usize = 256 << 10;
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// How long a runner repeats a fetch from a server or a forge. Little is lost with an attempt that has not begun.
-pub const FETCH_PATIENCE: Duration = Duration::from_secs(60);
+pub const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Uploads what `open` yields from a given byte on, until it is stored or refused. The caller bounds the time.
 pub(super) async fn upload(
@@ -52,12 +52,12 @@ pub(super) async fn upload(
     }
 }
 
-/// Runs `fetch`, again for `patience` while its source is away or busy.
-pub(super) async fn fetch_source<F>(patience: Duration, fetch: impl Fn() -> F) -> Result<(), GitError>
+/// Runs `fetch`, again for `max_wait` while its source is away or busy.
+pub(super) async fn fetch_source<F>(max_wait: Duration, fetch: impl Fn() -> F) -> Result<(), GitError>
 where
     F: Future<Output = Result<(), GitError>>,
 {
-    let (deadline, mut pause) = (Instant::now() + patience, RETRY_AFTER.0);
+    let (deadline, mut pause) = (Instant::now() + max_wait, RETRY_AFTER.0);
     loop {
         match fetch().await {
             Err(error @ GitError::Unreachable { .. }) if Instant::now() < deadline => {
@@ -69,13 +69,13 @@ where
     }
 }
 
-/// Asks for the logins of an attempt, again for `patience` while the server is away or busy.
+/// Asks for the logins of an attempt, again for `max_wait` while the server is away or busy.
 pub(super) async fn fetch_logins(
     cluster: &dyn Cluster,
     attempt: AttemptKey,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<OpenLogins, ClusterError> {
-    let (deadline, mut pause) = (Instant::now() + patience, RETRY_AFTER.0);
+    let (deadline, mut pause) = (Instant::now() + max_wait, RETRY_AFTER.0);
     loop {
         match cluster.logins(attempt).await {
             Err(ClusterError::Unavailable(_)) if Instant::now() < deadline => back_off(&mut pause).await,

@@ -77,7 +77,7 @@ impl Run {
         if file.package.is_none() {
             // An artifact is never empty. An earlier phase may have put a link there, which is not followed.
             let path = self.folder.out().join(IMAGES_ONLY_FILE);
-            self.aside(move || drop(std::fs::File::create_new(path))).await?;
+            self.run_blocking(move || drop(std::fs::File::create_new(path))).await?;
         }
         self.acknowledged().await?;
         let mut begun = self.record.phase(Phase::Upload).cloned().unwrap_or_else(|| new_phase(Phase::Upload));
@@ -85,7 +85,7 @@ impl Run {
         let packed = self.pack(committed_at_s, self.inner.options.caps.grant(file).disk).await?;
         let out = self.folder.out();
         self.record.facts.sbom =
-            self.aside(move || sbom(&out)).await?.map_err(|error| lost(format!("the runner's disk: {error}")))?;
+            self.run_blocking(move || sbom(&out)).await?.map_err(|error| lost(format!("the runner's disk: {error}")))?;
         self.check_disk().await?;
         swell_system::crash::point("attempt::packed");
         if self.record.phase(Phase::Upload).is_none() {
@@ -115,13 +115,13 @@ impl Run {
         // So that nothing goes on packing after the attempt was stopped.
         let canceled = Arc::new(AtomicBool::new(false));
         let _cancel = CancelOnDrop(canceled.clone());
-        let work = self.aside(move || pack(&out, &archive, committed_at_s, disk, canceled));
+        let work = self.run_blocking(move || pack(&out, &archive, committed_at_s, disk, canceled));
         self.unless_stopped(work).await??.map_err(not_packed)
     }
 
     async fn store_manifest(&self, packed: Packed, file: &PipelineFile, created_at: Timestamp) -> Result<Digest, Stop> {
         let host_fingerprint = match file.build.image {
-            Image::Host => Some(self.aside(host::fingerprint).await?),
+            Image::Host => Some(self.run_blocking(host::fingerprint).await?),
             Image::Oci(_) => None,
         };
         let build = &self.job.build;

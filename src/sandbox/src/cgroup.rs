@@ -276,9 +276,9 @@ impl Cgroup {
         pids
     }
 
-    /// Kills everything in the group with SIGKILL and waits until it is empty, at most `patience`. A group that does not
+    /// Kills everything in the group with SIGKILL and waits until it is empty, at most `max_wait`. A group that does not
     /// exist is empty. Processes that the caller must reap count as gone once they are zombies outside the group.
-    pub fn kill_all(&self, patience: Duration) -> Result<(), CgroupError> {
+    pub fn kill_all(&self, max_wait: Duration) -> Result<(), CgroupError> {
         let started = Instant::now();
         let mut pause = Duration::from_millis(1);
         loop {
@@ -287,7 +287,7 @@ impl Cgroup {
                 return Ok(());
             }
             self.kill_once(&pids);
-            if started.elapsed() > patience {
+            if started.elapsed() > max_wait {
                 return Err(CgroupError::Undead { path: self.path.clone(), count: pids.len() });
             }
             std::thread::sleep(pause);

@@ -175,7 +175,7 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
     ///
     /// # Errors
     /// When it is of another protocol.
-    pub async fn decode_aside(&self, frame: Bytes) -> Result<In, SessionError>
+    pub async fn decode_blocking(&self, frame: Bytes) -> Result<In, SessionError>
     where
         In: Send + 'static,
     {

@@ -86,7 +86,7 @@ async fn messages_are_carried_both_ways_until_the_server_ends_the_session() {
     assert!(session.send(&said).await.unwrap() > 5);
     let frame = session.receive().await.unwrap();
     assert_eq!(session.decode(&frame).unwrap(), said);
-    assert_eq!(session.decode_aside(frame).await.unwrap(), said);
+    assert_eq!(session.decode_blocking(frame).await.unwrap(), said);
     let frame = session.receive().await.unwrap();
     assert!(matches!(session.decode(&frame), Err(SessionError::Message { .. })));
     assert!(matches!(session.receive().await, Err(SessionError::Closed { .. })));

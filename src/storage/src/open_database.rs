@@ -12,11 +12,11 @@ use std::{
 /// How long the end of the process waits for databases that are being closed.
 const CLOSING_MAX: Duration = Duration::from_secs(30);
 
-static CLOSINGS: Mutex<Closings> = Mutex::new(Closings { under_way: 0, is_process_ending: false });
+static CLOSINGS: Mutex<Closings> = Mutex::new(Closings { in_flight: 0, is_process_ending: false });
 static CLOSED: Condvar = Condvar::new();
 
 struct Closings {
-    under_way: usize,
+    in_flight: usize,
     is_process_ending: bool,
 }
 
@@ -28,7 +28,7 @@ fn closings() -> MutexGuard<'static, Closings> {
 extern "C" fn finish_closings() {
     let mut closings = closings();
     closings.is_process_ending = true;
-    drop(CLOSED.wait_timeout_while(closings, CLOSING_MAX, |closings| closings.under_way > 0));
+    drop(CLOSED.wait_timeout_while(closings, CLOSING_MAX, |closings| closings.in_flight > 0));
 }
 
 /// Closes the database when dropped.
@@ -61,11 +61,11 @@ impl<D> Drop for OpenDatabase<D> {
         if before.is_process_ending {
             return;
         }
-        before.under_way += 1;
+        before.in_flight += 1;
         drop(before);
         // SAFETY: nothing uses the database after this, which runs once.
         unsafe { ManuallyDrop::drop(&mut self.0) };
-        closings().under_way -= 1;
+        closings().in_flight -= 1;
         CLOSED.notify_all();
     }
 }

@@ -2,8 +2,8 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 
-/** Long enough for a debug build on a busy machine. `PATIENCE_S` changes it, as for the Rust tests. */
-export const TIMEOUT_MS = Number(process.env.PATIENCE_S ?? 120) * 1000;
+/** Long enough for a debug build on a busy machine. `WAIT_MAX_S` changes it, as for the Rust tests. */
+export const TIMEOUT_MS = Number(process.env.WAIT_MAX_S ?? 120) * 1000;
 
 /** Returns the first truthy result of `condition`. An exception counts as "not yet", unless it is marked `final`. */
 export async function until(what, condition, timeout = TIMEOUT_MS) {

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
 /// How long a build or a rollout may take before the demonstration gives up.
-const PATIENCE: Duration = Duration::from_secs(180);
+const WAIT_MAX: Duration = Duration::from_secs(180);
 
 /// A running `swell dev`.
 pub struct Cluster {
@@ -120,7 +120,7 @@ impl Cluster {
 
     /// Waits for a condition, with a deadline.
     pub fn wait_until(&mut self, what: &str, mut condition: impl FnMut(&Self) -> Result<bool>) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         loop {
             if let Some(status) = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
                 bail!("`swell dev` ended ({status}); its last words:\n{}", self.log_tail());
@@ -128,7 +128,7 @@ impl Cluster {
             if condition(self).unwrap_or(false) {
                 return Ok(());
             }
-            ensure!(Instant::now() < deadline, "waited {PATIENCE:?} until {what}; the last of the log:\n{}", self.log_tail());
+            ensure!(Instant::now() < deadline, "waited {WAIT_MAX:?} until {what}; the last of the log:\n{}", self.log_tail());
             std::thread::sleep(Duration::from_millis(200));
         }
     }

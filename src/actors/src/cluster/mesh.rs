@@ -176,7 +176,7 @@ mod tests {
     use super::*;
     use swell_peers::testing::Network;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const WAIT_MAX: Duration = Duration::from_secs(60);
 
     /// A server that answers a number with its id and that number.
     fn start(network: &Network, id: u64) -> (Mesh, AbortOnDropHandle<io::Result<()>>) {
@@ -192,7 +192,7 @@ mod tests {
                 ticks.tick().await;
             }
         };
-        timeout(PATIENCE, found).await.unwrap();
+        timeout(WAIT_MAX, found).await.unwrap();
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -224,7 +224,7 @@ mod tests {
         wait_for_sessions(&second, &[3]).await;
         let mut stream = network.start(1).connect_mesh(2).await.unwrap();
         stream.write_all(&[0xff; 64]).await.unwrap();
-        timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await.unwrap().ok();
+        timeout(WAIT_MAX, stream.read_to_end(&mut Vec::new())).await.unwrap().ok();
         assert_eq!(second.ask(3, &1).await, Some((3, 1)));
     }
 }

@@ -1,9 +1,9 @@
 //! The gateways connected to this server: publishes routes to them, keeps their measurements, and says which routes the gateways of all
 //! servers have applied. Knows nothing of agents.
 
+mod applied_routes;
 mod known;
 mod measured;
-mod obeyed;
 
 use std::{
     convert::Infallible,
@@ -39,9 +39,9 @@ use crate::{
     fleet::{disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text},
     supervision::{awake_clock, supervise::blocking},
 };
+use applied_routes::AppliedRoutes;
+pub(crate) use applied_routes::{GATEWAY_GRACE, GatewayStatus};
 use measured::Measured;
-use obeyed::ObeyedRoutes;
-pub(crate) use obeyed::{GATEWAY_GRACE, GatewayStatus};
 
 /// The most gateways of one server: each is compared with every change of routes that it serves.
 const GATEWAYS_MAX: usize = 1024;
@@ -85,18 +85,25 @@ struct Shared {
     routes: RwLock<Option<Routes>>,
     /// State version of `routes`; the default before the first view. Who waits for a change of it is woken only when routes change.
     published: watch::Sender<StateVersion>,
-    gateways: Mutex<ObeyedRoutes>,
+    gateways: Mutex<AppliedRoutes>,
     measured: Mutex<Measured>,
     peers: Option<Peers>,
-    obeyed: watch::Sender<Option<u64>>,
+    applied_routes: watch::Sender<Option<u64>>,
 }
 
 impl GatewaySessions {
     /// A gateway counts for `grace` without a confirmation; [`GATEWAY_GRACE`] in production.
     pub fn new(grace: Duration, peers: Option<Peers>) -> Self {
-        let (published, obeyed) = (watch::Sender::default(), watch::Sender::new(Some(0)));
-        let gateways = Mutex::new(ObeyedRoutes::new(grace));
-        Self(Arc::new(Shared { routes: RwLock::default(), published, gateways, measured: Mutex::default(), peers, obeyed }))
+        let (published, applied_routes) = (watch::Sender::default(), watch::Sender::new(Some(0)));
+        let gateways = Mutex::new(AppliedRoutes::new(grace));
+        Self(Arc::new(Shared {
+            routes: RwLock::default(),
+            published,
+            gateways,
+            measured: Mutex::default(),
+            peers,
+            applied_routes,
+        }))
     }
 
     /// The sessions of this server, for the others.
@@ -107,7 +114,7 @@ impl GatewaySessions {
     /// Takes in the [`status`](Self::status) of another server.
     pub fn mirror(&self, server: u64, sessions: Vec<GatewayStatus>) {
         self.0.gateways().mirror(server, sessions, awake_clock::now());
-        self.0.publish_obeyed();
+        self.0.publish_applied_routes();
     }
 
     /// What the gateways of this server have measured in the round `key`.
@@ -140,8 +147,8 @@ impl GatewaySessions {
 
     /// The log index up to which every gateway obeys routes, those within their grace among them; `None` without any. An index without
     /// a change of routes counts as obeyed with the one before it.
-    pub fn obeyed(&self) -> watch::Receiver<Option<u64>> {
-        self.0.obeyed.subscribe()
+    pub fn applied_routes(&self) -> watch::Receiver<Option<u64>> {
+        self.0.applied_routes.subscribe()
     }
 
     /// Keeps routes up to date until the node stops.
@@ -163,7 +170,7 @@ impl GatewaySessions {
                     followed?;
                     sleep_until(next_at).await;
                 }
-                _ = expiry.tick() => shared.publish_obeyed(),
+                _ = expiry.tick() => shared.publish_applied_routes(),
             }
         }
     }
@@ -247,11 +254,11 @@ impl Shared {
             *published = state_version;
             are_changed
         });
-        self.publish_obeyed();
+        self.publish_applied_routes();
         Ok(())
     }
 
-    fn gateways(&self) -> MutexGuard<'_, ObeyedRoutes> {
+    fn gateways(&self) -> MutexGuard<'_, AppliedRoutes> {
         self.gateways.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -259,7 +266,7 @@ impl Shared {
         self.measured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn publish_obeyed(&self) {
+    fn publish_applied_routes(&self) {
         // Held to the end, so that an earlier result cannot replace a later one.
         let mut gateways = self.gateways();
         let published = *self.published.borrow();
@@ -269,7 +276,7 @@ impl Shared {
         // State that was not followed yet may have gateways of other servers, or from before a restart.
         let may_have_more = published.index == 0 || self.peers.as_ref().is_some_and(|peers| !peers.others().is_empty());
         let now = now.into_iter().chain(may_have_more.then_some(published.index)).min();
-        self.obeyed.send_if_modified(|obeyed| std::mem::replace(obeyed, now) != now);
+        self.applied_routes.send_if_modified(|applied_routes| std::mem::replace(applied_routes, now) != now);
     }
 }
 
@@ -295,7 +302,7 @@ impl Session {
             number
         };
         shared.measured().open(number, hello);
-        shared.publish_obeyed();
+        shared.publish_applied_routes();
         Some(Self { shared, number })
     }
 
@@ -369,7 +376,7 @@ impl Session {
                 pace.wait_for_routes(link).await?;
             }
             Step::Send(update) => {
-                self.note_sent(gateway.obeyed());
+                self.note_sent(gateway.applied_routes());
                 for frame in update.into_frames(FRAME_BYTES_MAX) {
                     send(link, ServerToGateway::Routes(frame)).await?;
                 }
@@ -428,18 +435,18 @@ impl Session {
         tokio::task::spawn_blocking(compare).await.ok()
     }
 
-    fn note_sent(&self, obeyed: StateVersion) {
-        self.shared.gateways().sent(self.number, obeyed, awake_clock::now());
-        self.shared.publish_obeyed();
+    fn note_sent(&self, applied_routes: StateVersion) {
+        self.shared.gateways().sent(self.number, applied_routes, awake_clock::now());
+        self.shared.publish_applied_routes();
     }
 
     fn note_progress(&self, gateway: &GatewayRoutes) {
         if gateway.is_confirmed() {
-            self.shared.gateways().confirmed(self.number, gateway.obeyed());
+            self.shared.gateways().confirmed(self.number, gateway.applied_routes());
         } else if gateway.is_compared() {
-            self.shared.gateways().advanced(self.number, gateway.obeyed(), awake_clock::now());
+            self.shared.gateways().advanced(self.number, gateway.applied_routes(), awake_clock::now());
         }
-        self.shared.publish_obeyed();
+        self.shared.publish_applied_routes();
     }
 }
 
@@ -447,7 +454,7 @@ impl Drop for Session {
     fn drop(&mut self) {
         self.shared.measured().close(self.number);
         self.shared.gateways().disconnect(self.number, awake_clock::now());
-        self.shared.publish_obeyed();
+        self.shared.publish_applied_routes();
     }
 }
 

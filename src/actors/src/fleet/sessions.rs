@@ -116,7 +116,7 @@ impl Sessions {
             fetches: Default::default(),
             answering: Default::default(),
         });
-        let awaited_routes = AwaitedRoutes::new(gateways.obeyed());
+        let awaited_routes = AwaitedRoutes::new(gateways.applied_routes());
         let agents = Arc::new(Shared {
             node: node.clone(),
             sessions: Arc::clone(&sessions),

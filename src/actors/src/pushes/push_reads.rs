@@ -116,7 +116,7 @@ impl<T: Send + Sync + 'static> SharedReads<T> {
             let mut reads = self.reads();
             let known = reads.iter().find(|(known, _)| known == push).map(|(_, read)| read.clone());
             known.unwrap_or_else(|| {
-                let read = aside(read()).boxed().shared();
+                let read = run_blocking(read()).boxed().shared();
                 reads.push_back((push.clone(), read.clone()));
                 let beyond = reads.len().saturating_sub(READS_KEPT);
                 reads.drain(..beyond);
@@ -142,7 +142,7 @@ impl<T: Send + Sync + 'static> SharedReads<T> {
 }
 
 /// Runs a read in a task of its own: it goes on when whoever began it is gone, and a panic in it is a failure.
-async fn aside<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     read: impl Future<Output = Result<T, GitError>> + Send + 'static,
 ) -> Result<Arc<T>, Arc<GitError>> {
     let read = AbortOnDropHandle::new(tokio::spawn(read)).await;

@@ -19,11 +19,11 @@ use swell_model::{
 /// A moved ref and its commit. None if it was deleted.
 pub(crate) type MovedTo = (String, Option<CommitId>);
 
-type Answer = Result<(), ProposeError>;
+type ProposeResult = Result<(), ProposeError>;
 
 struct Waiting {
     reason: SkipReason,
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<ProposeResult>,
 }
 
 /// The pipelines that are to be recorded as skipping a push. Each waits for its answer, so they are no more than there are pipelines.
@@ -42,13 +42,13 @@ impl SkippedPushes {
     ///
     /// # Errors
     /// Those of the command that it was in.
-    pub async fn skip<P: Future<Output = Answer>>(
+    pub async fn skip<P: Future<Output = ProposeResult>>(
         &self,
         pipeline: PipelineName,
         moved_to: MovedTo,
         reason: SkipReason,
         propose: impl FnOnce(PipelineAction) -> P,
-    ) -> Answer {
+    ) -> ProposeResult {
         let (answer, mut answered) = oneshot::channel();
         self.waiting().entry(moved_to.clone()).or_default().insert(pipeline.clone(), Waiting { reason, answer });
         // Whoever proposed for it has failed, and it is considered again.

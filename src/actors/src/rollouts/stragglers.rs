@@ -81,7 +81,7 @@ mod tests {
     };
 
     #[test]
-    fn stragglers_are_not_looked_at_while_a_rollout_is_under_way() {
+    fn stragglers_are_not_looked_at_while_a_rollout_is_running() {
         let (mut world, file) = World::with_fleet(2, FILE);
         world.deployed(1, &file);
         world.put(&Deployment { catching_up: RoaringBitmap::from([0]), ..world.deployment() });

@@ -197,7 +197,7 @@ pub(crate) mod tests {
     };
     use swell_repositories::RaftPushSink;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const WAIT_MAX: Duration = Duration::from_secs(20);
 
     /// Reaches no instance, and has no Prometheus.
     struct NoGates;
@@ -216,7 +216,7 @@ pub(crate) mod tests {
     pub(crate) async fn arguments(dir: &Path) -> LeaderArguments {
         let node = Node::start(swell_raft::Options::new(dir.join("node"), 1)).await.unwrap();
         let mut leadership = node.leadership();
-        let term = timeout(PATIENCE, leadership.wait_for(|now| now.is_leader)).await.unwrap().unwrap().term;
+        let term = timeout(WAIT_MAX, leadership.wait_for(|now| now.is_leader)).await.unwrap().unwrap().term;
         let content: Arc<dyn ContentStore> =
             Arc::new(Embedded::open(dir.join("content"), EmbeddedOptions::default()).await.unwrap());
         let sink = RaftPushSink { node: node.clone(), proposer: Arc::new(node.clone()), content: Arc::clone(&content) };

@@ -340,7 +340,7 @@ impl World {
     }
 
     /// Those that were asked to end do, what was asked for comes, and those that were found running answer their first probe.
-    fn obey(&mut self) {
+    fn apply_routes(&mut self) {
         for instance in &self.journal.instances {
             if let Some(Observed { process: Process::Up { passing_since, passed, failures, .. }, .. }) =
                 self.observed.get_mut(&instance.id)
@@ -403,7 +403,7 @@ impl World {
                 Next::Do(step) => self.take(step),
                 Next::Wait(at) => {
                     self.now = at.unwrap_or(self.now);
-                    self.obey();
+                    self.apply_routes();
                 }
             }
         }
@@ -414,7 +414,7 @@ impl World {
     fn rest(&mut self) {
         for _ in 0..2_000 {
             let at = self.reconcile();
-            self.obey();
+            self.apply_routes();
             match (at, next(&self.view())) {
                 (_, Next::Do(_)) => {}
                 (_, Next::Wait(Some(at))) => self.now = at,

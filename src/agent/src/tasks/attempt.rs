@@ -159,7 +159,7 @@ impl Attempt {
         };
         let (pipeline, files) = (release.release.pipeline.clone(), self.folder.join("release"));
         let (unpacked, folder) = (release_dir(&context.data_dir, &pipeline, release.artifact), self.folder.clone());
-        aside(move || {
+        run_blocking(move || {
             make_folder(&folder, &unpacked)
                 .map_err(|error| Refusal::new(format!("failed to make its folder: {error}"), "check this target's disk"))
         })
@@ -179,7 +179,8 @@ impl Attempt {
         let (secrets, launch) = (for_shim(&instance, Some(&values))?, Launch::of(&pipeline, &instance, &files, &context.host)?);
         let (context, owner) = (Arc::clone(context), context.data_dir.join("pipelines").join(pipeline.as_str()));
         let isolation =
-            aside(move || context.host.confinement.prepare(&pipeline, &owner, (files, &context.layers), &instance)).await?;
+            run_blocking(move || context.host.confinement.prepare(&pipeline, &owner, (files, &context.layers), &instance))
+                .await?;
         let mut shim = ShimSpec { time_limit: Some(spec.timeout), input: spec.input, ..launch.spec(isolation) };
         shim.cgroup += &format!("-task-{}", self.key.1);
         if matches!(spec.input, Some(Input::Terminal { .. })) {
@@ -245,7 +246,7 @@ fn exit_of(record: ExitRecord) -> TaskExit {
     }
 }
 
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {
     tokio::task::spawn_blocking(work).await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
 }
 

@@ -71,10 +71,10 @@ async fn put(store: &Arc<dyn ContentStore>, sealed: Sealed) -> SegmentSummary {
 }
 
 /// Longer than a request may take: on a busy machine, it is not time that is tested.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 fn reader(store: &Arc<dyn ContentStore>) -> SegmentReader {
-    SegmentReader::new(Arc::clone(store), Limits { time: PATIENCE, ..Limits::default() })
+    SegmentReader::new(Arc::clone(store), Limits { time: WAIT_MAX, ..Limits::default() })
 }
 
 /// Three segments of events, the latest first.
@@ -156,7 +156,7 @@ async fn newest_events_of_a_subject_are_returned_without_reading_beyond_their_li
     let subject = Subject::Rollout(RolloutId(1));
     let of_it: Vec<Event> = all.iter().filter(|event| event.subject == subject).cloned().collect();
     let newest = async |limit, bytes| {
-        let mut reader = SegmentReader::new(Arc::clone(&store), Limits { bytes, time: PATIENCE });
+        let mut reader = SegmentReader::new(Arc::clone(&store), Limits { bytes, time: WAIT_MAX });
         let window = (Timestamp(0), Timestamp(u64::MAX));
         let found = newest_about(&mut reader, segments.clone(), &subject, window, limit).await.unwrap();
         assert_eq!(found.is_truncated, found.events.len() < of_it.len());

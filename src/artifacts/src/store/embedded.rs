@@ -19,7 +19,7 @@ use super::{
     ByteStream, ContentStore, EmbeddedOptions, Result, Scrubbed, StoreError, Stored, UploadId, Usage, check_range,
     layout::{Layout, io_error},
     read_threads::ReadThreads,
-    uploads::{Sending, Sink, aside, drain},
+    uploads::{Sending, Sink, drain, run_blocking},
 };
 use swell_model::{digest::Digest, units::Millis};
 
@@ -40,7 +40,7 @@ impl Embedded {
     /// Opens the store in `dir`, which is created if missing, and removes unusable leftovers of an interrupted process.
     pub async fn open(dir: impl AsRef<Path>, options: EmbeddedOptions) -> Result<Self> {
         let dir = dir.as_ref().to_owned();
-        let layout = aside(move || Layout::open(&dir, options)).await?;
+        let layout = run_blocking(move || Layout::open(&dir, options)).await?;
         let reads = Arc::new(ReadThreads::start().map_err(io_error("start threads for", layout.dir()))?);
         let (layout, sending, next_put) = (Arc::new(layout), Arc::default(), Arc::default());
         let counted = Arc::downgrade(&layout);
@@ -146,7 +146,7 @@ impl Embedded {
         work: impl FnOnce(&Layout) -> Result<T> + Send + 'static,
     ) -> BoxFuture<'static, Result<T>> {
         let layout = self.layout.clone();
-        aside(move || work(&layout)).boxed()
+        run_blocking(move || work(&layout)).boxed()
     }
 }
 
@@ -183,7 +183,7 @@ impl ContentStore for Embedded {
     fn put(&self, content: ByteStream, expected: Option<Digest>) -> BoxFuture<'_, Result<Stored>> {
         async move {
             let path = self.layout.put_file(self.next_put.fetch_add(1, Ordering::Relaxed));
-            let sink = aside(move || Sink::create(path)).await?;
+            let sink = run_blocking(move || Sink::create(path)).await?;
             self.finish(sink, content, expected).await
         }
         .boxed()
@@ -192,7 +192,7 @@ impl ContentStore for Embedded {
     fn put_unsynced(&self, content: ByteStream) -> BoxFuture<'_, Result<Stored>> {
         async move {
             let path = self.layout.put_file(self.next_put.fetch_add(1, Ordering::Relaxed));
-            let sink = aside(move || Sink::create(path)).await?;
+            let sink = run_blocking(move || Sink::create(path)).await?;
             let sink = drain(sink, content, self.options.stall).await?;
             self.on_disk(move |layout| {
                 let (size, digest) = (sink.size(), sink.digest());
@@ -255,7 +255,7 @@ impl ContentStore for Embedded {
     fn put_resumable(&self, upload: UploadId, offset: u64, rest: ByteStream, expected: Digest) -> BoxFuture<'_, Result<Stored>> {
         async move {
             let (claim, path) = (self.sending.claim(&upload)?, self.layout.upload(&upload.0));
-            let sink = aside(move || Sink::resume(path, claim, offset)).await?;
+            let sink = run_blocking(move || Sink::resume(path, claim, offset)).await?;
             self.finish(sink, rest, Some(expected)).await
         }
         .boxed()

@@ -41,7 +41,7 @@ pub struct Usage {
     /// Level against the water marks.
     pub level: Level,
     /// Objects on this disk that lack a copy elsewhere; `None` until they are counted, and in place of a zero from before a change of the servers.
-    pub debt: Option<u64>,
+    pub missing_replicas: Option<u64>,
 }
 
 /// The store as one server has it.

@@ -302,7 +302,13 @@ impl Layout {
             () if at(self.options.low_water, (disk.capacity / 5).min(16 << 30)) => Level::Low,
             () => Level::Normal,
         };
-        Ok(Usage { totals: self.count().totals(), free_bytes: disk.free, capacity_bytes: disk.capacity, level, debt: Some(0) })
+        Ok(Usage {
+            totals: self.count().totals(),
+            free_bytes: disk.free,
+            capacity_bytes: disk.capacity,
+            level,
+            missing_replicas: Some(0),
+        })
     }
 
     pub(super) fn scrub(&self, digest: Digest) -> Result<Scrubbed> {

@@ -74,7 +74,9 @@ impl Repair {
             if !noted.is_empty() {
                 let was_full = noted.len() == PAGE;
                 let (_, left) = self.repair(noted.into_iter().map(|(digest, size)| Stored { digest, size }).collect()).await;
-                self.servers.backlog.send_modify(|backlog| backlog.debt = backlog.debt.map(|debt| debt + left));
+                self.servers.backlog.send_modify(|backlog| {
+                    backlog.missing_replicas = backlog.missing_replicas.map(|missing_replicas| missing_replicas + left)
+                });
                 self.needs_pass.fetch_or(was_full || left > 0, Ordering::Relaxed);
             }
         }
@@ -85,14 +87,14 @@ impl Repair {
         loop {
             tokio::time::sleep(TICK).await;
             let now = Some(self.servers.topology());
-            let has_debt = self.servers.debt() != Some(0) || self.needs_pass.load(Ordering::Relaxed);
-            if now != seen || passed_at.elapsed() >= if has_debt { pause } else { PASS_EVERY } {
+            let lacks_replicas = self.servers.missing_replicas() != Some(0) || self.needs_pass.load(Ordering::Relaxed);
+            if now != seen || passed_at.elapsed() >= if lacks_replicas { pause } else { PASS_EVERY } {
                 self.needs_pass.store(false, Ordering::Relaxed);
                 match self.pass().await {
                     Ok(counted_in) => pause = (counted_in * PAUSE_FACTOR).clamp(RETRY_AFTER, PASS_EVERY),
                     Err(error) => {
                         tracing::warn!(%error, "failed to compare content with other servers");
-                        self.servers.backlog.send_modify(|backlog| backlog.debt = None);
+                        self.servers.backlog.send_modify(|backlog| backlog.missing_replicas = None);
                     }
                 }
                 (seen, passed_at) = (now, Instant::now());
@@ -109,7 +111,10 @@ impl Repair {
         }
         while let Some(page) = self.next_page(&mut after).await? {
             let (repaired, _) = self.repair(page).await;
-            self.servers.backlog.send_modify(|backlog| backlog.debt = backlog.debt.map(|debt| debt.saturating_sub(repaired)));
+            self.servers.backlog.send_modify(|backlog| {
+                backlog.missing_replicas =
+                    backlog.missing_replicas.map(|missing_replicas| missing_replicas.saturating_sub(repaired))
+            });
         }
         Ok(self.count().await?.1)
     }
@@ -128,12 +133,12 @@ impl Repair {
     async fn count(&self) -> Result<(bool, Duration)> {
         let topology = self.servers.topology();
         let (placement, id) = (&topology.placement, self.servers.peers.id());
-        let (mut debt, mut last_copies, mut has_work, mut after) = (0, 0, false, None);
+        let (mut missing_replicas, mut last_copies, mut has_work, mut after) = (0, 0, false, None);
         let (mut took, mut began) = (Duration::ZERO, Instant::now());
         while let Some(page) = self.next_page(&mut after).await? {
             took += began.elapsed();
             for Copies { stored: Stored { digest, .. }, holders } in self.find_copies(page).await {
-                debt += u64::from(placement.missing(&holders) > 0);
+                missing_replicas += u64::from(placement.missing(&holders) > 0);
                 // One other copy is not enough: its server may be leaving too.
                 last_copies += u64::from(placement.voters_among(&holders) < placement.quorum());
                 has_work =
@@ -143,7 +148,8 @@ impl Repair {
         }
         let last_copies = topology.is_leaving.then_some(last_copies);
         self.servers.backlog.send_modify(|backlog| {
-            (backlog.debt, backlog.last_copies, backlog.counted_for) = (Some(debt), last_copies, Some(topology));
+            (backlog.missing_replicas, backlog.last_copies, backlog.counted_for) =
+                (Some(missing_replicas), last_copies, Some(topology));
         });
         Ok((has_work, took))
     }

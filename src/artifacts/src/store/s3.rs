@@ -100,7 +100,7 @@ impl S3Store {
             let page = disk.list(None, PAGE).await?;
             let counted = disk.usage().await?.totals.map_or(0, |totals| totals.objects);
             let left = Some(if page.len() < PAGE { page.len() as u64 } else { counted.max(PAGE as u64) });
-            self.servers.backlog.send_modify(|backlog| (backlog.debt, backlog.last_copies) = (left, left));
+            self.servers.backlog.send_modify(|backlog| (backlog.missing_replicas, backlog.last_copies) = (left, left));
             let page = if last_failed.is_some() { disk.list(last_failed, PAGE).await? } else { page };
             if page.is_empty() {
                 return Ok(());

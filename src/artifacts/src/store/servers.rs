@@ -64,7 +64,7 @@ pub(super) struct Topology {
 #[derive(Default)]
 pub(super) struct Backlog {
     /// The last count. [`Servers::debt`] says whether it still holds.
-    pub debt: Option<u64>,
+    pub missing_replicas: Option<u64>,
     /// The servers when that count began; `None` with a bucket, whose debt does not depend on them.
     pub counted_for: Option<Topology>,
     /// Objects that have no quorum without this server; `None` from when it is asked to hand over until they are counted.
@@ -200,11 +200,11 @@ impl Servers {
 
     /// As in [`Usage::debt`]. People take a server away on a zero, so that holds only for the servers that it was counted for. Any other
     /// figure stays until the next count, so that a server that comes and goes does not hide it.
-    pub fn debt(&self) -> Option<u64> {
+    pub fn missing_replicas(&self) -> Option<u64> {
         let topology = self.topology();
         let backlog = self.backlog.borrow();
         let is_current = backlog.counted_for.as_ref().is_none_or(|counted_for| *counted_for == topology);
-        backlog.debt.filter(|debt| *debt > 0 || is_current)
+        backlog.missing_replicas.filter(|missing_replicas| *missing_replicas > 0 || is_current)
     }
 
     pub fn usage_by_server(&self) -> BTreeMap<u64, ServerUsage> {
@@ -213,7 +213,7 @@ impl Servers {
 
     pub async fn usage(&self) -> Result<Usage> {
         let usage = self.disk.usage().await?;
-        Ok(Usage { debt: self.debt(), ..usage })
+        Ok(Usage { missing_replicas: self.missing_replicas(), ..usage })
     }
 
     /// Fails while half of the voters keep content elsewhere: they would not find what this server stores.

@@ -26,7 +26,7 @@ use swell_model::{digest::Digest, units::Millis};
 const BATCH_BYTES: usize = 1 << 20;
 
 /// Runs blocking work on another thread and waits for it.
-pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+pub(super) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) => match error.try_into_panic() {
@@ -179,7 +179,7 @@ pub(super) async fn drain(mut sink: Sink, mut content: ByteStream, stall: Millis
                 Err(_) => ended = Some(Err(StoreError::Stalled(stall))),
             }
         }
-        sink = aside(move || match sink.write(&batch) {
+        sink = run_blocking(move || match sink.write(&batch) {
             Ok(()) => Ok(sink),
             Err(error) => Err(sink.give_up(error)),
         })

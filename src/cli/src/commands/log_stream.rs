@@ -41,8 +41,8 @@ pub async fn print(
     output.print(head)?;
     let (mut rest, mut separator) = (Vec::new(), "\n");
     let printed: Result<()> = async {
-        let patience = if is_followed { SILENCE_MAX } else { Duration::MAX };
-        while let Some(entries) = timeout(patience, next_entries(&mut response, &mut rest)).await.unwrap_or(Ok(None))? {
+        let max_wait = if is_followed { SILENCE_MAX } else { Duration::MAX };
+        while let Some(entries) = timeout(max_wait, next_entries(&mut response, &mut rest)).await.unwrap_or(Ok(None))? {
             let mut out = String::new();
             for mut entry in entries {
                 let Some(text) = text_of(&mut entry)? else { continue };

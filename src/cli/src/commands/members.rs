@@ -91,11 +91,11 @@ pub fn text(members: &MembersView, leader: Option<u64>) -> String {
 fn content_text(members: &MembersView) -> String {
     let row = |server: &MemberView| {
         let content = server.content.as_ref()?;
-        let copies = match content.debt {
+        let copies = match content.missing_replicas {
             None => "counting".to_owned(),
             Some(0) => "complete".to_owned(),
             Some(1) => "1 object lacks a copy".to_owned(),
-            Some(debt) => format!("{debt} objects lack a copy"),
+            Some(missing_replicas) => format!("{missing_replicas} objects lack a copy"),
         };
         Some([server.id.to_string(), content.store.clone(), human::bytes(content.free_bytes), content.level.clone(), copies])
     };

@@ -95,21 +95,21 @@ async fn change_that_reached_no_server_is_not_in_doubt() {
 }
 
 const PULL: &[&str] = &["image", "pull", "registry.example/debian:13"];
-const IMPATIENT: &[(&str, &str)] = &[("SWELL_TOKEN", "swell_admin_1"), ("SWELL_REQUEST_TIMEOUT", "300ms")];
+const SHORT_WAIT: &[(&str, &str)] = &[("SWELL_TOKEN", "swell_admin_1"), ("SWELL_REQUEST_TIMEOUT", "300ms")];
 
 #[tokio::test]
 async fn upload_leaves_a_frozen_server() {
     // The kernel takes its connections, and nobody reads them.
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let next = Fake::start(fine).await;
-    let said = typed_with(&format!("http://{},{}", frozen.local_addr().unwrap(), next.addr), PULL, IMPATIENT).run().await;
+    let said = typed_with(&format!("http://{},{}", frozen.local_addr().unwrap(), next.addr), PULL, SHORT_WAIT).run().await;
     assert_eq!(said.exit, Exit::Done, "{said:?}");
 }
 
 #[tokio::test]
 async fn upload_waits_for_a_server_that_is_alive() {
     let server = Fake::start(|seen| if seen.method == "POST" { Reply::Stream(Vec::new(), true) } else { fine(seen) }).await;
-    let running = tokio::spawn(typed_with(&server.addr, PULL, IMPATIENT).run());
+    let running = tokio::spawn(typed_with(&server.addr, PULL, SHORT_WAIT).run());
     until("many probes", || server.seen_at("GET", "/livez").len() > 5).await;
     assert!(!running.is_finished());
     assert_eq!(server.seen().iter().filter(|seen| seen.method == "POST").count(), 1);

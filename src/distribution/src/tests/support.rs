@@ -171,20 +171,20 @@ impl Source {
     }
 }
 
-type Answer = Response<UnsyncBoxBody<Bytes, std::io::Error>>;
+type PeerResponse = Response<UnsyncBoxBody<Bytes, std::io::Error>>;
 
-fn whole(bytes: Bytes) -> Answer {
+fn whole(bytes: Bytes) -> PeerResponse {
     Response::new(Full::new(bytes).map_err(|never| match never {}).boxed_unsync())
 }
 
-fn status(code: u16) -> Answer {
+fn status(code: u16) -> PeerResponse {
     let mut answer = whole(Bytes::new());
     *answer.status_mut() = StatusCode::from_u16(code).unwrap();
     answer.headers_mut().extend((code == 503).then(|| (hyper::header::RETRY_AFTER, 1.into())));
     answer
 }
 
-fn halting(first: Bytes, breaks: bool) -> Answer {
+fn halting(first: Bytes, breaks: bool) -> PeerResponse {
     let broken = breaks.then(|| Err(std::io::ErrorKind::ConnectionReset.into()));
     Response::new(
         StreamBody::new(stream::iter([Ok(Frame::data(first))].into_iter().chain(broken)).chain(stream::pending())).boxed_unsync(),

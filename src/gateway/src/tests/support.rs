@@ -36,7 +36,7 @@ use swell_model::{
 
 pub const SERVICE: &str = "shop/prod/web";
 pub const HOST: &str = "web.shop.prod";
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 pub fn instance(address: SocketAddr, zone: &str) -> Instance {
     Instance {
@@ -64,11 +64,11 @@ pub fn to(index: u64, addresses: &[SocketAddr]) -> RouteTable {
 }
 
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("{what} took longer than {PATIENCE:?}"))
+    timeout(WAIT_MAX, future).await.unwrap_or_else(|_| panic!("{what} took longer than {WAIT_MAX:?}"))
 }
 
 pub async fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while !condition() {
         assert!(Instant::now() < deadline, "never came true: {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -200,7 +200,7 @@ impl Running {
         stream.write_all(bytes.as_ref()).await.unwrap();
         let mut answer = Vec::new();
         // A reset after the answer is as good as an end.
-        match timeout(PATIENCE, stream.read_to_end(&mut answer)).await {
+        match timeout(WAIT_MAX, stream.read_to_end(&mut answer)).await {
             Ok(_) => String::from_utf8_lossy(&answer).into_owned(),
             Err(_) => panic!(
                 "{:?} was answered, without an end, {:?}",

@@ -54,7 +54,7 @@ impl Mirror {
         let objects = self.git_dir.join("lfs");
         tokio::fs::create_dir_all(&objects).await.map_err(GitError::io("create", &objects))?;
         // What is granted must not be a link that git left.
-        files::aside("open", &objects, |objects| files::open(objects, nix::fcntl::OFlag::O_DIRECTORY).map(drop)).await?;
+        files::run_blocking("open", &objects, |objects| files::open(objects, nix::fcntl::OFlag::O_DIRECTORY).map(drop)).await?;
         self.git.hand_over(&objects)?;
         let fetch = self.remote.reach_lfs(self.with_lfs_objects("fetching LFS files", tree), is_lfs_url);
         let output = self.within_size(fetch.args(["lfs", "fetch", "origin", "HEAD"]).run()).await;

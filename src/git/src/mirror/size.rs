@@ -11,7 +11,7 @@ const MEASURE_EVERY: Duration = Duration::from_millis(500);
 impl Mirror {
     /// Adds its bytes to `total`, those of the mirrors of a commit's submodules, which together have the bound of one. Errors: `TooLarge`.
     pub async fn add_size_to(&self, total: &mut u64) -> Result<(), GitError> {
-        *total += files::aside("measure", &self.git_dir, |git_dir| Ok(size_of(git_dir))).await?;
+        *total += files::run_blocking("measure", &self.git_dir, |git_dir| Ok(size_of(git_dir))).await?;
         if *total <= self.size_max.0 {
             return Ok(());
         }
@@ -26,7 +26,7 @@ impl Mirror {
             let ended = tokio::time::timeout(MEASURE_EVERY, fetch.as_mut()).await;
             // Packs that are being merged are there twice.
             let copies = if self.turns.merging.available_permits() == 0 { 2 } else { 1 };
-            if files::aside("measure", &self.git_dir, |git_dir| Ok(size_of(git_dir))).await? / copies > self.size_max.0 {
+            if files::run_blocking("measure", &self.git_dir, |git_dir| Ok(size_of(git_dir))).await? / copies > self.size_max.0 {
                 let what = format!("the mirror of `{}` (`[git] mirror_size_max`)", self.url());
                 return Err(GitError::TooLarge { what, bytes_max: self.size_max.0.try_into().unwrap_or(usize::MAX) });
             }

@@ -46,7 +46,7 @@ impl Mirror {
     ///
     /// Errors: `Unusable`, and as of [`Mirror::checkout`].
     pub async fn checkout_submodule(&self, commit: &CommitId, dest: &Path) -> Result<(), GitError> {
-        let opened = files::aside("open", dest, |dest| files::open(dest, OFlag::O_DIRECTORY).map(drop)).await;
+        let opened = files::run_blocking("open", dest, |dest| files::open(dest, OFlag::O_DIRECTORY).map(drop)).await;
         opened.map_err(|_| GitError::Unusable("its path is not a folder of the repository".to_owned()))?;
         self.checkout(commit, dest).await.map(drop)
     }

@@ -70,7 +70,7 @@ pub struct Connection {
 
 #[derive(Debug, Default)]
 struct State {
-    under_way: usize,
+    in_flight: usize,
     has_asked: bool,
     /// Where it waits; `None` while requests are under way.
     place: Option<u64>,
@@ -96,13 +96,13 @@ impl Connection {
 
     /// Whether a request is under way.
     pub fn is_busy(&self) -> bool {
-        lock(&self.state).under_way > 0
+        lock(&self.state).in_flight > 0
     }
 
     /// Counts a request as under way until the returned guard is dropped.
     pub fn begin(self: &Arc<Self>) -> UnderWay {
         let mut state = lock(&self.state);
-        state.under_way += 1;
+        state.in_flight += 1;
         state.has_asked = true;
         if let Some(place) = state.place.take() {
             self.connections.leave(place);
@@ -112,8 +112,8 @@ impl Connection {
 
     fn end(&self) {
         let mut state = lock(&self.state);
-        state.under_way -= 1;
-        if state.under_way == 0 {
+        state.in_flight -= 1;
+        if state.in_flight == 0 {
             state.place = Some(self.connections.wait(self.evicted.clone()));
         }
     }

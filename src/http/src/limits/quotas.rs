@@ -41,7 +41,7 @@ pub struct Quota {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exceeded {
     Rate { per_second: u32 },
-    Concurrency { class: RequestClass, under_way: u32 },
+    Concurrency { class: RequestClass, in_flight: u32 },
 }
 
 impl Exceeded {
@@ -50,7 +50,7 @@ impl Exceeded {
         let sender = sender.map_or_else(|| "senders without a token".to_owned(), ToString::to_string);
         let (limit, setting) = match self {
             Self::Rate { per_second } => (format!("{per_second} requests a second"), "token_rate"),
-            Self::Concurrency { class, under_way } => (format!("{under_way} {} at once", class.name()), "token_concurrency"),
+            Self::Concurrency { class, in_flight } => (format!("{in_flight} {} at once", class.name()), "token_concurrency"),
         };
         let detail = format!("this server allows {sender} {limit}");
         let hint = format!(
@@ -68,7 +68,7 @@ impl Exceeded {
 struct Account {
     /// When its requests so far would have been sent at exactly its rate (the generic cell rate algorithm).
     paid_at: Instant,
-    under_way: [u32; RequestClass::COUNT],
+    in_flight: [u32; RequestClass::COUNT],
 }
 
 #[derive(Debug, Default)]
@@ -125,16 +125,16 @@ impl Quotas {
     ) -> Result<Share, Exceeded> {
         let shared = self.account(sender, class, now);
         let mut account = lock(&shared);
-        let under_way = account.under_way[class as usize];
-        if concurrency.is_some_and(|concurrency| under_way >= concurrency.max(1)) {
-            return Err(Exceeded::Concurrency { class, under_way });
+        let in_flight = account.in_flight[class as usize];
+        if concurrency.is_some_and(|concurrency| in_flight >= concurrency.max(1)) {
+            return Err(Exceeded::Concurrency { class, in_flight });
         }
         if let Some(per_second) = rate.filter(|_| account.paid_at >= now + BURST) {
             return Err(Exceeded::Rate { per_second });
         }
         let cost = rate.map_or(Duration::ZERO, |rate| Duration::from_secs(1) / rate);
         account.paid_at = account.paid_at.max(now) + cost;
-        account.under_way[class as usize] += 1;
+        account.in_flight[class as usize] += 1;
         drop(account);
         Ok(Share { account: shared, class, cost })
     }
@@ -148,7 +148,7 @@ impl Quotas {
             accounts.by_sender.retain(|_, account| Arc::strong_count(account) > 1 || lock(account).paid_at > now);
             accounts.active = accounts.by_sender.len();
         }
-        let new = || Arc::new(Mutex::new(Account { paid_at: now, under_way: [0; RequestClass::COUNT] }));
+        let new = || Arc::new(Mutex::new(Account { paid_at: now, in_flight: [0; RequestClass::COUNT] }));
         Arc::clone(accounts.by_sender.entry(key).or_insert_with(new))
     }
 }
@@ -175,7 +175,7 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        lock(&self.account).under_way[self.class as usize] -= 1;
+        lock(&self.account).in_flight[self.class as usize] -= 1;
     }
 }
 

@@ -34,7 +34,15 @@ const REMOVED_WITHIN: Duration = Duration::from_secs(10);
 )]
 pub async fn list(State(app): State<App>) -> Result<Json<MembersView>, Problem> {
     let content = app.content.usage_by_server().into_iter().map(|(id, ServerUsage { store, usage })| {
-        (id, MemberContentView { store, free_bytes: usage.free_bytes, level: usage.level.name().to_owned(), debt: usage.debt })
+        (
+            id,
+            MemberContentView {
+                store,
+                free_bytes: usage.free_bytes,
+                level: usage.level.name().to_owned(),
+                missing_replicas: usage.missing_replicas,
+            },
+        )
     });
     let content = content.collect();
     Ok(Json(MembersView::of(&app.node.survey().await?, content)))

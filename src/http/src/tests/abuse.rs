@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::{Limits, Quota, app::read_aside};
+use crate::{Limits, Quota, app::read_blocking};
 use swell_model::{cluster::Cluster, command::ClusterAction};
 
 /// All that the server answers to `request` until it closes the connection.
@@ -96,7 +96,7 @@ fn endless_read_delays_no_command_and_stops_when_its_request_is_gone() {
     runtime.block_on(async {
         let server = Server::start().await;
         let (began, has_begun) = tokio::sync::oneshot::channel();
-        let request = tokio::spawn(read_aside::<()>(server.node.view(), |view| {
+        let request = tokio::spawn(read_blocking::<()>(server.node.view(), |view| {
             began.send(()).unwrap();
             loop {
                 Cluster::load(view)?;

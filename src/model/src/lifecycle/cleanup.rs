@@ -23,7 +23,7 @@ pub(crate) const CLEANED_AT_ONCE_MAX: usize = 200;
 
 /// Rejects a name whose records are still being deleted or moved.
 pub(crate) fn check_cleaned<T: ReadTables>(tables: &T, subject: &Subject) -> Result<(), RuleError> {
-    if Cleanup::is_under_way(tables, subject)? { Err(Rejection::CleaningUp(subject.clone()).into()) } else { Ok(()) }
+    if Cleanup::is_running(tables, subject)? { Err(Rejection::CleaningUp(subject.clone()).into()) } else { Ok(()) }
 }
 
 /// Takes the next step. The one that finds nothing left frees the name.

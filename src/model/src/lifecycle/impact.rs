@@ -36,8 +36,8 @@ pub(crate) fn check_dependents<T: ReadTables>(tables: &T, action: &Action) -> Re
             (Subject::Pipeline(pipeline.clone()), open.map(Blocker::Rollout).collect())
         }
         Action::Environment(EnvironmentAction::Edit { name, edit }) if edit.selector.is_some() => {
-            let under_way = deployments_in(tables, name)?.into_iter().filter_map(|there| there.rollout_under_way());
-            (Subject::Environment(name.clone()), under_way.map(Blocker::Rollout).collect())
+            let in_flight = deployments_in(tables, name)?.into_iter().filter_map(|there| there.running_rollout());
+            (Subject::Environment(name.clone()), in_flight.map(Blocker::Rollout).collect())
         }
         Action::Environment(EnvironmentAction::Rename { name, .. } | EnvironmentAction::Remove { name }) => {
             (Subject::Environment(name.clone()), in_use(deployments_in(tables, name)?))

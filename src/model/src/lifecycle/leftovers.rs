@@ -40,7 +40,7 @@ impl Leftovers {
             }
         }
         let stopping = connected_of(tables, &left)?;
-        Ok(Self { unreachable: left - &stopping, stopping, is_cleaning_up: Cleanup::is_under_way(tables, subject)? })
+        Ok(Self { unreachable: left - &stopping, stopping, is_cleaning_up: Cleanup::is_running(tables, subject)? })
     }
 }
 

@@ -18,7 +18,7 @@ pub struct Cleanup {
 
 impl Cleanup {
     /// Whether a cleanup takes records from `subject` or brings it some. There are few cleanups, since each ends within moments.
-    pub(crate) fn is_under_way<T: ReadTables>(tables: &T, subject: &Subject) -> Result<bool, TablesError> {
+    pub(crate) fn is_running<T: ReadTables>(tables: &T, subject: &Subject) -> Result<bool, TablesError> {
         let all: Vec<Self> = tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;
         Ok(all.into_iter().any(|cleanup| {
             cleanup.subject == *subject || cleanup.successor.is_some_and(|to| Subject::Pipeline(to.name) == *subject)

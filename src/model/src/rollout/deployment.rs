@@ -119,7 +119,7 @@ impl Deployment {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn rollback_under_way<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Option<RolloutHead>, TablesError> {
+pub fn running_rollback<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Option<RolloutHead>, TablesError> {
     let id = deployment.rollback.or(deployment.rollout);
     let head: Option<RolloutHead> = id.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
     Ok(head.filter(|head| head.purpose == Purpose::Rollback && head.state != RolloutState::RollingBack))
@@ -131,7 +131,7 @@ pub fn rollback_under_way<T: ReadTables>(tables: &T, deployment: &Deployment) ->
 /// # Errors
 /// When state cannot be read.
 pub fn default_goal<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Option<ReleaseId>, TablesError> {
-    if let Some(rollback) = rollback_under_way(tables, deployment)? {
+    if let Some(rollback) = running_rollback(tables, deployment)? {
         return Ok(Some(rollback.release));
     }
     let at_work: Option<RolloutHead> = deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
@@ -192,13 +192,13 @@ impl Deployment {
     }
 
     /// The rollout at work, else the rollback that waits to begin. Stragglers take no step meanwhile.
-    pub fn rollout_under_way(&self) -> Option<RolloutId> {
+    pub fn running_rollout(&self) -> Option<RolloutId> {
         self.rollout.or(self.rollback)
     }
 
     /// Whether stragglers must stay as they are: a rollout takes them along, or the release that they would follow is quarantined.
     pub fn holds_stragglers(&self) -> bool {
-        self.rollout_under_way().is_some() || self.quarantine_of_stable().is_some()
+        self.running_rollout().is_some() || self.quarantine_of_stable().is_some()
     }
 
     /// The restart that is under way. Deploys wait for its present batch; a rollback ends it at once.

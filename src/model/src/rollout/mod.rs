@@ -33,7 +33,7 @@ pub use self::{
     deployed::deployments_of,
     deployment::{
         Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, FailingRequests, HISTORY_MAX, PastRollout, Quarantined,
-        default_goal, deployment_key, irreversible_since, rollback_under_way,
+        default_goal, deployment_key, irreversible_since, running_rollback,
     },
     reason::{
         BlockReason, BlownFuse, EndReason, Evidence, FailureCause, PauseReason, QueryError, QueryResult, REASON_TEXT_BYTES_MAX,

@@ -132,7 +132,7 @@ pub fn next<T: ReadTables>(
 
 /// Whether a rollout changes the stragglers, or is about to. A rollout that is blocked by a freeze does not.
 pub(super) fn is_taken_along<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<bool, TablesError> {
-    if deployment.rollout_under_way().is_some() {
+    if deployment.running_rollout().is_some() {
         return Ok(true);
     }
     let environment: Option<Environment> = tables.get(&key(deployment.environment.as_str()))?;

@@ -22,7 +22,7 @@ pub struct Gateway {
     /// An update on its way, and the log index that it takes into account.
     pub update: Option<(RouteUpdate, u64)>,
     /// The log index of the state that its routes take into account. None before its first table.
-    pub obeyed: Option<u64>,
+    pub applied_routes: Option<u64>,
     pub away_since: Option<Timestamp>,
     /// Whether it was away for so long that agents no longer wait for it, and has not caught up since.
     pub is_forgotten: bool,
@@ -36,7 +36,7 @@ impl Gateway {
         let Some((update, index)) = self.update.take() else { return Ok(()) };
         match self.table.update(update) {
             Ok(_) => {
-                self.obeyed = Some(index);
+                self.applied_routes = Some(index);
                 self.is_forgotten &= index < newest_routed;
                 Ok(())
             }

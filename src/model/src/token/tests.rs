@@ -156,7 +156,7 @@ fn addresses_of_an_agent_are_bounded() {
 }
 
 #[test]
-fn request_under_way_creates_no_token_after_its_own_was_revoked() {
+fn request_in_flight_creates_no_token_after_its_own_was_revoked() {
     let mut world = World::new();
     world.ok(create(1, ada()));
     let principal = ada().holder().with_origin(Origin { token: Some(TokenId::of(&hash(1))), address: [10, 0, 0, 9].into() });

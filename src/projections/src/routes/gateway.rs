@@ -57,7 +57,7 @@ pub struct GatewayRoutes {
     in_force: StateVersion,
     /// State version of the table on the gateway's disk, if there is one.
     saved: Option<StateVersion>,
-    obeyed: StateVersion,
+    applied_routes: StateVersion,
 }
 
 impl GatewayRoutes {
@@ -74,7 +74,7 @@ impl GatewayRoutes {
             compared: StateVersion::default(),
             in_force: hello.state_version,
             saved: hello.saved,
-            obeyed: hello.oldest(),
+            applied_routes: hello.oldest(),
         }
     }
 
@@ -119,7 +119,7 @@ impl GatewayRoutes {
     /// What is in force counts once it is saved as well. Before that a restart may bring back the table on the disk.
     fn advance(&mut self) {
         let durable = self.saved.filter(|saved| *saved != self.sent).map_or(self.in_force, |saved| saved.min(self.in_force));
-        self.obeyed = self.obeyed.max(durable);
+        self.applied_routes = self.applied_routes.max(durable);
     }
 
     /// The gateway asks for the whole table.
@@ -146,8 +146,8 @@ impl GatewayRoutes {
 
     /// State up to which the gateway obeys, also after a restart: changes of it that do not concern the gateway count as obeyed. A gateway
     /// that held no table obeys the first one that it is sent: it can route by nothing older.
-    pub fn obeyed(&self) -> StateVersion {
-        self.obeyed
+    pub fn applied_routes(&self) -> StateVersion {
+        self.applied_routes
     }
 
     /// Whether it is known what the gateway holds: before that it may be of a state that was lost.
@@ -157,7 +157,7 @@ impl GatewayRoutes {
 
     /// Whether the gateway obeys all routes that it was compared with, also after a restart.
     pub fn is_confirmed(&self) -> bool {
-        self.is_acknowledged && self.is_compared() && self.obeyed == self.compared
+        self.is_acknowledged && self.is_compared() && self.applied_routes == self.compared
     }
 
     /// Finds out whether the gateway holds the present table; if not, it gets the whole of it.
@@ -174,7 +174,7 @@ impl GatewayRoutes {
         self.claimed = None;
         let now = routes.state_version();
         if self.in_force == StateVersion::default() {
-            (self.in_force, self.obeyed) = (now, now);
+            (self.in_force, self.applied_routes) = (now, now);
         }
         if self.hash == claimed && state_version.cluster == now.cluster {
             return Step::Wait;

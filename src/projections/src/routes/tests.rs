@@ -295,7 +295,7 @@ proptest! {
         gateway.acknowledge();
         prop_assert!(!gateway.step(&routes));
         prop_assert_eq!(gateway.table.hash(), routes.table().hash());
-        prop_assert_eq!(gateway.session.obeyed(), routes.state_version());
+        prop_assert_eq!(gateway.session.applied_routes(), routes.state_version());
         // A session that begins with these routes is sent nothing, also by a server that started over.
         let mut again = Gateway::connect(gateway.table.clone());
         prop_assert!(!again.step(&Routes::from_tables(&tables, routes.state_version().index).unwrap()));
@@ -410,7 +410,7 @@ fn gateway_of_a_large_fleet_gets_the_old_instances_that_run_beside_its_new_ones(
 }
 
 #[test]
-fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_obeyed() {
+fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_applied() {
     let (templates, mut routes) = large(400);
     let mut gateway = Gateway::connect(RouteTable::default());
     assert!(gateway.step(&routes));
@@ -428,7 +428,7 @@ fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_obeyed() {
         assert!(is_sent || !is_used, "web-{target} is gone and the gateway was sent nothing");
         sent += usize::from(is_sent);
         gateway.acknowledge();
-        assert_eq!(gateway.session.obeyed(), routes.state_version());
+        assert_eq!(gateway.session.applied_routes(), routes.state_version());
         if target == 99 {
             assert!(
                 sent <= used.iter().filter(|name| (0..100).any(|gone| info(gone).name == **name)).count() + 40,

@@ -70,7 +70,7 @@ impl Cluster {
 
     pub fn options(&self, id: u64) -> Options {
         let options = Options::new(self.path.join(id.to_string()), id);
-        (self.tune)(Options { election_timeout_min: ELECTION_TIMEOUT, propose_timeout: PATIENCE, ..options })
+        (self.tune)(Options { election_timeout_min: ELECTION_TIMEOUT, propose_timeout: WAIT_MAX, ..options })
     }
 
     /// Makes a server that runs a voter.
@@ -99,7 +99,7 @@ impl Cluster {
                     sleep(Duration::from_millis(10)).await;
                 }
             };
-            tokio::time::timeout(PATIENCE, refused).await.unwrap();
+            tokio::time::timeout(WAIT_MAX, refused).await.unwrap();
         }
     }
 
@@ -426,7 +426,7 @@ async fn follower_killed_with_state_ahead_of_its_log_starts_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_whose_port_refuses_is_replaced_before_the_election_timeout() {
-    let mut cluster = Cluster::tuned(|options| Options { election_timeout_min: 2 * PATIENCE, ..options }).await;
+    let mut cluster = Cluster::tuned(|options| Options { election_timeout_min: 2 * WAIT_MAX, ..options }).await;
     let (first, _) = cluster.leader(None).await;
     let [leaving, successor] = cluster.others(first);
     applied(&cluster.nodes[&first], "before").await;

@@ -129,7 +129,7 @@ async fn full_disk_stops_the_server_until_there_is_space() {
     println!("after {} commands: {why}", kept.len());
     assert!(why.contains("disk is full") && why.contains("free some space"), "{why}");
     assert!(is_stopped(&node.propose(create("late")).await));
-    let reason = tokio::time::timeout(PATIENCE, node.stopped()).await;
+    let reason = tokio::time::timeout(WAIT_MAX, node.stopped()).await;
     assert_eq!(reason.as_deref(), Ok(why.as_str()), "whoever runs the process hears of it, and can end it");
     assert_eq!(node.status().stopped, Some(why));
     eventually("it knows that it does not lead", || !node.leadership().borrow().is_leader).await;

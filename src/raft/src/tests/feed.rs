@@ -10,7 +10,7 @@ use swell_model::change::Change;
 
 /// The repositories that the next batch created; `None` where the subscriber has to start over.
 async fn created(feed: &mut ChangeFeed) -> Option<Vec<String>> {
-    match timeout(PATIENCE, feed.next()).await.unwrap().unwrap() {
+    match timeout(WAIT_MAX, feed.next()).await.unwrap().unwrap() {
         FeedItem::StartOver(_) => None,
         FeedItem::Applied(batch) => {
             let name = |change: &Change| match change {

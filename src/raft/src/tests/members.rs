@@ -66,7 +66,7 @@ async fn server_that_returns_empty_or_older_neither_votes_nor_follows() {
         fs::remove_dir_all(&folder).unwrap();
         fs::rename(replacement, &folder).unwrap();
         cluster.restart(lost).await;
-        let why = tokio::time::timeout(PATIENCE, cluster.nodes[&lost].stopped()).await.unwrap();
+        let why = tokio::time::timeout(WAIT_MAX, cluster.nodes[&lost].stopped()).await.unwrap();
         assert!(why.contains(&format!("swell cluster remove {lost}")), "{why}");
         applied(&leader, name).await;
         assert!(names(&cluster.nodes[&lost].view()).is_empty());
@@ -93,7 +93,7 @@ async fn server_that_leads_alone_sleeps_and_is_elected_again_when_deposed() {
     let (raft, quiet) = (&leader.consensus().raft, cluster.options(id).election_timeout_min);
     let mut metrics = raft.metrics();
     let asleep = async { while let Ok(Ok(())) = timeout(quiet, metrics.changed()).await {} };
-    timeout(PATIENCE, asleep).await.expect("consensus never sleeps");
+    timeout(WAIT_MAX, asleep).await.expect("consensus never sleeps");
 
     // A late message of a later term. Without other members, only that timer starts an election.
     let term = leader.status().term + 1;

@@ -26,11 +26,11 @@ use swell_model::{
     tables::{ReadTables, Scan},
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Waits until `condition` holds.
 async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while !condition() {
         assert!(Instant::now() < deadline, "not in time: {what}");
         sleep(Duration::from_millis(10)).await;
@@ -45,7 +45,7 @@ async fn started(dir: &Path) -> Node {
 
 async fn leads(node: &Node) {
     let mut leadership = node.leadership();
-    tokio::time::timeout(PATIENCE, leadership.wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_MAX, leadership.wait_for(|now| now.is_leader)).await.unwrap().unwrap();
 }
 
 async fn refused(dir: &Path) -> Error {
@@ -63,7 +63,7 @@ fn create_keyed(name: &str, key: &str) -> Proposal {
 
 /// Proposes until it is applied, as every client does.
 async fn applied(node: &Node, name: &str) -> Outcome {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         match node.propose(create_keyed(name, name)).await {
             Ok(outcome) => return outcome,

@@ -18,7 +18,7 @@ async fn leader_takes_no_answer_for_that_to_a_later_append() {
     follower.answer_stream(&APPEND, |_, _, bytes| async {
         (Ok(()), frames::<Append<'static>>(bytes).map(|append| frame(&Appended::Matched(append?.previous))).boxed())
     });
-    let mut link = Network::new(Some(leader), PATIENCE, watch::Sender::new(0)).new_client(2, &BasicNode::default()).await;
+    let mut link = Network::new(Some(leader), WAIT_MAX, watch::Sender::new(0)).new_client(2, &BasicNode::default()).await;
     let id = |index| Some(LogId::new_term_index(1, index));
     let empty_after = |index| AppendEntriesRequest {
         vote: Vote::new_committed(1, 1),
@@ -26,7 +26,7 @@ async fn leader_takes_no_answer_for_that_to_a_later_append() {
         entries: Vec::new(),
         leader_commit: None,
     };
-    let answers = link.stream_append(stream::iter([5, 5, 6].map(empty_after)), RPCOption::new(PATIENCE)).await.unwrap();
+    let answers = link.stream_append(stream::iter([5, 5, 6].map(empty_after)), RPCOption::new(WAIT_MAX)).await.unwrap();
     let matched: Vec<_> = answers.map_ok(Result::unwrap).try_collect().await.unwrap();
     assert_eq!(matched, [id(5), id(6)]);
 }

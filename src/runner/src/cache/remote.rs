@@ -28,7 +28,7 @@ use swell_model::{
 };
 
 /// How long a call is repeated while no server answers, which is longer than an election takes, and how often.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// Chunks that are under way at a time.
@@ -45,10 +45,10 @@ pub(super) struct Remote {
 impl Remote {
     async fn call(&self, call: CacheCall, body: Vec<u8>) -> io::Result<Vec<u8>> {
         let repeated = async {
-            let patient_until = Instant::now() + PATIENCE;
+            let waits_until = Instant::now() + WAIT_MAX;
             loop {
                 match self.cluster.caches(self.attempt, call, body.clone()).await {
-                    Err(ClusterError::Unavailable(_)) if Instant::now() < patient_until => sleep(RETRY_AFTER).await,
+                    Err(ClusterError::Unavailable(_)) if Instant::now() < waits_until => sleep(RETRY_AFTER).await,
                     answer => return answer.map_err(io::Error::other),
                 }
             }

@@ -78,7 +78,7 @@ impl Run {
         let (commit, files) = (self.job.build.commit.clone(), mirror.commit_files());
         let image = match self.record.facts.image {
             Some(digest) => digest.to_string(),
-            None => self.aside(host::fingerprint).await?,
+            None => self.run_blocking(host::fingerprint).await?,
         };
         // Plain processes see other paths, and all of the machine.
         let system = format!("{image} {}", self.inner.unisolated.is_none());
@@ -92,7 +92,7 @@ impl Run {
         }
         let (ids, own) = (self.unless_stopped(files.content_ids(&commit)).await?.map_err(stop_for)?, file.clone());
         let found = move || own.cache.iter().map(|cache| keys::cache_key(&own, cache, &system, &ids)).collect::<Vec<_>>();
-        let found = self.unless_stopped(self.aside(found)).await??;
+        let found = self.unless_stopped(self.run_blocking(found)).await??;
         for (place, (key, count)) in found.into_iter().enumerate() {
             if count == 0 {
                 let line = format!("cache {}: no file of the commit matches `key`, so it is never renewed", name_of(file, place));
@@ -169,7 +169,7 @@ impl Run {
             return Ok(Err("builds have no volumes here".to_owned()));
         }
         let id_base = self.open_disk().await?;
-        self.aside(move || mount(&lower, &workspace, id_base).map_err(|error| error.to_string())).await
+        self.run_blocking(move || mount(&lower, &workspace, id_base).map_err(|error| error.to_string())).await
     }
 
     /// Saves the caches that were not there under their key, unless that was done before. No process of the build may live.
@@ -227,7 +227,7 @@ impl Run {
     ) -> Result<T, Stop> {
         let (remote, inner, folder) = (self.remote(deadline), self.inner.clone(), self.folder.clone());
         let _stop = remote.stopped.clone().drop_guard();
-        self.unless_stopped(self.aside(move || work(&remote, &inner.caches, &folder))).await?
+        self.unless_stopped(self.run_blocking(move || work(&remote, &inner.caches, &folder))).await?
     }
 }
 

@@ -59,13 +59,13 @@ pub(super) fn remove_secrets(dir: &Path) -> io::Result<()> {
 
 /// Kills every descendant of this process and reaps it; returns how `child` ended if it was reaped here. `child` is `None`
 /// once it was reaped: its id may be somebody else's by then.
-pub(super) fn kill_descendants(child: Option<Pid>, patience: Duration) -> Option<Outcome> {
+pub(super) fn kill_descendants(child: Option<Pid>, max_wait: Duration) -> Option<Outcome> {
     let started = Instant::now();
     let mut ended = None;
     if let Some(child) = child {
         killpg(child, Signal::SIGKILL).ok();
     }
-    while started.elapsed() < patience {
+    while started.elapsed() < max_wait {
         for pid in children_of(unistd::getpid()) {
             // Children that we have not waited for: their ids cannot have been reused.
             kill(pid, Signal::SIGKILL).ok();
@@ -96,7 +96,7 @@ fn all_pids() -> impl Iterator<Item = i32> {
 }
 
 /// Without the shim: kills what it had started in `dir`, as far as its environment tells. True when nothing is left.
-pub(super) fn kill_marked(dir: &Path, child: Option<&ProcessRef>, patience: Duration) -> bool {
+pub(super) fn kill_marked(dir: &Path, child: Option<&ProcessRef>, max_wait: Duration) -> bool {
     let started = Instant::now();
     let mark = format!("{MARK}={}", dir.display());
     let own = unistd::getpid().as_raw();
@@ -118,7 +118,7 @@ pub(super) fn kill_marked(dir: &Path, child: Option<&ProcessRef>, patience: Dura
         for pid in found {
             kill(Pid::from_raw(pid), Signal::SIGKILL).ok();
         }
-        if started.elapsed() > patience {
+        if started.elapsed() > max_wait {
             return false;
         }
         std::thread::sleep(Duration::from_millis(5));

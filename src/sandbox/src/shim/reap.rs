@@ -21,7 +21,7 @@ use crate::cgroup::{Cgroup, CgroupError};
 /// Exists from just before the control group is made: what is in it is ours to kill.
 pub(super) const CLAIM_FILE: &str = "cgroup.claimed";
 /// How long killed processes may take to die.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Why something was left behind. Calling again is safe and may help.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ pub fn reap(dir: &Path) -> Result<(), ReapError> {
         kill(Pid::from_raw(shim.pid), Signal::SIGKILL).ok();
         let started = std::time::Instant::now();
         while shim.is_alive() {
-            if started.elapsed() > PATIENCE {
+            if started.elapsed() > WAIT_MAX {
                 return Err(ReapError::Undead(dir));
             }
             std::thread::sleep(Duration::from_millis(2));
@@ -80,7 +80,7 @@ pub(super) fn clean(dir: &Path) -> Result<(), ReapError> {
             // An invalid path was refused before anything was made.
             match Cgroup::new(&spec.cgroup) {
                 Ok(cgroup) => {
-                    cgroup.kill_all(PATIENCE)?;
+                    cgroup.kill_all(WAIT_MAX)?;
                     cgroup.remove()?;
                 }
                 Err(CgroupError::Path(_) | CgroupError::NotMounted) => {}
@@ -90,7 +90,7 @@ pub(super) fn clean(dir: &Path) -> Result<(), ReapError> {
         Isolation::Bare => {
             bare::remove_secrets(dir).map_err(|error| ReapError::Remove(dir.to_owned(), error))?;
             let child = read_process(dir, CHILD_PID_FILE)?;
-            if !bare::kill_marked(dir, child.as_ref(), PATIENCE) {
+            if !bare::kill_marked(dir, child.as_ref(), WAIT_MAX) {
                 return Err(ReapError::Undead(dir.to_owned()));
             }
         }

@@ -37,9 +37,9 @@ use crate::{
 use swell_model::units::{Millis, Timestamp};
 use swell_system::files::failed;
 
-const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait, once all is killed, for the end of the pipes: only an escaped process could hold them open.
-const DRAIN_PATIENCE: Duration = Duration::from_millis(200);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// From now on signals wait for the loop, whatever the shim is doing.
 pub(super) fn block_signals() -> nix::Result<()> {
@@ -180,13 +180,13 @@ impl<'a> Supervisor<'a> {
             if self.kill_at.is_some_and(|at| at <= now) {
                 self.kill_all();
                 // Again, should the command itself hang in the kernel for now.
-                self.kill_at = now.checked_add(KILL_PATIENCE);
+                self.kill_at = now.checked_add(KILL_TIMEOUT);
                 continue;
             }
             let limit = if self.timed_out { None } else { self.time_limit_at };
             let wake_at = [self.kill_at, limit, self.output.due_at()].into_iter().flatten().min();
             self.wait_for_event(signals, wake_at.map(|at| at.saturating_duration_since(now)));
-            self.obey(signals);
+            self.apply_routes(signals);
         }
     }
 
@@ -237,7 +237,7 @@ impl<'a> Supervisor<'a> {
         any
     }
 
-    fn obey(&mut self, signals: &SignalFd) {
+    fn apply_routes(&mut self, signals: &SignalFd) {
         while let Ok(Some(info)) = signals.read_signal() {
             let now = Instant::now();
             match Signal::try_from(info.ssi_signo as i32) {
@@ -303,12 +303,12 @@ impl<'a> Supervisor<'a> {
     fn kill_all(&mut self) {
         match &self.cgroup {
             Some(cgroup) => {
-                if let Err(error) = cgroup.kill_all(KILL_PATIENCE) {
+                if let Err(error) = cgroup.kill_all(KILL_TIMEOUT) {
                     tracing::error!(%error, "failed to kill all processes");
                 }
             }
             None => {
-                if let Some(outcome) = bare::kill_descendants((!self.reaped).then_some(self.pid), KILL_PATIENCE) {
+                if let Some(outcome) = bare::kill_descendants((!self.reaped).then_some(self.pid), KILL_TIMEOUT) {
                     self.note_ended(outcome);
                 }
             }
@@ -320,7 +320,7 @@ impl<'a> Supervisor<'a> {
         while !self.pipes.is_empty() {
             let read = self.read_pipes(&[true, true]);
             if !read && !self.pipes.is_empty() {
-                if started.elapsed() > DRAIN_PATIENCE {
+                if started.elapsed() > DRAIN_TIMEOUT {
                     tracing::warn!("escaped process holds the output open");
                     return;
                 }

@@ -175,7 +175,7 @@ fn django_goes_through_staging_an_approval_one_migration_and_a_canary() {
     };
 
     push("0001_orders", &migration("", "create table orders (id int)"), ("r1", "r2"));
-    let message = messages.recv_timeout(PATIENCE).unwrap();
+    let message = messages.recv_timeout(WAIT_MAX).unwrap();
     assert_eq!(message, "The rollout of shop@1 to production waits for approval. https://swell.test/ui/rollouts/r2");
     assert_eq!(as_developer(&client, "bob", "approve r2").0, 0);
     assert_reaches(&client, "r2", "deployed");

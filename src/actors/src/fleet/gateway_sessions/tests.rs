@@ -14,7 +14,7 @@ use swell_model::{
 };
 use swell_raft::Options;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// A gateway's end of a session.
 struct Gateway {
@@ -35,7 +35,7 @@ impl Gateway {
     /// The next message that is not a heartbeat; `None` when the session ended.
     async fn receive(&mut self) -> Option<ServerToGateway> {
         let mut messages = self.receiving.by_ref().filter(|message| std::future::ready(*message != ServerToGateway::Heartbeat));
-        timeout(PATIENCE, messages.next()).await.unwrap()
+        timeout(WAIT_MAX, messages.next()).await.unwrap()
     }
 }
 
@@ -62,49 +62,50 @@ async fn create_environment(node: &Node, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gateway_obeys_what_it_acknowledged_and_what_does_not_concern_it() {
+async fn gateway_applies_what_it_acknowledged_and_what_does_not_concern_it() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
-    timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
-    let mut obeyed = sessions.obeyed();
+    let mut applied_routes = sessions.applied_routes();
     create_environment(&node, "test").await;
-    timeout(PATIENCE, obeyed.wait_for(Option::is_none)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, applied_routes.wait_for(Option::is_none)).await.unwrap().unwrap();
 
     let mut gateway = Gateway::connect(&sessions, &node, hello(StateVersion::default(), RoutesHash::default()));
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else { panic!("no routes") };
     assert_eq!((update.from, update.services.len()), (None, 0), "the first table, without a service");
     let table = RouteTable::default().updated(update).unwrap();
     let first = Some(table.state_version.index);
-    assert_eq!(*obeyed.borrow_and_update(), first, "it can route by nothing older than its first table");
+    assert_eq!(*applied_routes.borrow_and_update(), first, "it can route by nothing older than its first table");
     gateway.sending.try_send(GatewayToServer::Routed { state_version: table.state_version }).unwrap();
     let index = create_environment(&node, "production").await;
-    let obeys = |index| move |obeyed: &Option<u64>| obeyed.is_some_and(|obeyed| obeyed >= index);
-    timeout(PATIENCE, obeyed.wait_for(obeys(index))).await.unwrap().unwrap();
+    let has_applied =
+        |index| move |applied_routes: &Option<u64>| applied_routes.is_some_and(|applied_routes| applied_routes >= index);
+    timeout(WAIT_MAX, applied_routes.wait_for(has_applied(index))).await.unwrap().unwrap();
 
     gateway.sending.try_send(GatewayToServer::SnapshotWanted).unwrap();
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else { panic!("no routes") };
     assert_eq!(update.from, None);
     let table = table.updated(update).unwrap();
     gateway.sending.try_send(GatewayToServer::Routed { state_version: table.state_version }).unwrap();
-    timeout(PATIENCE, obeyed.wait_for(obeys(table.state_version.index))).await.unwrap().unwrap();
+    timeout(WAIT_MAX, applied_routes.wait_for(has_applied(table.state_version.index))).await.unwrap().unwrap();
     gateway.sending.close_channel();
-    timeout(PATIENCE, gateway.served).await.unwrap().unwrap();
+    timeout(WAIT_MAX, gateway.served).await.unwrap().unwrap();
 
     let later = create_environment(&node, "staging").await;
-    let before = *obeyed.borrow();
+    let before = *applied_routes.borrow();
     assert!(before.is_some_and(|before| before < later), "a lost gateway counts for a while");
     let again = Gateway::connect(&sessions, &node, hello(table.state_version, table.hash()));
-    timeout(PATIENCE, obeyed.wait_for(obeys(later))).await.unwrap().unwrap();
+    timeout(WAIT_MAX, applied_routes.wait_for(has_applied(later))).await.unwrap().unwrap();
     drop(again.sending);
-    timeout(PATIENCE, again.served).await.unwrap().unwrap();
+    timeout(WAIT_MAX, again.served).await.unwrap().unwrap();
     // A server that starts again waits for the gateway, which may still route by any table.
     let restarted = |grace| {
         let sessions = GatewaySessions::new(grace, None);
-        assert_eq!((*sessions.obeyed().borrow(), sessions.departed(&node.view()).unwrap()), (Some(0), Vec::new()));
+        assert_eq!((*sessions.applied_routes().borrow(), sessions.departed(&node.view()).unwrap()), (Some(0), Vec::new()));
         sessions.0.follow(FeedItem::StartOver(node.view()), &node.view()).unwrap();
-        (*sessions.obeyed().borrow(), sessions.departed(&node.view()).unwrap())
+        (*sessions.applied_routes().borrow(), sessions.departed(&node.view()).unwrap())
     };
     assert_eq!(restarted(GATEWAY_GRACE), (Some(0), Vec::new()));
     let gateways = vec![GatewayId("edge-1".into())];
@@ -116,16 +117,16 @@ async fn gateway_obeys_what_it_acknowledged_and_what_does_not_concern_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gateway_that_keeps_routes_on_disk_obeys_them_when_they_are_saved() {
+async fn gateway_that_keeps_routes_on_disk_applies_them_when_they_are_saved() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
-    timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
     create_environment(&node, "production").await;
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
     // A gateway that comes before the first routes is ahead of them, and obeys nothing.
-    timeout(PATIENCE, sessions.0.published.subscribe().wait_for(|published| published.index > 1)).await.unwrap().unwrap();
-    let mut obeyed = sessions.obeyed();
+    timeout(WAIT_MAX, sessions.0.published.subscribe().wait_for(|published| published.index > 1)).await.unwrap().unwrap();
+    let mut applied_routes = sessions.applied_routes();
     // It holds another table than it should.
     let old = StateVersion { cluster: 1, index: 1 };
     let mut hash = RoutesHash::default();
@@ -135,10 +136,10 @@ async fn gateway_that_keeps_routes_on_disk_obeys_them_when_they_are_saved() {
     gateway.sending.try_send(GatewayToServer::Routed { state_version: update.to }).unwrap();
     gateway.sending.try_send(GatewayToServer::SnapshotWanted).unwrap();
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else { panic!("no routes") };
-    assert_eq!(*obeyed.borrow_and_update(), Some(1), "a restart may bring the old table back");
+    assert_eq!(*applied_routes.borrow_and_update(), Some(1), "a restart may bring the old table back");
     gateway.sending.try_send(GatewayToServer::Routed { state_version: update.to }).unwrap();
     gateway.sending.try_send(GatewayToServer::Saved { state_version: update.to }).unwrap();
-    timeout(PATIENCE, obeyed.wait_for(|obeyed| *obeyed >= Some(update.to.index))).await.unwrap().unwrap();
+    timeout(WAIT_MAX, applied_routes.wait_for(|applied_routes| *applied_routes >= Some(update.to.index))).await.unwrap().unwrap();
     publishing.abort();
     node.shutdown().await.unwrap();
 }
@@ -147,20 +148,20 @@ async fn gateway_that_keeps_routes_on_disk_obeys_them_when_they_are_saved() {
 async fn gateway_that_cannot_save_the_newest_routes_delays_departures_for_its_grace_after_a_restart_of_the_server() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
-    timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     let sessions = GatewaySessions::new(Duration::ZERO, None);
     // Without it, routes may be published before anything is applied, and not again.
     create_environment(&node, "production").await;
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
     let mut published = sessions.0.published.subscribe();
-    let newest = *timeout(PATIENCE, published.wait_for(|published| published.index > 0)).await.unwrap().unwrap();
-    let mut obeyed = sessions.obeyed();
-    timeout(PATIENCE, obeyed.wait_for(Option::is_none)).await.unwrap().unwrap();
+    let newest = *timeout(WAIT_MAX, published.wait_for(|published| published.index > 0)).await.unwrap().unwrap();
+    let mut applied_routes = sessions.applied_routes();
+    timeout(WAIT_MAX, applied_routes.wait_for(Option::is_none)).await.unwrap().unwrap();
     // Both tables are without a service, so that it is sent nothing.
     let saved = Some(StateVersion { index: 0, ..newest });
     let _gateway = Gateway::connect(&sessions, &node, GatewayHello { saved, ..hello(newest, RoutesHash::default()) });
-    timeout(PATIENCE, obeyed.changed()).await.unwrap().unwrap();
-    timeout(PATIENCE, obeyed.wait_for(Option::is_none)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, applied_routes.changed()).await.unwrap().unwrap();
+    timeout(WAIT_MAX, applied_routes.wait_for(Option::is_none)).await.unwrap().unwrap();
     publishing.abort();
     node.shutdown().await.unwrap();
 }
@@ -169,7 +170,7 @@ async fn gateway_that_cannot_save_the_newest_routes_delays_departures_for_its_gr
 async fn first_routes_of_a_gateway_are_not_older_than_what_was_applied_before_it_came() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
-    timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
     let update_routes = || sessions.0.follow(FeedItem::StartOver(node.view()), &node.view()).unwrap();
     known::register(&node, &hello(StateVersion::default(), RoutesHash::default())).await.unwrap();
@@ -177,7 +178,10 @@ async fn first_routes_of_a_gateway_are_not_older_than_what_was_applied_before_it
     update_routes();
     let applied = create_environment(&node, "staging").await;
     let mut gateway = Gateway::connect(&sessions, &node, hello(StateVersion::default(), RoutesHash::default()));
-    timeout(PATIENCE, sessions.obeyed().wait_for(|obeyed| *obeyed == Some(routed))).await.unwrap().unwrap();
+    timeout(WAIT_MAX, sessions.applied_routes().wait_for(|applied_routes| *applied_routes == Some(routed)))
+        .await
+        .unwrap()
+        .unwrap();
     assert!(timeout(10 * UPDATE_EVERY, gateway.receive()).await.is_err(), "the routes lag");
     update_routes();
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else { panic!("no routes") };
@@ -194,25 +198,25 @@ async fn gateway_of_another_version_is_refused() {
     let mut gateway = Gateway::connect(&sessions, &node, old);
     assert_eq!(gateway.receive().await, Some(ServerToGateway::Refused(Refusal::Version { server: PROTOCOL_VERSION })));
     assert_eq!(gateway.receive().await, None);
-    timeout(PATIENCE, gateway.served).await.unwrap().unwrap();
+    timeout(WAIT_MAX, gateway.served).await.unwrap().unwrap();
     assert!(sessions.0.gateways().known(awake_clock::now()).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gateway_with_later_routes_than_the_cluster_had_obeys_nothing_and_is_refused_until_a_new_generation() {
+async fn gateway_with_later_routes_than_the_cluster_had_applies_nothing_and_is_refused_until_a_new_generation() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
-    timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
     // No grace: what a lost gateway routes by counts for no time.
     let sessions = GatewaySessions::new(Duration::ZERO, None);
     let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
-    let mut obeyed = sessions.obeyed();
+    let mut applied_routes = sessions.applied_routes();
     let mut published = sessions.0.published.subscribe();
-    timeout(PATIENCE, published.wait_for(|published| *published != StateVersion::default())).await.unwrap().unwrap();
+    timeout(WAIT_MAX, published.wait_for(|published| *published != StateVersion::default())).await.unwrap().unwrap();
     let ahead = hello(StateVersion { cluster: 1, index: 50_000 }, RoutesHash::default());
 
     let session = Session::open(Arc::clone(&sessions.0), &ahead).unwrap();
-    assert_eq!(*obeyed.borrow_and_update(), Some(0), "its routes may lack any change");
+    assert_eq!(*applied_routes.borrow_and_update(), Some(0), "its routes may lack any change");
     drop(session);
     let mut gateway = Gateway::connect(&sessions, &node, ahead.clone());
     assert!(matches!(gateway.receive().await, Some(ServerToGateway::Refused(Refusal::AheadOfCluster { .. }))));
@@ -220,11 +224,11 @@ async fn gateway_with_later_routes_than_the_cluster_had_obeys_nothing_and_is_ref
 
     let begin = Proposal::new(ClusterAction::BeginGeneration { generation: 2 }, Principal::new(Role::Admin, "ada"));
     node.propose(begin).await.unwrap();
-    timeout(PATIENCE, published.wait_for(|published| published.cluster == 2)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, published.wait_for(|published| published.cluster == 2)).await.unwrap().unwrap();
     let mut gateway = Gateway::connect(&sessions, &node, ahead);
     let Some(ServerToGateway::Routes(update)) = gateway.receive().await else { panic!("no routes") };
     gateway.sending.try_send(GatewayToServer::Routed { state_version: update.to }).unwrap();
-    timeout(PATIENCE, obeyed.wait_for(|obeyed| *obeyed >= Some(update.to.index))).await.unwrap().unwrap();
+    timeout(WAIT_MAX, applied_routes.wait_for(|applied_routes| *applied_routes >= Some(update.to.index))).await.unwrap().unwrap();
     publishing.abort();
     node.shutdown().await.unwrap();
 }

@@ -53,7 +53,7 @@ enum Question {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Answer {
+enum PeerReply {
     Status(ServerStatus),
     OtherAgent(Option<IpAddr>),
     TrialTraffic(TrialTraffic),
@@ -103,9 +103,9 @@ impl OtherServers {
     pub async fn other_agent(&self, mut servers: Vec<u64>, target: u32, agent: &AgentId) -> Option<IpAddr> {
         servers.retain(|server| self.answering().contains(server));
         let question = Question::OtherAgent { target, agent: agent.clone() };
-        let asking: Vec<_> = servers.into_iter().map(|server| self.mesh.ask::<Answer>(server, &question)).collect();
+        let asking: Vec<_> = servers.into_iter().map(|server| self.mesh.ask::<PeerReply>(server, &question)).collect();
         join_all(asking).await.into_iter().find_map(|answer| match answer {
-            Some(Answer::OtherAgent(address)) => address,
+            Some(PeerReply::OtherAgent(address)) => address,
             _ => None,
         })
     }
@@ -114,7 +114,7 @@ impl OtherServers {
     pub async fn trial_traffic(&self, key: TrialKey) -> TrialTraffic {
         let mut traffic = self.gateways.trial_traffic(&key);
         for answer in self.ask_all(&Question::TrialTraffic(key)).await {
-            if let Answer::TrialTraffic(other) = answer {
+            if let PeerReply::TrialTraffic(other) = answer {
                 traffic.merge(other);
             }
         }
@@ -125,7 +125,7 @@ impl OtherServers {
     pub async fn recent_traffic(&self, pipeline: Option<PipelineName>) -> RecentTotals {
         let mut totals = self.gateways.recent_traffic(pipeline.as_ref());
         for answer in self.ask_all(&Question::RecentTraffic(pipeline)).await {
-            if let Answer::RecentTraffic(other) = answer {
+            if let PeerReply::RecentTraffic(other) = answer {
                 totals.merge(other);
             }
         }
@@ -139,7 +139,7 @@ impl OtherServers {
             return own;
         }
         let watched = self.ask_all(&Question::BakeSeries(key)).await.into_iter().find_map(|answer| match answer {
-            Answer::BakeSeries(points) if !points.is_empty() => Some(points),
+            PeerReply::BakeSeries(points) if !points.is_empty() => Some(points),
             _ => None,
         });
         watched.unwrap_or_default()
@@ -149,28 +149,30 @@ impl OtherServers {
     pub async fn spreads(&self, rollout: Option<RolloutId>) -> BTreeMap<RolloutId, Spread> {
         let mut spreads = self.fetches.ledger().spreads(rollout);
         for answer in self.ask_all(&Question::Spreads(rollout)).await {
-            if let Answer::Spreads(others) = answer {
+            if let PeerReply::Spreads(others) = answer {
                 others.into_iter().for_each(|(id, other)| spreads.entry(id).or_default().merge(other));
             }
         }
         spreads
     }
 
-    async fn ask_all(&self, question: &Question) -> Vec<Answer> {
+    async fn ask_all(&self, question: &Question) -> Vec<PeerReply> {
         let servers = self.answering().clone();
         let asking: Vec<_> = servers.into_iter().map(|server| timeout(TRAFFIC_WITHIN, self.mesh.ask(server, question))).collect();
         join_all(asking).await.into_iter().flatten().flatten().collect()
     }
 
-    fn answer(&self, question: Question) -> Answer {
+    fn answer(&self, question: Question) -> PeerReply {
         match question {
-            _ if *self.lease.borrow() == Lease::Expired => Answer::LeaseExpired,
-            Question::Status => Answer::Status(ServerStatus { gateways: self.gateways.status(), runners: self.runners.status() }),
-            Question::OtherAgent { target, agent } => Answer::OtherAgent(self.agents.other_agent(target, &agent)),
-            Question::TrialTraffic(key) => Answer::TrialTraffic(self.gateways.trial_traffic(&key)),
-            Question::RecentTraffic(pipeline) => Answer::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref())),
-            Question::BakeSeries(key) => Answer::BakeSeries(self.series.of(&key)),
-            Question::Spreads(rollout) => Answer::Spreads(self.fetches.ledger().spreads(rollout)),
+            _ if *self.lease.borrow() == Lease::Expired => PeerReply::LeaseExpired,
+            Question::Status => {
+                PeerReply::Status(ServerStatus { gateways: self.gateways.status(), runners: self.runners.status() })
+            }
+            Question::OtherAgent { target, agent } => PeerReply::OtherAgent(self.agents.other_agent(target, &agent)),
+            Question::TrialTraffic(key) => PeerReply::TrialTraffic(self.gateways.trial_traffic(&key)),
+            Question::RecentTraffic(pipeline) => PeerReply::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref())),
+            Question::BakeSeries(key) => PeerReply::BakeSeries(self.series.of(&key)),
+            Question::Spreads(rollout) => PeerReply::Spreads(self.fetches.ledger().spreads(rollout)),
         }
     }
 
@@ -194,7 +196,7 @@ impl Watcher {
     async fn run(self) {
         loop {
             let answer = self.servers.mesh.ask(self.server, &Question::Status).await;
-            self.record(if let Some(Answer::Status(status)) = answer { Some(status) } else { None });
+            self.record(if let Some(PeerReply::Status(status)) = answer { Some(status) } else { None });
             sleep(STATUS_EVERY).await;
         }
     }

@@ -128,11 +128,11 @@ impl Outbox {
 
     /// The reports up to message `sequence` are applied at log index `index`, which gateways obey already or not yet. Returns whether the
     /// session begins to wait for them.
-    pub fn applied(&self, sequence: u64, index: u64, is_obeyed: bool) -> bool {
+    pub fn applied(&self, sequence: u64, index: u64, are_routes_applied: bool) -> bool {
         self.applied_sequence.fetch_max(sequence, Ordering::Relaxed);
         let mut slots = self.slots();
         slots.pending.acknowledged = slots.pending.acknowledged.max(Some(sequence));
-        let begins_to_wait = if is_obeyed && slots.first_unrouted.is_none() {
+        let begins_to_wait = if are_routes_applied && slots.first_unrouted.is_none() {
             slots.pending.routed = slots.pending.routed.max(Some(sequence));
             false
         } else {
@@ -144,10 +144,12 @@ impl Outbox {
     }
 
     /// Tells the agent which of its messages gateways obey; `None`: there is no gateway. Returns the index to wait for next, if any.
-    pub fn routes_obeyed(&self, obeyed: Option<u64>) -> Option<u64> {
+    pub fn routes_applied(&self, applied_routes: Option<u64>) -> Option<u64> {
         let mut slots = self.slots();
         let mut routed = None;
-        while let Some(unrouted) = slots.first_unrouted.filter(|first| obeyed.is_none_or(|obeyed| first.index <= obeyed)) {
+        while let Some(unrouted) =
+            slots.first_unrouted.filter(|first| applied_routes.is_none_or(|applied_routes| first.index <= applied_routes))
+        {
             routed = routed.max(Some(unrouted.sequence));
             slots.first_unrouted = slots.newest_unrouted.take();
         }

@@ -375,7 +375,7 @@ mod tests {
         let FleetAction::RecordReports { targets } = batch.action() else { panic!("not reports") };
         let said = targets.iter().map(|said| (said.origin.sequence, said.reports[0].progress)).collect::<Vec<_>>();
         assert_eq!(said, [(4, Progress::Fetching), (6, Progress::Healthy)]);
-        let (_obeyed, no_gateway) = watch::channel(None);
+        let (_applied_routes, no_gateway) = watch::channel(None);
         AwaitedRoutes::new(no_gateway).applied(1, batch.messages.into_iter().map(|message| message.answer.accept()));
         let pending = outbox.take().await;
         assert_eq!((pending.acknowledged, pending.routed), (Some(6), Some(6)), "one answer says both");
@@ -422,12 +422,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn two_commands_are_under_way_and_are_acknowledged_in_order() {
+    async fn two_commands_are_in_flight_and_are_acknowledged_in_order() {
         let dir = tempfile::tempdir().unwrap();
         let content: Arc<dyn ContentStore> = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
         let (sender, receiver) = mpsc::channel(8);
         let (held, mut commands) = mpsc::channel(8);
-        let (_obeyed, no_gateway) = watch::channel(None);
+        let (_applied_routes, no_gateway) = watch::channel(None);
         let reports = Reports {
             proposer: Arc::new(HeldCommands(held)),
             content,
@@ -437,17 +437,17 @@ mod tests {
         };
         let running = tokio::spawn(reports.run());
         let outbox = Arc::new(Outbox::new(0));
-        let mut under_way = Vec::new();
+        let mut in_flight = Vec::new();
         for sequence in 1..=2 {
             sender.send(message(1, sequence, "shop", Progress::Healthy, &outbox)).await.unwrap();
-            under_way.push(commands.recv().await.unwrap());
+            in_flight.push(commands.recv().await.unwrap());
         }
         sender.send(message(1, 3, "shop", Progress::Healthy, &outbox)).await.unwrap();
-        under_way.pop().unwrap().send(12).unwrap();
+        in_flight.pop().unwrap().send(12).unwrap();
         tokio::task::yield_now().await;
         assert_eq!(outbox.take().now_or_never(), None, "the first command is not applied");
         assert!(commands.try_recv().is_err(), "no third command");
-        under_way.pop().unwrap().send(11).unwrap();
+        in_flight.pop().unwrap().send(11).unwrap();
         let third = commands.recv().await.unwrap();
         assert_eq!(outbox.take().await.acknowledged, Some(2));
         third.send(13).unwrap();

@@ -17,45 +17,45 @@ use super::outbox::Outbox;
 pub(super) struct AwaitedRoutes {
     /// By the log index that they wait for; each session at most once.
     sessions: Arc<Mutex<BTreeMap<u64, Vec<Arc<Outbox>>>>>,
-    obeyed: watch::Receiver<Option<u64>>,
+    applied_routes: watch::Receiver<Option<u64>>,
 }
 
 impl AwaitedRoutes {
-    /// Without a session that waits. `obeyed` is the log index that all gateways obey; `None`: there is none to wait for.
-    pub fn new(obeyed: watch::Receiver<Option<u64>>) -> Self {
-        Self { sessions: Arc::default(), obeyed }
+    /// Without a session that waits. `applied_routes` is the log index that all gateways obey; `None`: there is none to wait for.
+    pub fn new(applied_routes: watch::Receiver<Option<u64>>) -> Self {
+        Self { sessions: Arc::default(), applied_routes }
     }
 
     /// Tells these sessions that their messages are applied at `index`, and once gateways obey that, which may be now, that too.
     pub fn applied(&self, index: u64, messages: impl IntoIterator<Item = (Arc<Outbox>, u64)>) {
-        let is_obeyed = self.obeyed.borrow().is_none_or(|obeyed| index <= obeyed);
-        let waiting = messages.into_iter().filter(|(outbox, sequence)| outbox.applied(*sequence, index, is_obeyed));
+        let are_routes_applied = self.applied_routes.borrow().is_none_or(|applied_routes| index <= applied_routes);
+        let waiting = messages.into_iter().filter(|(outbox, sequence)| outbox.applied(*sequence, index, are_routes_applied));
         let waiting: Vec<_> = waiting.map(|(outbox, _)| outbox).collect();
         if !waiting.is_empty() {
             self.lock().entry(index).or_default().extend(waiting);
         }
         // Gateways may have obeyed it before it was noted.
-        let obeyed = *self.obeyed.borrow();
-        self.notify(obeyed);
+        let applied_routes = *self.applied_routes.borrow();
+        self.notify(applied_routes);
     }
 
     /// Tells sessions as gateways obey, until the server stops.
     pub async fn run(self) -> Result<(), Infallible> {
-        let mut obeyed = self.obeyed.clone();
-        obeyed.mark_changed();
-        while obeyed.changed().await.is_ok() {
-            let obeyed = *obeyed.borrow_and_update();
-            self.notify(obeyed);
+        let mut applied_routes = self.applied_routes.clone();
+        applied_routes.mark_changed();
+        while applied_routes.changed().await.is_ok() {
+            let applied_routes = *applied_routes.borrow_and_update();
+            self.notify(applied_routes);
         }
         Ok(())
     }
 
-    fn notify(&self, obeyed: Option<u64>) {
+    fn notify(&self, applied_routes: Option<u64>) {
         let mut waiting = self.lock();
-        let covers = |index: u64| obeyed.is_none_or(|obeyed| index <= obeyed);
+        let covers = |index: u64| applied_routes.is_none_or(|applied_routes| index <= applied_routes);
         while let Some(first) = waiting.first_entry().filter(|first| covers(*first.key())) {
             for outbox in first.remove() {
-                if let Some(next) = outbox.routes_obeyed(obeyed) {
+                if let Some(next) = outbox.routes_applied(applied_routes) {
                     waiting.entry(next).or_default().push(outbox);
                 }
             }
@@ -75,8 +75,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn session_is_notified_of_routes_once_every_gateway_obeys_them() {
-        let (obeyed, watched) = watch::channel(Some(4));
+    async fn session_is_notified_of_routes_once_every_gateway_applies_them() {
+        let (applied_routes, watched) = watch::channel(Some(4));
         let awaited = AwaitedRoutes::new(watched);
         let task = tokio::spawn(awaited.clone().run());
         let outbox = Arc::new(Outbox::new(0));
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!((applied.acknowledged, applied.routed), (Some(9), None));
         tokio::task::yield_now().await;
         assert_eq!(outbox.take().now_or_never(), None);
-        obeyed.send_replace(Some(5));
+        applied_routes.send_replace(Some(5));
         assert_eq!(outbox.take().await.routed, Some(9));
         awaited.applied(5, [(Arc::clone(&outbox), 10)]);
         let applied = outbox.take().await;
@@ -94,23 +94,23 @@ mod tests {
             (Some(10), Some(10)),
             "gateways obey it already: one answer says both"
         );
-        drop(obeyed);
+        drop(applied_routes);
         task.await.unwrap().unwrap();
     }
 
     #[tokio::test]
     async fn session_that_goes_on_reporting_is_noted_once_and_notified_of_its_first_and_its_newest_report() {
-        let (obeyed, watched) = watch::channel(Some(0));
+        let (applied_routes, watched) = watch::channel(Some(0));
         let awaited = AwaitedRoutes::new(watched);
         let outbox = Arc::new(Outbox::new(0));
         for index in 1..=10_000 {
             awaited.applied(index, [(Arc::clone(&outbox), index)]);
         }
         assert_eq!(awaited.lock().values().map(Vec::len).sum::<usize>(), 1);
-        obeyed.send_replace(Some(1));
+        applied_routes.send_replace(Some(1));
         awaited.notify(Some(1));
         assert_eq!(outbox.take().await.routed, Some(1));
-        obeyed.send_replace(Some(9_999));
+        applied_routes.send_replace(Some(9_999));
         awaited.notify(Some(9_999));
         assert_eq!(outbox.take().now_or_never(), None);
         awaited.notify(Some(10_000));

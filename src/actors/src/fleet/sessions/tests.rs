@@ -32,7 +32,7 @@ use swell_model::{
 };
 use swell_raft::Options;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// A server of one node that leads.
 struct Server {
@@ -51,7 +51,7 @@ impl Server {
     async fn start_with(gateway_grace: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(Options::new(dir.path().join("node"), 1)).await.unwrap();
-        timeout(PATIENCE, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+        timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
         let content = Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap();
         let gateways = GatewaySessions::new(gateway_grace, None);
         let threads = Threads::start("actors", 1).unwrap();
@@ -108,7 +108,7 @@ impl Server {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(PATIENCE, are_recorded).await.unwrap();
+        timeout(WAIT_MAX, are_recorded).await.unwrap();
     }
 
     fn targets(&self) -> Vec<Target> {
@@ -135,7 +135,7 @@ impl Agent {
     /// The next frame that is no heartbeat; `None`: the session is over.
     async fn receive(&mut self) -> Option<ServerToAgent> {
         let mut news = self.receiving.by_ref().filter(|frame| std::future::ready(*frame != ServerToAgent::Heartbeat));
-        timeout(PATIENCE, news.next()).await.unwrap()
+        timeout(WAIT_MAX, news.next()).await.unwrap()
     }
 
     async fn welcome(&mut self) -> bool {
@@ -165,7 +165,7 @@ impl Agent {
     /// Waits until the session is over and nobody is left in its place.
     async fn leave(mut self) {
         self.sending.close_channel();
-        timeout(PATIENCE, self.served).await.unwrap().unwrap();
+        timeout(WAIT_MAX, self.served).await.unwrap().unwrap();
     }
 }
 
@@ -182,7 +182,7 @@ impl Gateway {
         let mut routes = self.receiving.by_ref().filter_map(|message| {
             std::future::ready(if let ServerToGateway::Routes(update) = message { Some(update.to) } else { None })
         });
-        timeout(PATIENCE, routes.next()).await.unwrap().unwrap()
+        timeout(WAIT_MAX, routes.next()).await.unwrap().unwrap()
     }
 }
 
@@ -264,7 +264,7 @@ async fn what_the_agent_knows_is_not_sent_again() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, is_shown).await.unwrap();
+    timeout(WAIT_MAX, is_shown).await.unwrap();
     let known =
         AgentHello { following: desired.state_version, desired_hash: Some(desired.hash()), reports_hash, ..hello("a", 1) };
     let mut agent = server.connect(known.clone());
@@ -338,7 +338,7 @@ async fn heartbeat_takes_the_place_of_nothing_that_waits_with_it() {
         outbox.heartbeat();
         outbox.end(outbox::End::Replaced);
     };
-    timeout(PATIENCE, futures::future::join(session, agent)).await.unwrap();
+    timeout(WAIT_MAX, futures::future::join(session, agent)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -434,7 +434,7 @@ async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_gr
             }
         }
     };
-    timeout(PATIENCE, until_released).await.unwrap();
+    timeout(WAIT_MAX, until_released).await.unwrap();
     // The release of the first is seen with the second at the earliest.
     assert!(last > 2, "reports were applied while the gateway held departures back");
     while routed < Some(last) {

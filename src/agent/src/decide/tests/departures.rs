@@ -11,7 +11,7 @@ fn switched_without_servers() -> World {
             Next::Do(step) => world.take(step),
             Next::Wait(at) => world.now = at.unwrap_or(world.now),
         }
-        world.obey();
+        world.apply_routes();
     }
     world.has_server = false;
     world.steps.clear();
@@ -78,7 +78,7 @@ fn drained_instance_stays_away_after_agent_restart() {
     world.has_server = false;
     world.now += Stop::default().drain.0;
     world.reconcile();
-    world.obey();
+    world.apply_routes();
     world.restart_agent();
     world.rest();
     assert_eq!(world.steps, [Step::Drain(1), Step::Stop(1), Step::Forget(1)]);

@@ -16,7 +16,7 @@ fn instance_that_does_not_die_holds_nobody_up() {
             Next::Wait(_) if world.publish() => {}
             Next::Wait(at) => {
                 world.now = at.unwrap_or(world.now);
-                world.obey();
+                world.apply_routes();
             }
         }
     }
@@ -34,7 +34,7 @@ fn instance_that_does_not_die_holds_nobody_up() {
     assert!(world.steps.contains(&Step::Fetch), "{:?}", world.steps);
     // Where it needs the port of the one that does not die, that is reported.
     world.observed.get_mut(&1).unwrap().failed_steps = STUCK_AFTER_FAILED_STEPS;
-    world.obey();
+    world.apply_routes();
     world.reconcile();
     assert_eq!(progress(&world.view()).0, Progress::Failed);
     // In the end it is tried again.
@@ -53,7 +53,7 @@ fn failed_release_is_tried_again_while_old_one_serves() {
         if let Some(at) = world.reconcile() {
             world.now = at;
         }
-        world.obey();
+        world.apply_routes();
         assert!(world.serving_api());
     }
     let starts = world.steps.iter().filter(|step| matches!(step, Step::Start { .. })).count();
@@ -166,7 +166,7 @@ fn service_in_place_whose_old_instance_is_gone_is_started_though_its_sibling_fai
             break;
         }
         world.now = at.unwrap_or(world.now);
-        world.obey();
+        world.apply_routes();
     }
     world.die(5);
     world.steps.clear();

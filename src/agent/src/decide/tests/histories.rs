@@ -22,7 +22,7 @@ enum Happens {
     Dies(usize),
     IsKilled(usize),
     Hangs(usize),
-    Obeys,
+    Applies,
     TimePasses,
     /// Enough for a switch.
     MuchTimePasses,
@@ -61,7 +61,7 @@ fn happens() -> impl Strategy<Value = Happens> {
         1 => (0..4_usize).prop_map(Happens::Dies),
         1 => (0..4_usize).prop_map(Happens::IsKilled),
         1 => (0..4_usize).prop_map(Happens::Hangs),
-        4 => Just(Happens::Obeys),
+        4 => Just(Happens::Applies),
         6 => Just(Happens::TimePasses),
         1 => Just(Happens::AgentRestarts),
         1 => Just(Happens::ServersGo),
@@ -94,7 +94,7 @@ proptest! {
                 }
                 Happens::RestartAsked => world.journal.begin_restart(1, |_| true),
                 Happens::MuchTimePasses => for _ in 0..8 {
-                    world.obey();
+                    world.apply_routes();
                     if let Some(at) = world.reconcile() { world.now = at }
                 },
                 Happens::Broken(number) => drop(world.broken.insert(number)),
@@ -108,7 +108,7 @@ proptest! {
                     if let Some(id) = id { world.kill(id) }
                 }
                 Happens::Hangs(index) => world.undead.extend(world.journal.instances.get(index).map(|instance| instance.id)),
-                Happens::Obeys => world.obey(),
+                Happens::Applies => world.apply_routes(),
                 Happens::TimePasses => {
                     if let Some(at) = world.reconcile() { world.now = at }
                 }

@@ -26,7 +26,7 @@ fn rollback_reuses_instance_that_is_still_draining() {
         if let Some(at) = world.reconcile() {
             world.now = at;
         }
-        world.obey();
+        world.apply_routes();
     }
     world.steps.clear();
     world.desire(Desired::Release(Box::new(release(1, false))));

@@ -48,7 +48,7 @@ fn run_with_old_api_routed(world: &mut World, until: impl Fn(&World) -> bool) {
             Next::Wait(_) if world.publish() => {}
             Next::Wait(at) => {
                 world.now = at.unwrap_or(world.now);
-                world.obey();
+                world.apply_routes();
             }
         }
     }
@@ -133,7 +133,7 @@ fn warm_instance_gives_way_to_a_restart() {
 fn going_back_switches_to_the_warm_instance_at_once_also_after_an_agent_restart() {
     let mut world = warm(false);
     world.restart_agent();
-    world.obey();
+    world.apply_routes();
     desire(&mut world, release(1, false));
     world.reconcile();
     assert_eq!(world.steps, [Step::Return(OLD), Step::Switch, Step::Drain(2)]);

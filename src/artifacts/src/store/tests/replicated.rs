@@ -76,8 +76,8 @@ impl Cluster {
         until("there are three copies", async || self.holders(digest).len() == 3).await;
     }
 
-    async fn until_debt(&self, id: u64, debt: u64) {
-        until("the debt is shown", async || self.at(id).usage().await.unwrap().debt == Some(debt)).await;
+    async fn until_missing_replicas(&self, id: u64, missing_replicas: u64) {
+        until("the debt is shown", async || self.at(id).usage().await.unwrap().missing_replicas == Some(missing_replicas)).await;
     }
 }
 
@@ -137,13 +137,13 @@ async fn copies_are_made_for_new_emptied_and_damaged_servers() {
     cluster.maintain();
     let digest = cluster.put(1, "from one voter whose learners are dead").await;
     assert_eq!(cluster.at(1).stat(Digest::of(b"unknown")).await.unwrap(), None);
-    cluster.until_debt(1, 1).await;
+    cluster.until_missing_replicas(1, 1).await;
     cluster.start(2, options()).await;
     cluster.start(3, options()).await;
     cluster.voters.lock().unwrap().extend([2, 3]);
     cluster.maintain();
     cluster.until_whole(digest).await;
-    cluster.until_debt(1, 0).await;
+    cluster.until_missing_replicas(1, 0).await;
 
     cluster.stop(1);
     fs::remove_dir_all(cluster.dir.path().join("1")).unwrap();
@@ -157,19 +157,19 @@ async fn copies_are_made_for_new_emptied_and_damaged_servers() {
 }
 
 #[tokio::test]
-async fn debt_is_not_zero_from_the_moment_that_a_server_is_seen_to_be_silent() {
+async fn missing_replicas_are_not_zero_from_the_moment_that_a_server_is_seen_to_be_silent() {
     let mut cluster = Cluster::new(3, &[1, 2, 3]).await;
     let digest = cluster.put(1, "artifact").await;
     cluster.until_whole(digest).await;
     cluster.maintain();
     until("all have reported", async || cluster.at(1).usage_by_server().len() == 3).await;
-    cluster.until_debt(1, 0).await;
+    cluster.until_missing_replicas(1, 0).await;
     // The next count takes long, as that of a large store does.
     let method = swell_peers::Method::<serde::de::IgnoredAny, ()>::new("content/has-each", swell_peers::Channel::Bulk);
     cluster.peers[&2].answer(&method, |_, _| std::future::pending::<()>());
     cluster.stop(3);
     until("its silence is seen", async || !cluster.at(1).usage_by_server().contains_key(&3)).await;
-    assert_ne!(cluster.at(1).usage().await.unwrap().debt, Some(0));
+    assert_ne!(cluster.at(1).usage().await.unwrap().missing_replicas, Some(0));
 }
 
 #[tokio::test]

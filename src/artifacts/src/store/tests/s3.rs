@@ -225,7 +225,7 @@ async fn object_that_cannot_be_moved_does_not_keep_the_others_on_the_disk() {
     world.inject(move |request| request.contains(&refused).then_some(Fault::Refuse));
     let store = S3Store::new(&world.settings, Digest::of(b"production"), disk, world.network.start(1), world.voters()).unwrap();
     tokio::spawn(store.clone().maintain());
-    until("one is left", async || store.usage().await.unwrap().debt == Some(1)).await;
+    until("one is left", async || store.usage().await.unwrap().missing_replicas == Some(1)).await;
     assert_eq!([0, 1].map(|index| world.file("objects", digests[index]).exists()), [false, true]);
 }
 

@@ -148,7 +148,7 @@ fn deploy_waits_for_the_batch_of_a_restart_and_rollback_takes_it_over() {
 }
 
 #[test]
-fn restart_takes_its_share_of_targets_in_service_and_obeys_a_later_cordon() {
+fn restart_takes_its_share_of_targets_in_service_and_respects_a_later_cordon() {
     let mut world = running("\"50%\"");
     let cordon = |target| FleetAction::Cordon { name: name(target), why: "disk".into() };
     world.ok(cordon("web-1"));

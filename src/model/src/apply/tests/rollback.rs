@@ -224,7 +224,7 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
 }
 
 #[test]
-fn second_request_to_roll_back_is_answered_with_the_rollback_under_way() {
+fn second_request_to_roll_back_is_answered_with_the_rollback_in_flight() {
     let (mut world, file) = World::with_fleet(4, FILE);
     let (_, second, third) = (world.deployed(1, &file), world.deployed(2, &file), world.deployed(3, &file));
     let goal = |world: &World| default_goal(&world.tables, &world.deployment()).unwrap();

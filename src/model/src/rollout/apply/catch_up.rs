@@ -28,7 +28,7 @@ pub(crate) fn catch_up<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(name.clone());
     let mut deployment = context.deployment(name, pipeline)?;
-    if let Some(holder) = deployment.rollout_under_way() {
+    if let Some(holder) = deployment.running_rollout() {
         return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
     }
     if let Some(Quarantined { release, rollout, .. }) = deployment.quarantine_of_stable().cloned() {

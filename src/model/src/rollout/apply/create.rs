@@ -18,7 +18,7 @@ use crate::{
         apply::steps::{end, named_event, save},
         apply::traffic,
         planning::{blocked, check_release, settings},
-        rollback_under_way,
+        running_rollback,
     },
     secret::pins,
     tables::{Tables, key},
@@ -59,8 +59,7 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
     )?;
     clearance.authors = clearance.authors.and(&request.by);
     if request.purpose == Purpose::Rollback
-        && let Some(same) =
-            rollback_under_way(context.tables, &deployment)?.filter(|rollback| rollback.release == *request.release)
+        && let Some(same) = running_rollback(context.tables, &deployment)?.filter(|rollback| rollback.release == *request.release)
     {
         return Ok(Subject::Rollout(same.id));
     }

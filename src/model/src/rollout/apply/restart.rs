@@ -28,7 +28,7 @@ pub(crate) fn request<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(context.environment(name)?.name);
     let mut deployment = context.deployment(name, pipeline)?;
-    if let Some(holder) = deployment.rollout_under_way() {
+    if let Some(holder) = deployment.running_rollout() {
         return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
     }
     if deployment.requested_restart().is_some() {

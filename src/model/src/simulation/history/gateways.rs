@@ -62,7 +62,7 @@ impl History {
             self.checks.route_table(self, table)?;
             self.routes_checked = index;
         }
-        let is_first = self.gateways[place].obeyed.is_none();
+        let is_first = self.gateways[place].applied_routes.is_none();
         let gateway = &mut self.gateways[place];
         if table.state_version < gateway.table.state_version {
             return Ok(());
@@ -76,7 +76,7 @@ impl History {
         let update = if whole { RouteUpdate::snapshot(table) } else { difference(&gateway.table, table) };
         gateway.update = Some((update, index));
         if self.plant == Some(Plant::EagerGateway) {
-            gateway.obeyed = Some(index);
+            gateway.applied_routes = Some(index);
         }
         Ok(())
     }
@@ -117,7 +117,7 @@ impl History {
 
     /// Sends `Routed` to agents whose messages the routes of every gateway that counts take into account.
     pub(super) fn tell_routed(&mut self) {
-        let servers: Vec<u64> = (0..self.servers.len()).map(|server| self.obeyed(server)).collect();
+        let servers: Vec<u64> = (0..self.servers.len()).map(|server| self.applied_routes(server)).collect();
         for routing in std::mem::take(&mut self.routings) {
             let session = self.agents[routing.agent].session.filter(|session| session.number == routing.session);
             let Some(server) = session.map(|session| session.server) else { continue };
@@ -131,10 +131,10 @@ impl History {
     }
 
     /// The log index that the routes of every gateway that counts take into account, as a server knows it.
-    fn obeyed(&self, server: usize) -> u64 {
+    fn applied_routes(&self, server: usize) -> u64 {
         let is_known = |gateway: &&Gateway| self.plant != Some(Plant::OwnGatewaysOnly) || gateway.server == Some(server);
         let counted = self.gateways.iter().filter(|gateway| !gateway.is_forgotten).filter(is_known);
-        counted.map(|gateway| gateway.obeyed.unwrap_or(0)).min().unwrap_or(u64::MAX)
+        counted.map(|gateway| gateway.applied_routes.unwrap_or(0)).min().unwrap_or(u64::MAX)
     }
 
     /// 12: no instance was stopped to which a gateway still routes.
@@ -152,9 +152,9 @@ impl History {
                 let port = agent.and_then(|agent| agent.ports.get(&instance.address.port()));
                 if port == Some(&PortState::Stopped) {
                     let instance = (&instance.target, instance.address);
-                    let (state_version, obeyed) = (table.state_version, self.gateways[place].obeyed);
+                    let (state_version, applied_routes) = (table.state_version, self.gateways[place].applied_routes);
                     return Err(format!(
-                        "12: gateway {place} routes {key} to {instance:?}, which was stopped: by {state_version}, obeying {obeyed:?}"
+                        "12: gateway {place} routes {key} to {instance:?}, which was stopped: by {state_version}, obeying {applied_routes:?}"
                     ));
                 }
             }

@@ -26,11 +26,11 @@ async fn machine_fills_no_server_with_a_long_id_or_made_up_pipelines() {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(PATIENCE, is_shown).await.unwrap();
+        timeout(WAIT_MAX, is_shown).await.unwrap();
     }
 
     let mut gateway = server.connect_gateway(GatewayHello { gateway: GatewayId(long), ..server.outdated_gateway().await });
-    let answer = timeout(PATIENCE, gateway.receiving.next()).await.unwrap();
+    let answer = timeout(WAIT_MAX, gateway.receiving.next()).await.unwrap();
     assert!(matches!(answer, Some(ServerToGateway::Refused(Refusal::Rejected { .. }))), "{answer:?}");
 }
 

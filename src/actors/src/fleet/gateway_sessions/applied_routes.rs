@@ -26,14 +26,14 @@ pub struct GatewayStatus {
     session: u64,
     id: GatewayId,
     name: String,
-    obeyed: Option<StateVersion>,
+    applied_routes: Option<StateVersion>,
     is_confirmed: bool,
     /// Whether it owes a confirmation, so that its grace runs.
     is_awaited: bool,
 }
 
 #[derive(Debug)]
-pub struct ObeyedRoutes {
+pub struct AppliedRoutes {
     grace: Duration,
     next_session: u64,
     connected: BTreeMap<u64, Gateway>,
@@ -51,10 +51,10 @@ struct Gateway {
     id: GatewayId,
     name: String,
     /// The oldest table that it may route by; `None`: it holds none.
-    obeyed: Option<StateVersion>,
+    applied_routes: Option<StateVersion>,
     /// When it was first sent something that it has not confirmed, or when its session ended.
     unconfirmed_since: Option<Duration>,
-    /// Confirmed all routes as of `obeyed`: it obeys later states, too, until routes change.
+    /// Confirmed all routes as of `applied_routes`: it obeys later states, too, until routes change.
     is_confirmed: bool,
     /// Counts no more: its grace is over.
     is_excluded: bool,
@@ -66,7 +66,7 @@ struct Gateway {
     is_mirrored: bool,
 }
 
-impl ObeyedRoutes {
+impl AppliedRoutes {
     /// Without a gateway; each counts for `grace` without a confirmation.
     pub fn new(grace: Duration) -> Self {
         Self {
@@ -115,8 +115,8 @@ impl ObeyedRoutes {
     /// The sessions of this server.
     pub fn status(&self) -> Vec<GatewayStatus> {
         let status = |(session, gateway): (&u64, &Gateway)| {
-            let Gateway { id, name, obeyed, is_confirmed, unconfirmed_since, .. } = gateway.clone();
-            GatewayStatus { session: *session, id, name, obeyed, is_confirmed, is_awaited: unconfirmed_since.is_some() }
+            let Gateway { id, name, applied_routes, is_confirmed, unconfirmed_since, .. } = gateway.clone();
+            GatewayStatus { session: *session, id, name, applied_routes, is_confirmed, is_awaited: unconfirmed_since.is_some() }
         };
         self.connected.iter().filter(|(_, gateway)| !gateway.is_mirrored).map(status).collect()
     }
@@ -124,14 +124,14 @@ impl ObeyedRoutes {
     /// Counts the sessions in the [`status`](Self::status) of another server as if they were here. Those that it no longer lists have ended.
     pub fn mirror(&mut self, server: u64, sessions: Vec<GatewayStatus>, now: Duration) {
         let mut before = self.mirrored.remove(&server).unwrap_or_default();
-        for GatewayStatus { session, id, name, obeyed, is_confirmed, is_awaited } in sessions {
+        for GatewayStatus { session, id, name, applied_routes, is_confirmed, is_awaited } in sessions {
             let there = (session, id);
-            let here = before.remove(&there).unwrap_or_else(|| self.connect(&there.1, &name, obeyed));
+            let here = before.remove(&there).unwrap_or_else(|| self.connect(&there.1, &name, applied_routes));
             self.connected.entry(here).and_modify(|gateway| gateway.is_mirrored = true);
             self.mirrored.entry(server).or_default().insert(there, here);
-            match obeyed {
-                Some(obeyed) if is_awaited => self.advanced(here, obeyed, now),
-                Some(obeyed) if is_confirmed => self.confirmed(here, obeyed),
+            match applied_routes {
+                Some(applied_routes) if is_awaited => self.advanced(here, applied_routes, now),
+                Some(applied_routes) if is_confirmed => self.confirmed(here, applied_routes),
                 _ => {}
             }
         }
@@ -144,7 +144,7 @@ impl ObeyedRoutes {
         let before = before.or_else(|| self.lost.iter().map(|(_, lost)| lost).find(|lost| lost.id == *id)).cloned();
         self.lost.retain(|(_, lost)| lost.id != *id || lost.is_copy);
         // A newer table than before is as good as a confirmation.
-        let unconfirmed = before.filter(|before| before.unconfirmed_since.is_some() && held <= before.obeyed);
+        let unconfirmed = before.filter(|before| before.unconfirmed_since.is_some() && held <= before.applied_routes);
         let (unconfirmed_since, is_excluded) =
             unconfirmed.map_or((None, false), |before| (before.unconfirmed_since, before.is_excluded));
         self.next_session += 1;
@@ -153,7 +153,7 @@ impl ObeyedRoutes {
         let gateway = Gateway {
             id,
             name,
-            obeyed: held,
+            applied_routes: held,
             unconfirmed_since,
             is_confirmed,
             is_excluded,
@@ -179,46 +179,48 @@ impl ObeyedRoutes {
             self.changed = state;
             return;
         }
-        let current = |gateway: &&mut Gateway| gateway.is_confirmed && gateway.obeyed >= Some(self.changed);
-        self.connected.values_mut().filter(current).for_each(|gateway| gateway.obeyed = Some(state));
+        let current = |gateway: &&mut Gateway| gateway.is_confirmed && gateway.applied_routes >= Some(self.changed);
+        self.connected.values_mut().filter(current).for_each(|gateway| gateway.applied_routes = Some(state));
     }
 
     /// Notes that the gateway of a session routes by a table that this server does not know, or not yet. It may lack any change, so
     /// departures wait for it, and no grace ends that: a gateway that is refused for it comes back until a person acts.
     pub fn found_ahead(&mut self, session: u64) {
         if let Some(gateway) = self.connected.get_mut(&session) {
-            (gateway.obeyed, gateway.unconfirmed_since, gateway.is_excluded) = (Some(StateVersion::default()), None, false);
+            (gateway.applied_routes, gateway.unconfirmed_since, gateway.is_excluded) =
+                (Some(StateVersion::default()), None, false);
         }
     }
 
-    /// Notes that the gateway of a session is sent an update; until it confirms that, it may route by the table of `obeyed`.
-    pub fn sent(&mut self, session: u64, obeyed: StateVersion, now: Duration) {
+    /// Notes that the gateway of a session is sent an update; until it confirms that, it may route by the table of `applied_routes`.
+    pub fn sent(&mut self, session: u64, applied_routes: StateVersion, now: Duration) {
         if let Some(gateway) = self.connected.get_mut(&session) {
             // It obeys all states since it confirmed, up to the change that it is sent.
-            let since_confirmed = gateway.obeyed.filter(|_| std::mem::take(&mut gateway.is_confirmed));
-            gateway.obeyed = since_confirmed.max(Some(obeyed));
+            let since_confirmed = gateway.applied_routes.filter(|_| std::mem::take(&mut gateway.is_confirmed));
+            gateway.applied_routes = since_confirmed.max(Some(applied_routes));
             gateway.unconfirmed_since.get_or_insert(now);
         }
     }
 
-    /// Notes that the gateway of a session obeys all routes as of `obeyed`.
-    pub fn confirmed(&mut self, session: u64, obeyed: StateVersion) {
+    /// Notes that the gateway of a session obeys all routes as of `applied_routes`.
+    pub fn confirmed(&mut self, session: u64, applied_routes: StateVersion) {
         let Some(gateway) = self.connected.get_mut(&session) else { return };
         // Routes may have been the same ever since.
-        gateway.obeyed = Some(if obeyed >= self.changed { obeyed.max(self.newest) } else { obeyed });
+        gateway.applied_routes =
+            Some(if applied_routes >= self.changed { applied_routes.max(self.newest) } else { applied_routes });
         (gateway.unconfirmed_since, gateway.is_confirmed) = (None, true);
         if std::mem::take(&mut gateway.is_excluded) {
             tracing::info!(gateway = %gateway.name, "gateway confirmed its routes, departures wait for it again");
         }
     }
 
-    /// Notes that the gateway of a session obeys routes as of `obeyed` and lacks later ones, if only on its disk. Where it obeys more than
+    /// Notes that the gateway of a session obeys routes as of `applied_routes` and lacks later ones, if only on its disk. Where it obeys more than
     /// before, its grace begins anew: it confirms what it is sent, only not as fast as routes change.
-    pub fn advanced(&mut self, session: u64, obeyed: StateVersion, now: Duration) {
+    pub fn advanced(&mut self, session: u64, applied_routes: StateVersion, now: Duration) {
         let Some(gateway) = self.connected.get_mut(&session) else { return };
-        if gateway.obeyed < Some(obeyed) {
-            self.confirmed(session, obeyed);
-            self.sent(session, obeyed, now);
+        if gateway.applied_routes < Some(applied_routes) {
+            self.confirmed(session, applied_routes);
+            self.sent(session, applied_routes, now);
         } else {
             // It may have been sent nothing since this server was started.
             gateway.unconfirmed_since.get_or_insert(now);
@@ -264,12 +266,12 @@ impl Gateway {
         if is_over && !std::mem::replace(&mut self.is_excluded, true) {
             tracing::warn!(
                 gateway = %self.name,
-                obeyed = ?self.obeyed,
+                applied_routes = ?self.applied_routes,
                 grace_ms = grace.as_millis() as u64,
                 "gateway did not confirm its routes, departures no longer wait for it; see its log"
             );
         }
-        self.obeyed.filter(|_| !self.is_excluded)
+        self.applied_routes.filter(|_| !self.is_excluded)
     }
 }
 

@@ -8,8 +8,8 @@ fn at(index: u64) -> StateVersion {
     StateVersion { cluster: 1, index }
 }
 
-fn gateways() -> ObeyedRoutes {
-    ObeyedRoutes::new(GATEWAY_GRACE)
+fn gateways() -> AppliedRoutes {
+    AppliedRoutes::new(GATEWAY_GRACE)
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn gateway_that_only_lacks_the_last_table_on_its_disk_counts_for_its_grace() {
 }
 
 #[test]
-fn gateway_obeys_later_states_until_routes_change() {
+fn gateway_applies_later_states_until_routes_change() {
     let (now, mut gateways) = (Duration::ZERO, gateways());
     gateways.published(at(5), true);
     let session = gateways.connect(&GatewayId("edge".into()), "edge", Some(at(5)));
@@ -141,7 +141,7 @@ fn gateway_that_a_former_server_knew_counts_until_it_is_back_or_its_grace_is_ove
     assert_eq!(gateways.lowest(start + SECOND), Some(at(5)));
     gateways.disconnect(session, start + SECOND);
 
-    let mut gateways = ObeyedRoutes::new(GATEWAY_GRACE);
+    let mut gateways = AppliedRoutes::new(GATEWAY_GRACE);
     gateways.remember(&id, "edge", start);
     assert_eq!(gateways.lowest(start + GATEWAY_GRACE), None);
     assert!(gateways.known(start + GATEWAY_GRACE).is_empty());
@@ -194,7 +194,7 @@ fn lost_gateways_are_bounded() {
 }
 
 /// The server with the session of a registered gateway that obeys index 5, that session, and a server that mirrors it as server 1.
-fn two_servers(now: Duration) -> (ObeyedRoutes, u64, ObeyedRoutes) {
+fn two_servers(now: Duration) -> (AppliedRoutes, u64, AppliedRoutes) {
     let (id, mut first, mut second) = (GatewayId("edge".into()), gateways(), gateways());
     let session = first.connect(&id, "edge", Some(at(5)));
     first.confirmed(session, at(5));
