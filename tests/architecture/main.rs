@@ -1,7 +1,7 @@
 //! Reads the manifests and the source of the workspace and holds them to the rules of the house: who may import whom,
 //! what a pure crate may not know, and the habits and the language that a compiler does not enforce.
 //!
-//! It must not know what the crates do. docs/ARCHITECTURE.md explains the rules. Beside each rule stand planted
+//! It must not know what the crates do. docs/internals/architecture.md explains the rules. Beside each rule stand planted
 //! violations that it must catch and legal code that it must pass.
 
 #![allow(clippy::unwrap_used)]

@@ -76,7 +76,7 @@ const INHERITED: &[&str] = &["version", "edition", "rust-version", "license", "p
 /// Keys that say where a dependency comes from, and so belong in the root manifest.
 const ORIGINS: &[&str] = &["version", "path", "git", "registry"];
 
-const DOCUMENT: &str = "docs/ARCHITECTURE.md";
+const DOCUMENT: &str = "docs/internals/architecture.md";
 
 /// Test support that a crate offers to the tests of those that may import it.
 const TESTING: &str = "testing";
@@ -223,7 +223,7 @@ pub fn places(workspace: &Workspace) -> Vec<Violation> {
         }
         if !MAY_IMPORT.iter().any(|(row, _)| *row == name) {
             let what =
-                format!("`{name}` is not in the table of crates: add it to MAY_IMPORT and docs/ARCHITECTURE.md, with its arrows");
+                format!("`{name}` is not in the table of crates: add it to MAY_IMPORT and docs/internals/architecture.md, with its arrows");
             violations.push(Violation::new(&manifest.file, 1, "place", what));
         }
         let package = manifest.toml.get("package").and_then(|package| package.get("name")?.as_str());
@@ -291,7 +291,7 @@ fn is_inherited(value: &toml::Value) -> bool {
     value.get("workspace").and_then(toml::Value::as_bool) == Some(true)
 }
 
-/// Compares the table of docs/ARCHITECTURE.md with ours, as far as the crates exist.
+/// Compares the table of docs/internals/architecture.md with ours, as far as the crates exist.
 pub fn documentation(workspace: &Workspace, text: &str) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut report = |line, what| violations.push(Violation::new(DOCUMENT, line, "table", what));

@@ -1,4 +1,4 @@
-//! The documents lead somewhere: each path and each module that ARCHITECTURE.md, CONTRIBUTING.md, the decisions and the heads of files
+//! The documents lead somewhere: each path and each module that docs/internals/architecture.md, CONTRIBUTING.md, the decisions and the heads of files
 //! name in back quotes exists.
 //!
 //! It must not know what the documents say. Only spans of code are read: prose may speak of what is gone.
@@ -20,7 +20,7 @@ use crate::{
 const FOLDERS: &[&str] = &["src", "tests", "docs", "config", "examples", "xtask", "benches", "loadgen"];
 
 /// Documents of the whole repository, where they are.
-const DOCUMENTS: &[&str] = &["docs/ARCHITECTURE.md", "docs/TESTING.md", "CONTRIBUTING.md"];
+const DOCUMENTS: &[&str] = &["docs/internals/architecture.md", "docs/internals/testing.md", "CONTRIBUTING.md"];
 
 /// Where decisions are recorded.
 const DECISIONS: &str = "docs/adr";
@@ -187,8 +187,8 @@ fn missing(manifest: &str, map: &str) -> Vec<String> {
 fn map_names_each_crate_of_the_workspace() {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
     let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
-    let missing = missing(&read("Cargo.toml"), &read("docs/ARCHITECTURE.md"));
-    assert!(missing.is_empty(), "say in the table of docs/ARCHITECTURE.md what these are for: {missing:?}");
+    let missing = missing(&read("Cargo.toml"), &read("docs/internals/architecture.md"));
+    assert!(missing.is_empty(), "say in the table of docs/internals/architecture.md what these are for: {missing:?}");
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn stale_lines(document: &str, files: &[(&str, &str)]) -> Vec<usize> {
         let parts: Vec<&str> = file.split('/').collect();
         paths.extend((1..=parts.len()).map(|count| parts[..count].join("/")));
     }
-    let map = Map { paths, documents: vec![("docs/ARCHITECTURE.md".to_owned(), document.to_owned())] };
+    let map = Map { paths, documents: vec![("docs/internals/architecture.md".to_owned(), document.to_owned())] };
     stale(&Workspace::planted(files), &map).iter().map(|violation| violation.line).collect()
 }
 

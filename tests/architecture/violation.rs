@@ -46,7 +46,7 @@ pub fn fail_with(violations: &[Violation]) {
     let counts: Vec<String> = per_crate.iter().map(|(name, count)| format!("{name} {count}")).collect();
     assert!(
         list.is_empty(),
-        "{} broken rules (docs/ARCHITECTURE.md explains them; {}):\n{}",
+        "{} broken rules (docs/internals/architecture.md explains them; {}):\n{}",
         list.len(),
         counts.join(", "),
         list.join("\n")

@@ -1,4 +1,4 @@
-//! The abuse list of docs/SECURITY.md, tried from inside builds: each is contained, the result names it, and nothing is left.
+//! The abuse list of docs/internals/security.md, tried from inside builds: each is contained, the result names it, and nothing is left.
 
 use std::net::TcpListener;
 

@@ -163,7 +163,7 @@ impl Client {
     /// Waits for a condition, with a deadline.
     #[track_caller]
     pub fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
-        let max_wait = std::env::var("PATIENCE_S").map_or(WAIT_MAX, |secs| Duration::from_secs(secs.parse().unwrap()));
+        let max_wait = std::env::var("WAIT_MAX_S").map_or(WAIT_MAX, |secs| Duration::from_secs(secs.parse().unwrap()));
         let deadline = Instant::now() + max_wait;
         loop {
             assert!(!self.shared.has_failed.load(Ordering::Relaxed), "another thread of the test has failed");

@@ -1,4 +1,4 @@
-//! One fault of three servers in each test, in the middle of a rollout and a build, with all that `Workload` checks. docs/TESTING.md has the
+//! One fault of three servers in each test, in the middle of a rollout and a build, with all that `Workload` checks. docs/internals/testing.md has the
 //! table. An absence lasts until the others have finished the work, and at least `AWAY_S` seconds.
 
 use std::time::{Duration, Instant};

@@ -29,7 +29,7 @@ Development commands of Groundswell
   cargo xtask test --full              the same with the slow tests and the package in a virtual machine
   cargo xtask demo [--port N] [--keep] build, and show one push from commit to fleet, and a bad one turned back
   cargo xtask screenshots [--out DIR]  take a picture of every page of the dashboard, and replace those in docs/images/
-  cargo xtask bench [NAME]             run a benchmark beside its peer and write docs/BENCHMARKS.md; without a name: list them
+  cargo xtask bench [NAME]             run a benchmark beside its peer and write docs/internals/benchmark-tables.md; without a name: list them
   cargo xtask dist [--key FILE] [--binary FILE] [--out DIR]
                                        make the signed bundle and the .deb, of a release build or of the given program
   cargo xtask vm [--binary FILE] [--short]

@@ -4,7 +4,7 @@
 set -eu
 . "$(dirname "$0")/support.sh"
 # The clock is the host's here, and the host may be busy.
-PATIENCE_S=900
+WAIT_MAX_S=900
 trap 'tail -n 60 server.log launcher.log; swell events | tail -n 30' EXIT
 
 mkdir bin shop

@@ -1,7 +1,7 @@
 # Waiting, comparing and looking at the machine, for check.sh. Knows nothing of the order of the checks.
 
 # For any one wait, by the guest's clock, which a busy host hardly advances. It only ends a run that has failed.
-PATIENCE_S=180
+WAIT_MAX_S=180
 UNITS='swell-server swell-runner swell-agent swell-gateway'
 
 step() { echo "== $*"; }
@@ -37,7 +37,7 @@ eventually() {
     awaited=$1
     shift
     read_clock
-    deadline=$((now + PATIENCE_S))
+    deadline=$((now + WAIT_MAX_S))
     until "$@" > /run/last-try 2>&1; do
         read_clock
         [ "$now" -lt "$deadline" ] || fail "waited in vain until $awaited: $(cat /run/last-try)"

@@ -1,5 +1,5 @@
 //! `cargo xtask bench [NAME]`: builds the product as it ships, runs a benchmark beside its peer, and writes its section of
-//! docs/BENCHMARKS.md. Knows what a benchmark prints, not what it measures.
+//! docs/internals/benchmark-tables.md. Knows what a benchmark prints, not what it measures.
 //!
 //! `swell-bench NAME` prints JSON lines on standard output: first `{"versions": {PROGRAM: VERSION, …}}`, then a row a line,
 //! `{"bench", "case", "ours", "peer", "ratio", "unit", "goal", "met", "runs", "note"}`. Progress goes to standard error. The program `swell` of the
@@ -30,7 +30,7 @@ const BUILD: &str = "build --locked --profile release --package groundswell --pa
 const UI: &str = "ui";
 
 /// Where results are kept, in the checkout.
-pub const RESULTS: &str = "docs/BENCHMARKS.md";
+pub const RESULTS: &str = "docs/internals/benchmark-tables.md";
 
 /// Prints what can be run.
 pub fn list() -> Result<()> {

@@ -1,6 +1,6 @@
 //! Tries the judge on seeded rollouts, beside two simpler rules. `cargo xtask judge` runs it.
 //!
-//! Prints a section of docs/BENCHMARKS.md, and writes the plot to the file that its argument names.
+//! Prints a section of docs/internals/benchmark-tables.md, and writes the plot to the file that its argument names.
 
 mod plot;
 mod rollout;
