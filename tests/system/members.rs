@@ -235,6 +235,47 @@ fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
 }
 
 #[test]
+fn rolling_upgrade_to_the_next_protocol_version_keeps_the_fleet_working() {
+    if !isolation_is_here() {
+        return;
+    }
+    let servers = &Servers::start(Setup::fleet());
+    let first = servers.at(1);
+    let mut pusher = Pusher::new(&first, "shop");
+    pusher.push(&first, 1, Version::Good);
+    pusher.assert_right_ending(&first, &[first.gateway]);
+    let users = Traffic::start(first.gateway, &host("shop"), 2);
+    let upgrade = |further_versions| {
+        for server in 1..=3_u64 {
+            assert!(servers.stop(server).success());
+            servers.inject(server, "session::further_versions", further_versions);
+            servers.restart(server);
+            servers.wait_ready(server);
+            wait_for_voters(servers, server, &[1, 2, 3]);
+        }
+    };
+
+    // One release is under way during the upgrade. The next ones need the older runner, agents and gateway on newer servers.
+    pusher.push(&first, 2, Version::Good);
+    upgrade(1);
+    pusher.assert_right_ending(&first, &[first.gateway]);
+    for (seed, version) in [(3, Version::Good), (4, Version::Crashing)] {
+        pusher.push(&first, seed, version);
+        pusher.assert_right_ending(&first, &[first.gateway]);
+    }
+    let machines = ["runner-1", "web-1", "web-2", "web-3", "gateway"];
+    let is_refused = |machine: &&str| servers.log(*machine).contains("of the session protocol");
+    assert!(!machines.iter().any(is_refused));
+
+    // Machines that are two versions behind are refused and say why, but their users notice nothing.
+    upgrade(2);
+    servers.wait_until("every machine is refused", |_| machines.iter().all(is_refused));
+    let so_far = users.so_far().requests();
+    servers.wait_until("users are still served", |_| users.so_far().requests() > so_far + 100);
+    assert_eq!(users.stop().failures, Vec::<String>::new());
+}
+
+#[test]
 fn server_without_a_majority_is_not_ready_until_it_has_one_again() {
     let servers = Servers::start(Setup::default());
     wait_for_voters(&servers, 1, &[1, 2, 3]);

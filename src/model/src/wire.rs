@@ -32,8 +32,15 @@ pub const HEARTBEAT_EVERY: Millis = Millis::from_secs(10);
 /// Time without a frame after which either side closes the session.
 pub const SILENCE_MAX: Millis = Millis::from_secs(30);
 
-/// Version of these messages. A server refuses a hello of another version.
+/// Version of the messages that agents, runners and gateways exchange with servers. Raise it with every change to a message, at most once
+/// between two releases. docs/reference/compatibility.md has the rules for such a change.
 pub const PROTOCOL_VERSION: u16 = 11;
+
+/// Whether a server of protocol version `server` accepts a machine of version `machine`. It accepts its own version and the previous one,
+/// so that the fleet stays connected while the servers are upgraded first.
+pub const fn is_accepted(machine: u16, server: u16) -> bool {
+    machine == server || machine == server.saturating_sub(1)
+}
 
 /// Messages of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,3 +161,6 @@ pub enum Refusal {
         reason: String,
     },
 }
+
+#[cfg(test)]
+mod tests;

@@ -62,7 +62,9 @@ pub enum SessionError {
     #[error("server {server} ended the session")]
     Closed { server: String },
     /// A message could not be written or read, or came at the wrong time.
-    #[error("failed to understand a message of server {server}: {reason}; upgrade the older of the two")]
+    #[error(
+        "failed to understand a message of server {server}: {reason}; a server accepts its own version and the previous one, so upgrade the older of the two"
+    )]
     Message { server: String, reason: String },
     /// The server has no place for the session, or stops.
     #[error("server {server} is overloaded or about to stop and asks to come back after {retry_after}")]

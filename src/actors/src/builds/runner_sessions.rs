@@ -23,6 +23,7 @@ use tokio::{
 
 use crate::{
     builds::runner_liveness::{HEARTBEAT_EVERY, RunnerLiveness},
+    fleet::session_bounds::check_version,
     supervision::supervise::blocking,
 };
 use logs::LogRelay;
@@ -40,7 +41,6 @@ use swell_model::{
     interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer as _},
     principal::{Principal, Role},
     tables::{ReadTables as _, TablesError, key},
-    wire::PROTOCOL_VERSION,
 };
 use swell_raft::{FeedItem, Node};
 
@@ -147,8 +147,8 @@ impl RunnerSessions {
         let RunnerToServer::Hello { version, info } = receive(link, Instant::now()).await? else {
             return Err(SessionEnd::Unexpected);
         };
-        if version != PROTOCOL_VERSION {
-            return refuse(link, RunnerRefusal::Version { server: PROTOCOL_VERSION }).await;
+        if let Err(server) = check_version(version) {
+            return refuse(link, RunnerRefusal::Version { server }).await;
         }
         let (logs, mut log_requests) = LogRelay::new();
         let session = Connected { assignments_changed: Arc::default(), logs, is_pooled: info.is_pooled };

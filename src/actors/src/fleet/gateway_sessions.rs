@@ -29,14 +29,18 @@ use swell_model::{
     },
     tables::TablesError,
     units::Millis,
-    wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal, SILENCE_MAX},
+    wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, Refusal, SILENCE_MAX},
 };
 use swell_peers::Peers;
 use swell_projections::routes::{GatewayRoutes, Routes, Step};
 use swell_raft::{FeedItem, Node, View};
 
 use crate::{
-    fleet::{disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text},
+    fleet::{
+        disconnect_reason::DisconnectReason,
+        restored_state,
+        session_bounds::{check_text, check_version},
+    },
     supervision::{awake_clock, supervise::blocking},
 };
 use applied_routes::AppliedRoutes;
@@ -177,9 +181,9 @@ impl GatewaySessions {
 
     /// Serves a gateway until its session ends.
     pub async fn serve(&self, node: &Node, hello: GatewayHello, link: &mut Link<GatewayToServer, ServerToGateway>) {
-        if hello.version != PROTOCOL_VERSION {
+        if let Err(server) = check_version(hello.version) {
             tracing::warn!(gateway = %hello.name, version = hello.version, "gateway refused, it speaks another version");
-            send(link, ServerToGateway::Refused(Refusal::Version { server: PROTOCOL_VERSION })).await.ok();
+            send(link, ServerToGateway::Refused(Refusal::Version { server })).await.ok();
             return;
         }
         if let Err(refusal) =

@@ -3,8 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use swell_model::{fleet::observation::Report, ids::PipelineName, wire::Refusal};
+use swell_model::{
+    fleet::observation::Report,
+    ids::PipelineName,
+    wire::{self, PROTOCOL_VERSION, Refusal},
+};
 use swell_projections::observations::Observations;
+use swell_system::crash;
 
 /// The longest text of a hello that no token fixes, in bytes. An agent's id is copied into each of its reports.
 const TEXT_BYTES_MAX: usize = 256;
@@ -14,6 +19,16 @@ pub(crate) const REPORTED_PIPELINES_MAX: usize = 256;
 
 /// The most ports of an instance: twice what a pipeline file allows.
 const PORTS_MAX: usize = 64;
+
+/// Checks the protocol version in the hello of an agent, runner or gateway.
+///
+/// # Errors
+/// This server's own version, if it does not accept the machine's.
+pub(crate) fn check_version(machine: u16) -> Result<(), u16> {
+    // A test lets this program stand in for a later release.
+    let server = PROTOCOL_VERSION + u16::try_from(crash::setting("session::further_versions")).unwrap_or_default();
+    if wire::is_accepted(machine, server) { Ok(()) } else { Err(server) }
+}
 
 /// Refuses a text of a hello that is too long to keep.
 pub(crate) fn check_text(what: &str, text: &str) -> Result<(), Refusal> {

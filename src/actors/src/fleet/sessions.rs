@@ -85,13 +85,13 @@ pub(crate) struct SessionTasks {
 
 impl Sessions {
     /// Starts what serves the sessions of server number `server`. The change feed is followed on `threads`, ahead of all sessions.
-    pub(super) fn start(node: Node, server: u64, content: Arc<dyn ContentStore>, threads: &Threads) -> (Self, SessionTasks) {
+    pub(crate) fn start(node: Node, server: u64, content: Arc<dyn ContentStore>, threads: &Threads) -> (Self, SessionTasks) {
         let gateways = GatewaySessions::new(GATEWAY_GRACE, node.peers().cloned());
         Self::start_with(node, server, content, gateways, threads)
     }
 
     /// Begins the series of the present step of `rollout`, which all servers can then read.
-    pub(super) fn begin_series(&self, rollout: RolloutId) -> series::BakeSeries {
+    pub(crate) fn begin_series(&self, rollout: RolloutId) -> series::BakeSeries {
         self.agents.others.series.begin(rollout)
     }
 
@@ -174,27 +174,27 @@ impl Sessions {
     }
 
     /// The last heartbeats of the runners.
-    pub(super) fn runner_liveness(&self) -> Arc<RunnerLiveness> {
+    pub(crate) fn runner_liveness(&self) -> Arc<RunnerLiveness> {
         Arc::clone(&self.runners.liveness)
     }
 
     /// The lease of this server.
-    pub(super) fn lease(&self) -> watch::Receiver<Lease> {
+    pub(crate) fn lease(&self) -> watch::Receiver<Lease> {
         self.agents.lease.clone()
     }
 
     /// The other servers that are alive and hold their lease.
-    pub(super) fn answering_servers(&self) -> BTreeSet<u64> {
+    pub(crate) fn answering_servers(&self) -> BTreeSet<u64> {
         self.agents.others.answering().clone()
     }
 
     /// The registered gateways that have had no session with any server for their grace. Blocking.
-    pub(super) fn departed_gateways(&self) -> Result<Vec<GatewayId>, TablesError> {
+    pub(crate) fn departed_gateways(&self) -> Result<Vec<GatewayId>, TablesError> {
         self.gateways.departed(&self.agents.node.view())
     }
 
     /// Records which agents are connected to this server, whose number is `server`, by now. Otherwise that is done once a second.
-    pub(super) async fn record_presence(&self, server: u64) -> Result<(), PresenceError> {
+    pub(crate) async fn record_presence(&self, server: u64) -> Result<(), PresenceError> {
         recorder::record_changes(&self.agents.node, server, &self.agents.sessions).await
     }
 }

@@ -11,6 +11,7 @@ use swell_model::{
         messages::{GatewayId, ServedServices},
         table::{RouteTable, RoutesHash, ServiceRoute},
     },
+    wire::PROTOCOL_VERSION,
 };
 use swell_raft::Options;
 

@@ -17,7 +17,11 @@ use super::{
     view::Projections,
 };
 use crate::{
-    fleet::{disconnect_reason::DisconnectReason, restored_state, session_bounds::check_text},
+    fleet::{
+        disconnect_reason::DisconnectReason,
+        restored_state,
+        session_bounds::{check_text, check_version},
+    },
     supervision::lease::Lease,
 };
 use swell_model::{
@@ -35,7 +39,7 @@ use swell_model::{
     rollout::assignment::StateVersion,
     task::messages::AssignedTask,
     units::Millis,
-    wire::{AgentHello, AgentToServer, PROTOCOL_VERSION, Refusal, SILENCE_MAX, ServerToAgent},
+    wire::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent},
 };
 use swell_projections::flags::SentFlags;
 
@@ -126,9 +130,7 @@ async fn begin<'s>(
 /// Lets an agent in; `Err` is the answer where it is refused. With a [`ReturningAgent`] its target does not count as connected yet.
 async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Option<ReturningAgent>), ServerToAgent> {
     let AgentHello { version, info, agent, following, desired_hash, assigned_by, reports_hash, reports_sequence, .. } = hello;
-    if version != PROTOCOL_VERSION {
-        return Err(ServerToAgent::Refused(Refusal::Version { server: PROTOCOL_VERSION }));
-    }
+    check_version(version).map_err(|server| ServerToAgent::Refused(Refusal::Version { server }))?;
     check_text("id", &agent.0).map_err(ServerToAgent::Refused)?;
     // The newest is sent away, so that those who are here are served.
     let busy = ServerToAgent::Busy { retry_after: BUSY_FOR };
