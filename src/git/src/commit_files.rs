@@ -114,13 +114,6 @@ impl CommitFiles {
         Ok(paths.split(|b| *b == 0).filter(|p| !p.is_empty()).map(|p| String::from_utf8_lossy(p).into_owned()).collect())
     }
 
-    /// Whether `new` has `old` in its history. False where one of them is not here.
-    ///
-    /// Errors: where git does not run to its end.
-    pub async fn is_ancestor(&self, old: &CommitId, new: &CommitId) -> Result<bool, GitError> {
-        self.local("comparing commits").is_ancestor(old, new).await
-    }
-
     /// Gives `each` those of `paths` that are files of a commit, with their bytes; `None` for a file larger than `bytes_max`. Takes two
     /// processes for some hundred files. Links are not followed.
     ///

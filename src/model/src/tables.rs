@@ -47,8 +47,6 @@ pub enum Table {
     ReleaseNumbers,
     /// Refs with the commits at which pipelines last considered them.
     ConsideredRefs,
-    /// The same, by commit.
-    ConsideredRefsByCommit,
     /// Registered forges, by name.
     Forges,
     /// Triggers, by pipeline.
@@ -167,7 +165,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 78] = [
+    pub const ALL: [Table; 77] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
@@ -184,7 +182,6 @@ impl Table {
         Table::Cleanups,
         Table::ReleaseNumbers,
         Table::ConsideredRefs,
-        Table::ConsideredRefsByCommit,
         Table::Forges,
         Table::Triggers,
         Table::TriggersByRepository,
@@ -267,7 +264,6 @@ impl Table {
             Table::Cleanups => "cleanups",
             Table::ReleaseNumbers => "release_numbers",
             Table::ConsideredRefs => "considered_refs",
-            Table::ConsideredRefsByCommit => "considered_refs_by_commit",
             Table::Forges => "forges",
             Table::Triggers => "triggers",
             Table::TriggersByRepository => "triggers_by_repository",

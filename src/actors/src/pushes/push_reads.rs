@@ -48,7 +48,6 @@ pub(crate) struct PushReads {
     repositories: HostedRepositories,
     remotes: Arc<Remotes>,
     reads: SharedReads<Decisions>,
-    fast_forwards: SharedReads<bool>,
 }
 
 /// The reads under way, and the latest that have ended, oldest first.
@@ -58,7 +57,7 @@ struct SharedReads<T>(Mutex<VecDeque<(PushedRange, Read<T>)>>);
 impl PushReads {
     /// Reads from the caches of `repositories`, and fetches only from `remotes`.
     pub fn new(repositories: HostedRepositories, remotes: Arc<Remotes>) -> Self {
-        Self { repositories, remotes, reads: SharedReads::default(), fast_forwards: SharedReads::default() }
+        Self { repositories, remotes, reads: SharedReads::default() }
     }
 
     /// Returns the decision on a push for `pipeline`. `others` are the files of all pipelines of the repository, which
@@ -86,15 +85,6 @@ impl PushReads {
         Ok(own.get(file).cloned().unwrap_or(PushDecision::Skip(SkipReason::NoPipelineFile)))
     }
 
-    /// Whether a push only added commits to its branch.
-    ///
-    /// # Errors
-    /// When the push could not be read.
-    pub async fn is_fast_forward(&self, push: &PushedRange, pipeline: &Pipeline) -> Result<bool, Arc<GitError>> {
-        let read = || compare(self.repositories.clone(), Arc::clone(&self.remotes), pipeline.clone(), push.clone());
-        Ok(*self.fast_forwards.of(push, read).await?)
-    }
-
     fn read(
         &self,
         pipeline: &Pipeline,
@@ -116,7 +106,7 @@ impl<T: Send + Sync + 'static> SharedReads<T> {
             let mut reads = self.reads();
             let known = reads.iter().find(|(known, _)| known == push).map(|(_, read)| read.clone());
             known.unwrap_or_else(|| {
-                let read = run_blocking(read()).boxed().shared();
+                let read = in_own_task(read()).boxed().shared();
                 reads.push_back((push.clone(), read.clone()));
                 let beyond = reads.len().saturating_sub(READS_KEPT);
                 reads.drain(..beyond);
@@ -142,7 +132,7 @@ impl<T: Send + Sync + 'static> SharedReads<T> {
 }
 
 /// Runs a read in a task of its own: it goes on when whoever began it is gone, and a panic in it is a failure.
-async fn run_blocking<T: Send + 'static>(
+async fn in_own_task<T: Send + 'static>(
     read: impl Future<Output = Result<T, GitError>> + Send + 'static,
 ) -> Result<Arc<T>, Arc<GitError>> {
     let read = AbortOnDropHandle::new(tokio::spawn(read)).await;
@@ -161,18 +151,6 @@ async fn commit_files(
         Source::Hosted(repository) => repositories.commit_files(repository).await,
         Source::Remote(url) => remotes.commit_files(pipeline, url, commit).await,
     }
-}
-
-/// Whether the pushed commit descends from the one before it.
-async fn compare(
-    repositories: HostedRepositories,
-    remotes: Arc<Remotes>,
-    pipeline: Pipeline,
-    PushedRange { old, new, .. }: PushedRange,
-) -> Result<bool, GitError> {
-    let Some(old) = old else { return Ok(false) };
-    let commits = commit_files(&repositories, &remotes, &pipeline, &new).await?;
-    commits.is_ancestor(&old, &new).await
 }
 
 /// Reads at the pushed commit what the rules need to decide on it, for the pipelines with `files`.

@@ -11,7 +11,7 @@ use swell_model::{
     command::{BuildAction, PipelineAction},
     pipeline::{
         Pipeline, SkipReason,
-        push::{MovedRef, PushDecision, decide_build_again, decide_unread_push, decide_unreadable_push, has_earlier_build},
+        push::{MovedRef, PushDecision, decide_unread_push, decide_unreadable_push},
     },
 };
 
@@ -71,13 +71,7 @@ async fn consider_once(
     match read.or_else(|| decide_unreadable_push(failures)) {
         None => return Ok(false),
         Some(PushDecision::Build(resources)) => {
-            let again = if has_earlier_build(&context.node.view(), &name, &git_ref, &commit)? {
-                decide_build_again(context.pushes.is_fast_forward(&push, pipeline).await.ok(), failures)
-            } else {
-                Some(false)
-            };
-            let Some(again) = again else { return Ok(false) };
-            let request = BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again, resources };
+            let request = BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again: false, resources };
             let _permit = context.build_requests.acquire().await;
             context.propose_for(pusher, ACTOR, request).await?;
         }
@@ -103,7 +97,7 @@ mod tests {
     };
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn branch_that_moves_to_an_earlier_build_gets_its_own_when_git_cannot_be_read() {
+    async fn each_push_gets_its_build_when_git_cannot_be_read() {
         let dir = tempfile::tempdir().unwrap();
         let context = LeaderContext::start(arguments(dir.path()).await).unwrap();
         let begin = ClusterAction::BeginEpoch { epoch: context.epoch, server: 1 };

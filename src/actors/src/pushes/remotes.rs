@@ -103,7 +103,7 @@ impl Remotes {
 
     /// The refs at `url`, from a listing that began after the trigger asked for one and `after` the pipeline's last one ended, so that no
     /// ref seems to move back. `applied` is the present log index. Once `requested` is ready, it no longer waits behind polls.
-    pub(super) async fn list(
+    pub(crate) async fn list(
         &self,
         pipeline: &Pipeline,
         url: &str,
@@ -140,7 +140,7 @@ impl Remotes {
     }
 
     /// Fetches `commit` from the pipeline's source at `url`, unless the mirror has it.
-    pub(super) async fn commit_files(&self, pipeline: &Pipeline, url: &str, commit: &CommitId) -> Result<CommitFiles, GitError> {
+    pub(crate) async fn commit_files(&self, pipeline: &Pipeline, url: &str, commit: &CommitId) -> Result<CommitFiles, GitError> {
         let mirror = self.mirrors.for_pipeline(pipeline).await?.of(url, None).await?;
         if !mirror.has(commit).await? {
             let _place = self.fetching.enter(url).await;
@@ -150,7 +150,7 @@ impl Remotes {
     }
 
     /// Tries once to send a commit status.
-    pub(super) async fn send(&self, forge: &Forge, repository: &str, status: &PendingStatus) -> Result<(), StatusFailure> {
+    pub(crate) async fn send(&self, forge: &Forge, repository: &str, status: &PendingStatus) -> Result<(), StatusFailure> {
         let _place = self.sending.enter(&forge.url).await;
         self.sender.send(forge, repository, status).await
     }

@@ -80,7 +80,7 @@ pub async fn call(
 
 async fn look_up(app: &App, caller: Caller, build: Build, (id, attempt): AttemptKey, lookup: Lookup) -> Result<Offer, Problem> {
     let mut intact = None;
-    if let Some((found, _)) = app.read_here(|view| Ok(Scopes::of(view, &build)?.unchanged(view, lookup.inputs)?))? {
+    if let Some(found) = app.read_here(|view| Ok(Scopes::of(view, &build)?.unchanged(view, lookup.inputs)?))? {
         // A restored cluster has few of its artifacts.
         let leased = try_join_all([found.artifact.digest, found.artifact.manifest].map(|digest| app.content.lease(digest))).await;
         intact = leased.is_ok_and(|leased| !leased.contains(&false)).then_some(found.build);

@@ -102,7 +102,7 @@ fn settle<T: Tables>(
 
 pub(crate) fn remove_build<T: Tables>(tables: &mut T, id: BuildId) -> Result<(), TablesError> {
     let Some(build) = tables.get::<Build>(&key(id.0))? else { return Ok(()) };
-    let by_commit = key(build.pipeline.as_str()).then(build.commit.as_str());
+    let by_commit = BuildByCommit::key_of(&build.pipeline, &build.commit, &build.git_ref);
     let newest: Option<BuildByCommit> = tables.get(&by_commit)?;
     if newest.is_some_and(|newest| newest.build == id) {
         tables.delete::<BuildByCommit>(&by_commit)?;

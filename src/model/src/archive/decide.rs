@@ -68,7 +68,8 @@ pub fn decide_entry<T: ReadTables>(tables: &T, entry: &ArchiveEntry, now: Timest
     match &entry.what {
         Archivable::Build(id) => {
             let Some(build) = tables.get::<Build>(&key(id.0))? else { return Ok(EntryDecision::Drop) };
-            let newest: Option<BuildByCommit> = tables.get(&key(build.pipeline.as_str()).then(build.commit.as_str()))?;
+            let newest: Option<BuildByCommit> =
+                tables.get(&BuildByCommit::key_of(&build.pipeline, &build.commit, &build.git_ref))?;
             let is_newest = newest.is_some_and(|newest| newest.build == *id);
             let is_named = is_newest && is_latest(tables, &build.pipeline, &build.git_ref, &build.commit)?;
             let Some(ended_at) = build.ended_at.filter(|_| build.state.is_end() && !is_named) else {

@@ -2,8 +2,7 @@
 
 use super::{
     cache::{Reuse, apply::take_unchanged},
-    known,
-    release::{create_release, deploy_known},
+    release::create_release,
     transition::{close_attempt, illegal, last_attempt, live, move_to, pass_states, save},
 };
 use crate::{
@@ -11,22 +10,18 @@ use crate::{
     build::assign::assign,
     build::{BuildFailure, Phase},
     image::pin,
-    pipeline::{
-        ConsideredRef, ConsideredRefByCommit, Pipeline, apply::consider, considered_key, push::default_ref,
-        scheduling_apply::serve_cron,
-    },
+    pipeline::{apply::consider, push::default_ref, scheduling_apply::serve_cron},
     repository::apply::is_harmless_ref,
 };
 use crate::{
     build::{
         ATTEMPTS_MAX, AttemptEnd, Build, BuildByCommit, BuildState, Cause, LossReason, PhaseRecord, PipelineLoad, QueuedByRef,
-        Resources, is_fork_ref, queued_by_ref_prefix,
+        Resources, queued_by_ref_prefix,
     },
     command::BuildAction,
     digest::Digest,
     event::{DataKey, EventKind, Subject},
     ids::{BuildId, PipelineName},
-    principal::Principal,
     rejection::{RefusedStep, Rejection, RuleError},
     repository::CommitId,
     tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
@@ -121,8 +116,9 @@ struct Request<'a> {
     resources: Resources,
 }
 
-/// Queues a build of a commit, unless it has one, since the same push may be delivered more than once.
-fn request_build<T: Tables>(context: &mut Context<'_, T>, mut request: Request<'_>) -> Result<Subject, RuleError> {
+/// Queues a build of a commit for a ref. A repeated request returns the existing build, but a push that moves the ref always gets a
+/// new one.
+fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) -> Result<Subject, RuleError> {
     let pipeline = context.pipeline(request.pipeline)?;
     if !is_harmless_ref(request.git_ref) {
         return Err(invalid("ref", format!("{:?} is no name of a branch, tag or ref", request.git_ref)));
@@ -132,46 +128,24 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, mut request: Request<'
     {
         return Ok(Subject::Build(queued));
     }
-    let mut moved_here = false;
-    if *request.cause == Cause::Push {
-        let stood = consider(context, request.pipeline, request.git_ref, Some(request.commit), None)?;
-        moved_here = stood.as_ref() != Some(request.commit);
+    let has_moved =
+        *request.cause == Cause::Push && consider(context, request.pipeline, request.git_ref, Some(request.commit), None)?;
+    let newest: Option<BuildByCommit> =
+        context.tables.get(&BuildByCommit::key_of(request.pipeline, request.commit, request.git_ref))?;
+    if let Some(newest) = newest.filter(|_| !has_moved && !request.again) {
+        let existing = context.build(newest.build)?;
+        // An older build belongs to a removed pipeline of the same name.
+        if existing.state != BuildState::Superseded && existing.created_at >= pipeline.created_at {
+            return Ok(Subject::Build(existing.id));
+        }
     }
     let is_of_default_branch = default_ref(context.tables, &pipeline)?.as_deref() == Some(request.git_ref);
-    let commit_key = key(request.pipeline.as_str()).then(request.commit.as_str());
-    let known: Option<BuildByCommit> = context.tables.get(&commit_key)?;
-    if let Some(known) = known.filter(|_| !request.again) {
-        let known = context.build(known.build)?;
-        request.again = moved_here && known::is_repeated_for(&known, request.git_ref)
-            || known::lacks_tag(context.tables, &known, request.git_ref)?;
-        let stands = !request.again && known::stands(&known, &pipeline, request.git_ref, moved_here);
-        if stands && moved_here {
-            deploy_known(context, &known, request.git_ref)?;
-        }
-        if stands && is_of_default_branch && !known.is_of_default_branch && !known.state.is_end() {
-            return save(context, Build { is_of_default_branch, ..known });
-        }
-        if stands {
-            return Ok(Subject::Build(known.id));
-        }
-    }
     let load: Option<PipelineLoad> = context.tables.get(&key(request.pipeline.as_str()))?;
     let max = OPEN_BUILDS_MAX + if is_of_default_branch { DEFAULT_BRANCH_RESERVE } else { 0 };
     if load.is_some_and(|load| load.open >= max) {
         let subject = Subject::Pipeline(request.pipeline.clone());
         return Err(Rejection::TooManyOpenBuilds { subject, max }.into());
     }
-    let by = context.principal.clone();
-    queue_build(context, &pipeline, request, is_of_default_branch, by)
-}
-
-fn queue_build<T: Tables>(
-    context: &mut Context<'_, T>,
-    pipeline: &Pipeline,
-    request: Request<'_>,
-    is_of_default_branch: bool,
-    by: Principal,
-) -> Result<Subject, RuleError> {
     let id = BuildId(context.cluster.next_build);
     context.cluster.next_build += 1;
     if pipeline.supersede && *request.cause == Cause::Push {
@@ -191,14 +165,14 @@ fn queue_build<T: Tables>(
         reuse: Reuse { is_forced: request.again, ..Reuse::default() },
         artifact: None,
         release: None,
-        by,
+        by: context.principal.clone(),
         created_at: context.at,
         queued_at: context.at,
         ended_at: None,
         revision: context.index,
     };
     if !build.cause.is_repetition() {
-        context.tables.put(&BuildByCommit { pipeline: build.pipeline.clone(), commit: build.commit.clone(), build: id })?;
+        context.tables.put(&BuildByCommit::of(&build))?;
     }
     let subject = Subject::Build(id);
     let event = context.event(subject.clone(), EventKind::BuildQueued).moved("", BuildState::Queued);
@@ -207,20 +181,7 @@ fn queue_build<T: Tables>(
     save(context, build)
 }
 
-/// Queues a build for the default branch if that waits for `ended`, another ref's build that does not stand for it any more. Nothing would
-/// consider the branch again. The new build is the branch's own, so no further one follows it.
-fn queue_for_default_branch<T: Tables>(context: &mut Context<'_, T>, ended: &Build) -> Result<(), RuleError> {
-    let Some(pipeline) = context.tables.get::<Pipeline>(&key(ended.pipeline.as_str()))? else { return Ok(()) };
-    let default = default_ref(context.tables, &pipeline)?;
-    let waiting = waiting_branch(context, ended, default.as_ref())?;
-    let Some(git_ref) = waiting.filter(|waiting| Some(waiting) == default.as_ref()) else { return Ok(()) };
-    let (commit, resources) = (&ended.commit, ended.resources);
-    let request = Request { pipeline: &pipeline.name, commit, git_ref: &git_ref, cause: &Cause::Push, again: false, resources };
-    // It takes the place of `ended` among the open builds, and is no more the runner's request than that was.
-    queue_build(context, &pipeline, request, true, ended.by.clone()).map(drop)
-}
-
-/// Ends the queued builds of a ref, whose place the newer build `by` takes. One for which another branch waits passes to that.
+/// Ends the queued builds of a ref, because the newer build `by` takes their place.
 fn supersede<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
@@ -230,46 +191,12 @@ fn supersede<T: Tables>(
     let of_ref = Scan::prefix(queued_by_ref_prefix(pipeline, git_ref));
     for queued in context.tables.scan::<QueuedByRef>(&of_ref, SCAN_RECORDS_MAX)? {
         let mut build = context.build(queued.build)?;
-        if build.cause.is_repetition() {
-            continue;
-        }
-        let default = default_ref(context.tables, &context.pipeline(pipeline)?)?;
-        if let Some(waiting) = waiting_branch(context, &build, default.as_ref())? {
-            build.is_of_default_branch = default.as_ref() == Some(&waiting);
-            build.git_ref = waiting;
-        } else {
+        if !build.cause.is_repetition() {
             move_to(context, &mut build, BuildState::Superseded)?.data(DataKey::Build, by);
+            save(context, build)?;
         }
-        save(context, build)?;
     }
     Ok(())
-}
-
-/// Another branch that is at the commit of `build` and has no build of its own, the `default` one first. Nothing would consider it again.
-fn waiting_branch<T: Tables>(
-    context: &Context<'_, T>,
-    build: &Build,
-    default: Option<&String>,
-) -> Result<Option<String>, RuleError> {
-    let commit_key = key(build.pipeline.as_str()).then(build.commit.as_str());
-    let newest: Option<BuildByCommit> = context.tables.get(&commit_key)?;
-    let Some(newest) = newest.filter(|_| !build.is_of_fork() && !known::is_for_fast_forward(build)) else { return Ok(None) };
-    // A later build serves all branches at the commit, but one for a fast-forward only its own.
-    let later = (newest.build != build.id).then(|| context.build(newest.build)).transpose()?;
-    if later.as_ref().is_some_and(|later| !known::is_for_fast_forward(later)) {
-        return Ok(None);
-    }
-    let mut here: Vec<ConsideredRefByCommit> = context.tables.scan(&Scan::prefix(commit_key), SCAN_RECORDS_MAX)?;
-    here.retain(|here| here.git_ref != build.git_ref && !is_fork_ref(&here.git_ref));
-    here.retain(|here| later.as_ref().is_none_or(|later| later.git_ref != here.git_ref));
-    here.sort_by_key(|here| Some(&here.git_ref) != default);
-    for ConsideredRefByCommit { git_ref, .. } in here {
-        let considered: Option<ConsideredRef> = context.tables.get(&considered_key(&build.pipeline, &git_ref))?;
-        if considered.is_some_and(|considered| considered.built_commit().is_some()) {
-            return Ok(Some(git_ref));
-        }
-    }
-    Ok(None)
 }
 
 fn progress<T: Tables>(
@@ -363,12 +290,7 @@ fn end_attempt<T: Tables>(
     if build.state == BuildState::Queued {
         build.queued_at = context.at;
     }
-    let unserved = known::fails_default_branch(&build).then(|| build.clone());
-    let subject = save(context, build)?;
-    if let Some(ended) = unserved {
-        queue_for_default_branch(context, &ended)?;
-    }
-    Ok(subject)
+    save(context, build)
 }
 
 /// Writes the reason why an attempt ended without an artifact into an event.

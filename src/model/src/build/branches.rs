@@ -1,86 +1,42 @@
-//! Decides for which branches the release of a build stands, since refs move while it is built. Changes no record.
-
-use std::collections::BTreeSet;
+//! Decides whether a build still belongs to its ref, which may move while the build runs.
+//!
+//! A build is bound to one ref and one commit, and its release is deployed for no other ref. Two
+//! refs at the same commit get a build each, and share artifacts only through `build::cache`.
 
 use crate::{
-    build::{Build, BuildByCommit, Cause, known::is_for_fast_forward},
-    pipeline::{ConsideredRef, ConsideredRefByCommit, considered_key},
+    build::{Build, Cause},
+    pipeline::{ConsideredRef, considered_key},
     repository::CommitId,
-    tables::{ReadTables, Scan, TablesError, key},
+    tables::{ReadTables, TablesError},
 };
 
-/// Where the ref of a build is when that ends.
+/// The position of a build's ref when the build ends.
 pub(crate) enum RefState {
-    /// At the build's commit, or nothing follows the ref.
-    Unchanged,
-    /// At this newer commit. The build's release is still deployed for the ref.
-    Ahead(CommitId),
-    /// At this commit, whose release must not be replaced: the build's commit was taken back, or is an older one that was built by hand.
+    /// The release is deployed for the ref, even if newer pushes are being built.
+    Current,
+    /// The ref is at this commit, and the release must not replace that commit's release.
     Elsewhere(CommitId),
-    /// Deleted, or left behind by a change of the pipeline's source.
+    /// The ref was deleted, or the pipeline's source changed.
     Deleted,
 }
 
 impl RefState {
     pub fn of(tables: &impl ReadTables, build: &Build) -> Result<Self, TablesError> {
-        let considered: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
-        Ok(match considered {
-            // A push makes its ref a considered one. Other builds may be of refs that nothing follows.
-            None if build.cause == Cause::Push => Self::Deleted,
-            None => Self::Unchanged,
-            Some(head) if head.commit == build.commit => Self::Unchanged,
-            Some(head) if build.cause == Cause::Manual && head.built_commit() != Some(&build.commit) => {
-                Self::Elsewhere(head.commit)
-            }
-            Some(head) if is_taken_back(tables, build, &head)? => Self::Elsewhere(head.commit),
-            Some(head) => Self::Ahead(head.commit),
+        Ok(match (head_of(tables, build)?, &build.cause) {
+            (None, Cause::Push) => Self::Deleted,
+            (Some(head), Cause::Push) if build.id < head.deploys_from => Self::Elsewhere(head.commit),
+            // A person may name any commit together with any ref.
+            (Some(head), Cause::Manual) if !head.is_at(&build.commit) => Self::Elsewhere(head.commit),
+            _ => Self::Current,
         })
     }
-
-    pub fn moved_to(&self) -> Option<&CommitId> {
-        match self {
-            Self::Ahead(head) | Self::Elsewhere(head) => Some(head),
-            Self::Unchanged | Self::Deleted => None,
-        }
-    }
 }
 
-/// The branches for which the release of `build` stands, in ascending order: its own, and those that have moved to its commit.
-pub(crate) fn branches_served(tables: &impl ReadTables, build: &Build, own_ref: &RefState) -> Result<Vec<String>, TablesError> {
-    let mut refs = BTreeSet::new();
-    if matches!(own_ref, RefState::Unchanged | RefState::Ahead(_)) {
-        refs.insert(build.git_ref.clone());
-    }
-    if !build.reuse.is_bound_to_ref && !is_for_fast_forward(build) {
-        refs.extend(other_refs_at_commit(tables, build)?);
-    }
-    Ok(refs.iter().filter_map(|git_ref| git_ref.strip_prefix("refs/heads/")).map(str::to_owned).collect())
-}
-
-/// The refs beside its own that are at the commit of `build`. Pushes that changed no path of the pipeline move no ref away.
-pub(crate) fn other_refs_at_commit(tables: &impl ReadTables, build: &Build) -> Result<BTreeSet<String>, TablesError> {
-    let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
-    let mut refs = BTreeSet::new();
-    tables.for_each(of_commit, |here: ConsideredRefByCommit| refs.extend([here.git_ref]))?;
-    refs.remove(&build.git_ref);
-    Ok(refs)
-}
-
-/// Whether the ref of `build` is at its commit. Reads two records.
+/// Whether the servers themselves see the ref of `build` at the build's commit.
 pub(crate) fn is_ref_at_commit(tables: &impl ReadTables, build: &Build) -> Result<bool, TablesError> {
-    let indexed = key(build.pipeline.as_str()).then(build.commit.as_str()).then(build.git_ref.as_str());
-    // The index does not have a ref under the commit of a push that changed no path, which can still be built by hand.
-    let head: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
-    Ok(head.is_some_and(|head| head.commit == build.commit) || tables.get::<ConsideredRefByCommit>(&indexed)?.is_some())
+    Ok(head_of(tables, build)?.is_some_and(|head| head.is_at(&build.commit)))
 }
 
-/// Whether the branch of a pushed `build` has lost its pipeline file or moved to a commit with an earlier build, so that no later build
-/// will replace its release.
-fn is_taken_back(tables: &impl ReadTables, build: &Build, head: &ConsideredRef) -> Result<bool, TablesError> {
-    if build.cause != Cause::Push {
-        return Ok(false);
-    }
-    let Some(head) = head.built_commit() else { return Ok(true) };
-    let known: Option<BuildByCommit> = tables.get(&key(build.pipeline.as_str()).then(head.as_str()))?;
-    Ok(known.is_some_and(|known| known.build < build.id))
+fn head_of(tables: &impl ReadTables, build: &Build) -> Result<Option<ConsideredRef>, TablesError> {
+    tables.get(&considered_key(&build.pipeline, &build.git_ref))
 }

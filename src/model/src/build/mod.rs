@@ -12,7 +12,6 @@ pub mod egress;
 pub mod excerpt;
 pub mod facts;
 pub(crate) mod index;
-mod known;
 pub mod messages;
 pub mod network;
 pub mod pool;

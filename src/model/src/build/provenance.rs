@@ -10,7 +10,7 @@ use crate::{
 
 const STATEMENT_TYPE: &str = "https://in-toto.io/Statement/v1";
 const PREDICATE_TYPE: &str = "https://slsa.dev/provenance/v1";
-/// Names the meaning of the parameters, which docs/IMAGES.md describes.
+/// Names the meaning of the parameters, which docs/guides/build-images.md describes.
 const BUILD_TYPE: &str = "urn:groundswell:build:v1";
 
 /// All that a server knows of an attempt that succeeded.

@@ -1,41 +1,24 @@
 //! Makes the release of a build that has its artifact, and deploys it where that is automatic.
 
 use super::{
-    branches::{RefState, branches_served},
+    branches::RefState,
     transition::{move_to, save},
 };
 use crate::{
     apply::context::Context,
-    build::{Build, BuildState, Cause, is_fork_ref},
+    build::{Build, BuildState, Cause},
     command::StoredArtifact,
     event::{DataKey, EventKind, Subject},
     image::pin::pin,
-    pipeline::{SkipReason, apply::catch_up},
+    pipeline::SkipReason,
     pipeline_file::PipelineFile,
     protection::Authors,
     rejection::RuleError,
     release::{REF_MOVED, Release, default, store::store_artifact, uses},
     rollout::apply as rollout_apply,
-    secret::pins::record_refs,
+    secret::pins::record_ref,
     tables::Tables,
 };
-
-/// Deploys the release of a commit that was built before, where `git_ref` is deployed automatically: after a fast-forward merge, say. An event
-/// says why where it does not, such as when a branch was reset to a commit before the one that is deployed.
-pub(super) fn deploy_known<T: Tables>(context: &mut Context<'_, T>, build: &Build, git_ref: &str) -> Result<(), RuleError> {
-    // The ref of a fork counts for nothing, and anybody can add many at one commit.
-    let Some(id) = build.release.as_ref().filter(|_| !is_fork_ref(git_ref)) else { return Ok(()) };
-    let release = context.release(id)?;
-    record_refs(context, build, &release)?;
-    let Some(branch) = git_ref.strip_prefix("refs/heads/") else { return Ok(()) };
-    let (mut pipeline, branches) = (context.pipeline(&build.pipeline)?, [branch.to_owned()]);
-    if default::has_default_branch(context.tables, &pipeline, &branches)? {
-        pipeline.default_release = Some(id.number);
-        context.tables.put(&pipeline)?;
-    }
-    let by = context.principal.clone();
-    rollout_apply::create_automatic_rollouts(context, &release, &branches, &by)
-}
 
 /// Records the artifact of a build and creates its release, with rollouts to the environments that deploy the branch automatically.
 pub(super) fn create_release<T: Tables>(
@@ -75,7 +58,7 @@ pub(super) fn create_release<T: Tables>(
         created_at: context.at,
     };
     context.tables.put(&release)?;
-    record_refs(context, build, &release)?;
+    record_ref(context, build, &release)?;
     uses::add_release(context.tables, &release)?;
     build.artifact = Some(stored.digest);
     build.release = Some(id.clone());
@@ -87,26 +70,28 @@ pub(super) fn create_release<T: Tables>(
         // A commit that somebody rolled back must not return by itself in the night.
         return save(context, build.clone());
     }
-    catch_up(context, &release)?;
-    let own_ref = RefState::of(context.tables, build)?;
-    let branches = branches_served(context.tables, build, &own_ref)?;
-    match &own_ref {
+    let is_current = match RefState::of(context.tables, build)? {
+        RefState::Current => true,
         RefState::Elsewhere(head) => {
             let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
             event.data(DataKey::Reason, REF_MOVED).data(DataKey::Ref, &build.git_ref).data(DataKey::Commit, head);
+            false
         }
-        RefState::Deleted if branches.is_empty() => {
+        RefState::Deleted => {
             let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
             event.data(DataKey::Reason, SkipReason::RefDeleted.name()).data(DataKey::Ref, &build.git_ref);
+            false
         }
-        RefState::Unchanged | RefState::Ahead(_) | RefState::Deleted => {}
-    }
-    // Whoever imports artifacts without naming branches has only one line of releases.
-    let is_plain_import = build.cause == Cause::Import && build.git_ref == "HEAD";
-    if is_plain_import || default::has_default_branch(context.tables, &pipeline, &branches)? {
-        default::offer(context.tables, pipeline, &release, own_ref.moved_to().filter(|_| build.cause == Cause::Push))?;
-    }
+    };
     let subject = save(context, build.clone())?;
-    rollout_apply::create_automatic_rollouts(context, &release, &branches, &release.by)?;
+    // A team that imports artifacts without naming branches has only one line of releases.
+    if build.cause == Cause::Import && build.git_ref == "HEAD" {
+        default::offer(context.tables, pipeline, &release)?;
+    } else if let Some(branch) = build.branch().filter(|_| is_current) {
+        if default::is_default_branch(context.tables, &pipeline, branch)? {
+            default::offer(context.tables, pipeline, &release)?;
+        }
+        rollout_apply::create_automatic_rollouts(context, &release, branch)?;
+    }
     Ok(subject)
 }

@@ -422,19 +422,33 @@ impl Record for Build {
     }
 }
 
-/// The newest build of a commit of a pipeline.
+/// The newest build of a commit for one ref of a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildByCommit {
     pub pipeline: PipelineName,
     pub commit: CommitId,
+    /// The ref's full name.
+    pub git_ref: String,
     pub build: BuildId,
+}
+
+impl BuildByCommit {
+    /// The record that names `build` as the newest of its commit and ref.
+    pub fn of(build: &Build) -> Self {
+        Self { pipeline: build.pipeline.clone(), commit: build.commit.clone(), git_ref: build.git_ref.clone(), build: build.id }
+    }
+
+    /// The key under which the newest build of `commit` for `git_ref` is found.
+    pub fn key_of(pipeline: &PipelineName, commit: &CommitId, git_ref: &str) -> Key {
+        key(pipeline.as_str()).then(commit.as_str()).then(git_ref)
+    }
 }
 
 impl Record for BuildByCommit {
     const TABLE: Table = Table::BuildsByCommit;
 
     fn key(&self) -> Key {
-        key(self.pipeline.as_str()).then(self.commit.as_str())
+        Self::key_of(&self.pipeline, &self.commit, &self.git_ref)
     }
 }
 

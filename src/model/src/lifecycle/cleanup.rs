@@ -69,7 +69,7 @@ fn build<T: Tables>(context: &mut Context<'_, T>, id: BuildId, to: Option<&Succe
     let build = Build { pipeline: to.name.clone(), release, revision: context.index, ..build };
     context.tables.put(&build)?;
     index::update(context.tables, None, Some(&build))?;
-    let by_commit = BuildByCommit { pipeline: build.pipeline, commit: build.commit, build: id };
+    let by_commit = BuildByCommit::of(&build);
     if !build.cause.is_repetition()
         && context.tables.get::<BuildByCommit>(&by_commit.key())?.is_none_or(|newest| newest.build < id)
     {

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use crate::apply::context::{Context, invalid};
 use crate::{
+    build::BuildByCommit,
     command::PipelineAction,
     event::{DataKey, EventKind, Subject},
-    ids::PipelineName,
+    ids::{BuildId, PipelineName},
     pipeline::{
-        Address, CONCURRENCY_MAX, ConsideredRef, ConsideredRefByCommit, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention,
-        SKIPPED_AT_ONCE_MAX, SkipReason, Source, considered_key,
+        Address, CONCURRENCY_MAX, ConsideredRef, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX,
+        SkipReason, Source, considered_key,
         removal::{changeable, remove, rename, take_considered, take_name},
         scheduling::Scheduling,
         scheduling_apply::edit_scheduling,
@@ -17,11 +18,10 @@ use crate::{
     pipeline_file::paths::is_repository_path,
     protection::apply::check_source_change,
     rejection::{Rejection, RuleError},
-    release::Release,
     repository::{CommitId, Repository},
     rollout::FORMER_RELEASES_KEPT,
     secret::lifecycle::check_new_source,
-    tables::{Record, Tables, TablesError, key},
+    tables::{Tables, key},
     token::grant::{joined, joined_labels},
     trigger::apply::follow_source,
     units::Timestamp,
@@ -191,45 +191,32 @@ fn skip_push<T: Tables>(
     Ok(subject)
 }
 
-/// Records that `git_ref` was considered at `commit`, or that it was deleted. Returns the commit at which it was considered before.
+/// Records that `git_ref` was considered at `commit`, or that it was deleted. Returns whether the ref has moved.
 pub(crate) fn consider<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
     git_ref: &str,
     commit: Option<&CommitId>,
     skipped: Option<SkipReason>,
-) -> Result<Option<CommitId>, RuleError> {
-    let before: Option<ConsideredRef> = context.tables.get(&considered_key(pipeline, git_ref))?;
-    let stood = before.as_ref().map(|before| before.commit.clone());
-    if stood.as_ref() == commit {
-        return Ok(stood);
+) -> Result<bool, RuleError> {
+    let ref_key = considered_key(pipeline, git_ref);
+    let before: Option<ConsideredRef> = context.tables.get(&ref_key)?;
+    if before.as_ref().map(|before| &before.commit) == commit {
+        return Ok(false);
     }
-    let is_same_for_pipeline = skipped == Some(SkipReason::NoMatchingPath);
-    let before_skips = before.as_ref().and_then(ConsideredRef::built_commit).filter(|_| is_same_for_pipeline).cloned();
-    if let Some(before) = before {
-        forget(context, before)?;
-    }
-    if let Some(commit) = commit {
-        let (pipeline, git_ref, commit) = (pipeline.clone(), git_ref.to_owned(), commit.clone());
-        remember(context, ConsideredRef { pipeline, git_ref, commit, skipped, before_skips })?;
-    }
-    Ok(stood)
-}
-
-/// Lets the commit of `release` stand for its ref, if that is at this commit and had skipped it.
-pub(crate) fn catch_up<T: Tables>(context: &mut Context<'_, T>, release: &Release) -> Result<(), TablesError> {
-    let head: Option<ConsideredRef> = context.tables.get(&considered_key(&release.id.pipeline, &release.git_ref))?;
-    let Some(head) = head.filter(|head| head.commit == release.commit && head.skipped.is_some()) else { return Ok(()) };
-    forget(context, head.clone())?;
-    remember(context, ConsideredRef { before_skips: Some(release.commit.clone()), ..head })
-}
-
-fn remember<T: Tables>(context: &mut Context<'_, T>, considered: ConsideredRef) -> Result<(), TablesError> {
-    context.tables.put(&considered)?;
-    context.tables.put(&ConsideredRefByCommit::from(considered))
-}
-
-fn forget<T: Tables>(context: &mut Context<'_, T>, considered: ConsideredRef) -> Result<(), TablesError> {
-    context.tables.delete::<ConsideredRef>(&considered.key())?;
-    context.tables.delete::<ConsideredRefByCommit>(&ConsideredRefByCommit::from(considered).key())
+    let Some(commit) = commit else {
+        context.tables.delete::<ConsideredRef>(&ref_key)?;
+        return Ok(true);
+    };
+    let is_reset = context.tables.get::<BuildByCommit>(&BuildByCommit::key_of(pipeline, commit, git_ref))?.is_some();
+    let (before_skips, deploys_from) = match (before, skipped) {
+        (Some(before), Some(SkipReason::NoMatchingPath)) => {
+            (if before.skipped.is_none() { Some(before.commit) } else { before.before_skips }, before.deploys_from)
+        }
+        (Some(before), None) if !is_reset => (None, before.deploys_from),
+        _ => (None, BuildId(context.cluster.next_build)),
+    };
+    let (pipeline, git_ref, commit) = (pipeline.clone(), git_ref.to_owned(), commit.clone());
+    context.tables.put(&ConsideredRef { pipeline, git_ref, commit, skipped, before_skips, deploys_from })?;
+    Ok(true)
 }

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    build::{BuildByCommit, Resources, is_fork_ref},
-    ids::PipelineName,
-    pipeline::{ConsideredRef, Pipeline, SkipReason, Source, considered_key},
+    build::{Resources, is_fork_ref},
+    pipeline::{ConsideredRef, Pipeline, SkipReason, Source},
     principal::Principal,
     repository::{CommitId, Ref, Repository},
     tables::{ReadTables, TablesError, key},
@@ -62,24 +61,6 @@ pub fn default_ref(tables: &impl ReadTables, pipeline: &Pipeline) -> Result<Opti
     Ok(repository.map(|repository| format!("refs/heads/{}", repository.default_branch)))
 }
 
-/// Whether `commit` has an earlier build than the commit that stands for `git_ref`. Releases are ordered by their builds, so its release
-/// would not replace that of the ref. That is right after a reset; a fast-forward has to build it again. A fork's ref has no release.
-///
-/// # Errors
-/// When state cannot be read.
-pub fn has_earlier_build(
-    tables: &impl ReadTables,
-    pipeline: &PipelineName,
-    git_ref: &str,
-    commit: &CommitId,
-) -> Result<bool, TablesError> {
-    let build_of = |commit: &CommitId| tables.get::<BuildByCommit>(&key(pipeline.as_str()).then(commit.as_str()));
-    let considered: Option<ConsideredRef> = tables.get(&considered_key(pipeline, git_ref))?;
-    let before = considered.as_ref().and_then(ConsideredRef::built_commit);
-    let Some(before) = before.filter(|_| !is_fork_ref(git_ref)) else { return Ok(false) };
-    Ok(build_of(commit)?.zip(build_of(before)?).is_some_and(|(pushed, before)| pushed.build < before.build))
-}
-
 /// The pipeline file at a pushed commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PushedFile<'a> {
@@ -97,13 +78,6 @@ pub fn decide_unreadable_push(failures: u32) -> Option<PushDecision> {
     (failures >= READS_MAX).then(|| PushDecision::Build(Resources::default()))
 }
 
-/// Decides whether a commit that [`has_earlier_build`] is built again, given `failures` to read its push in a row. None: it is read again.
-///
-/// Where git cannot tell, the push counts as a fast-forward: to deploy what a branch points to does less harm than to lose a push silently.
-pub fn decide_build_again(is_fast_forward: Option<bool>, failures: u32) -> Option<bool> {
-    is_fast_forward.or((failures >= READS_MAX).then_some(true))
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -112,9 +86,9 @@ mod tests {
         apply::testing::{FILE, World, commit, name},
         command::PipelineAction,
         event::Subject,
-        pipeline::ConsideredRefByCommit,
+        ids::BuildId,
         principal::Role,
-        tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables as _, key},
+        tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
         units::Timestamp,
     };
 
@@ -125,6 +99,7 @@ mod tests {
             commit: commit(number),
             skipped: None,
             before_skips: None,
+            deploys_from: BuildId(1),
         }
     }
 
@@ -140,33 +115,6 @@ mod tests {
     #[test]
     fn push_that_cannot_be_read_is_built_after_three_failures() {
         assert_eq!([1, 2, 3].map(decide_unreadable_push), [None, None, Some(PushDecision::Build(Resources::default()))]);
-    }
-
-    #[test]
-    fn push_of_unknown_ancestry_is_built_again_after_three_failures() {
-        assert_eq!([1, 2, 3].map(|failures| decide_build_again(None, failures)), [None, None, Some(true)]);
-        assert_eq!([true, false].map(|known| decide_build_again(Some(known), 3)), [Some(true), Some(false)]);
-    }
-
-    #[test]
-    fn commit_has_an_earlier_build_only_if_it_was_built_before_the_one_that_stands_for_the_ref() {
-        let (mut world, _) = World::with_fleet(0, FILE);
-        let main = "refs/heads/main";
-        let earlier = |world: &World, git_ref: &str| {
-            [1, 2, 3, 4].map(|number| has_earlier_build(&world.tables, &name("shop"), git_ref, &commit(number)).unwrap())
-        };
-        let file = crate::pipeline_file::PipelineFile::parse(FILE).unwrap();
-        for number in [1, 2, 3] {
-            world.release(number, &file);
-        }
-        world.request(2);
-        assert_eq!(earlier(&world, main), [true, false, false, false]);
-        assert_eq!(earlier(&world, "refs/heads/new"), [false; 4]);
-        world.tables.put(&seen("refs/pull/7/head", 2)).unwrap();
-        assert_eq!(earlier(&world, "refs/pull/7/head"), [false; 4]);
-        let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
-        world.ok(PipelineAction::SkipPush { git_ref: main.into(), commit: Some(commit(5)), pipelines });
-        assert_eq!(earlier(&world, main), [true, false, false, false], "a push that changed no path does not count");
     }
 
     #[test]
@@ -204,7 +152,6 @@ mod tests {
         assert_eq!(moved_refs(&world.tables.scan(&of_shop, SCAN_RECORDS_MAX).unwrap(), &refs), []);
         world.ok(PipelineAction::Remove { name: name("shop") });
         assert!(world.tables.scan::<ConsideredRef>(&of_shop, 1).unwrap().is_empty(), "nothing stays of a pipeline that is gone");
-        assert!(world.tables.scan::<ConsideredRefByCommit>(&of_shop, 1).unwrap().is_empty(), "nor of its index");
     }
 
     #[test]

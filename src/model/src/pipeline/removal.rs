@@ -10,7 +10,7 @@ use crate::{
         Cleanup, ReleaseNumbers, Successor,
         cleanup::{check_cleaned, copy_release},
     },
-    pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline},
+    pipeline::{ConsideredRef, Pipeline},
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
     rollout::deployed::deployments_of,
@@ -60,9 +60,7 @@ pub(super) fn rename<T: Tables>(
         ..pipeline.clone()
     })?;
     for considered in take_considered(context.tables, name)? {
-        let considered = ConsideredRef { pipeline: to.clone(), ..considered };
-        context.tables.put(&considered)?;
-        context.tables.put(&ConsideredRefByCommit::from(considered))?;
+        context.tables.put(&ConsideredRef { pipeline: to.clone(), ..considered })?;
     }
     let mut used: Vec<ReleaseId> = pipeline.uses().needed.into_iter().collect();
     for mut deployment in deployments_of(context.tables, name)? {
@@ -122,7 +120,6 @@ pub(super) fn take_considered<T: Tables>(tables: &mut T, name: &PipelineName) ->
     let all: Vec<ConsideredRef> = tables.scan(&Scan::prefix(key(name.as_str())), SCAN_RECORDS_MAX)?;
     for considered in &all {
         tables.delete::<ConsideredRef>(&considered.key())?;
-        tables.delete::<ConsideredRefByCommit>(&ConsideredRefByCommit::from(considered.clone()).key())?;
     }
     Ok(all)
 }

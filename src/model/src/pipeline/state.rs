@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::access::{GitLogin, SourceAccess, SourceAccessEdit};
 use crate::{change::Change, release::Uses};
 use crate::{
-    ids::{PipelineName, ReleaseId, RepositoryName},
+    ids::{BuildId, PipelineName, ReleaseId, RepositoryName},
     pipeline::scheduling::{Cron, Scheduling, SchedulingEdit},
     repository::CommitId,
     tables::{Key, ReadTables, Record, Scan, Table, TablesError, key},
@@ -189,15 +189,17 @@ pub struct ConsideredRef {
     pub commit: CommitId,
     /// Reason why the push of that commit led to no build, if it did not.
     pub skipped: Option<SkipReason>,
-    /// After pushes that changed no path of the pipeline, the ref's last commit before them, or the last of them that was built by hand.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The last commit that was built, if path filters skipped every push since then.
     pub before_skips: Option<CommitId>,
+    /// Earlier builds of pushes are not deployed for the ref. Since they were queued, the ref was created anew, lost its pipeline file,
+    /// or was reset to a commit that it had before.
+    pub deploys_from: BuildId,
 }
 
 impl ConsideredRef {
-    /// The commit whose build stands for the ref, if there was one.
-    pub fn built_commit(&self) -> Option<&CommitId> {
-        if self.skipped.is_none() { Some(&self.commit) } else { self.before_skips.as_ref() }
+    /// Whether the ref is at `commit`. If path filters skip a push, the previous commit still counts as the ref's head.
+    pub fn is_at(&self, commit: &CommitId) -> bool {
+        self.commit == *commit || self.before_skips.as_ref() == Some(commit)
     }
 }
 
@@ -217,29 +219,6 @@ impl Record for ConsideredRef {
 /// The key of a considered ref.
 pub fn considered_key(pipeline: &PipelineName, git_ref: &str) -> Key {
     key(pipeline.as_str()).then(git_ref)
-}
-
-/// A [`ConsideredRef`], found by the commit whose build stands for it, or else by its own.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConsideredRefByCommit {
-    pub pipeline: PipelineName,
-    pub commit: CommitId,
-    /// The ref's full name.
-    pub git_ref: String,
-}
-
-impl Record for ConsideredRefByCommit {
-    const TABLE: Table = Table::ConsideredRefsByCommit;
-
-    fn key(&self) -> Key {
-        key(self.pipeline.as_str()).then(self.commit.as_str()).then(self.git_ref.as_str())
-    }
-}
-
-impl From<ConsideredRef> for ConsideredRefByCommit {
-    fn from(ConsideredRef { pipeline, git_ref, commit, before_skips, .. }: ConsideredRef) -> Self {
-        Self { pipeline, commit: before_skips.unwrap_or(commit), git_ref }
-    }
 }
 
 #[cfg(test)]

@@ -124,13 +124,12 @@ impl Default for Deploy {
 }
 
 impl Deploy {
-    /// The first of `branches`, short names such as `main`, whose releases are deployed automatically. A pattern that is no glob stands
-    /// for itself.
-    pub fn automatic_branch<'a>(&self, branches: &'a [String]) -> Option<&'a String> {
-        // Compiled once, since `apply` asks, and a push chooses both the patterns and the number of branches.
+    /// Whether releases of `branch`, a short name such as `main`, are deployed automatically. A pattern that is not a valid glob
+    /// matches only itself.
+    pub fn is_automatic_for(&self, branch: &str) -> bool {
         let valid: Vec<String> = self.auto.iter().filter(|pattern| glob(pattern).is_ok()).cloned().collect();
-        let globs = glob_set(&valid).ok().flatten();
-        branches.iter().find(|branch| self.auto.contains(branch) || globs.as_ref().is_some_and(|globs| globs.is_match(branch)))
+        self.auto.iter().any(|pattern| pattern == branch)
+            || glob_set(&valid).ok().flatten().is_some_and(|globs| globs.is_match(branch))
     }
 
     pub(super) fn read(value: Value<'_>) -> Option<Self> {

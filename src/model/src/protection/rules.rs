@@ -61,8 +61,8 @@ pub fn check_entry<T: ReadTables>(
     let same_build = stable.filter(|stable| stable.build == release.build);
     clearance.is_unchanged = same_build.as_ref().is_some_and(|stable| stable.file == release.file);
     if !protection.branches.is_empty() && !clearance.is_unchanged {
-        let refs = ReleaseSecrets::load(tables, id)?.refs;
-        if !refs.iter().any(|git_ref| matches_branch(&protection.branches, git_ref)) {
+        let git_ref = ReleaseSecrets::load(tables, id)?.git_ref;
+        if !git_ref.is_some_and(|git_ref| matches_branch(&protection.branches, &git_ref)) {
             let branches = protection.branches.iter().cloned().collect();
             return Err(ProtectionRejection::Branch { environment: name.clone(), release: id.clone(), branches }.into());
         }

@@ -8,11 +8,7 @@ use super::{
     state::{Content, Entry, ReleaseSecrets, SealedValue, Secret, Version},
 };
 use crate::{
-    build::{
-        Build, Cause,
-        branches::{is_ref_at_commit, other_refs_at_commit},
-        is_fork_ref,
-    },
+    build::{Build, Cause, branches::is_ref_at_commit},
     event::Subject,
     fleet::{Environment, is_member},
     ids::{EnvironmentName, ReleaseId, SecretName},
@@ -133,26 +129,20 @@ fn no_entry(name: &SecretName) -> SecretRejection {
 pub fn for_build<T: ReadTables>(tables: &T, build: &Build, names: &[SecretName]) -> Result<Vec<Granted>, RuleError> {
     let Some(attempt) = build.live_attempt().filter(|_| !build.is_of_fork()) else { return Ok(Vec::new()) };
     let wanted = names.iter().map(|name| (name.as_str(), false)).collect();
-    // It runs what the caches of its own ref hold, whichever others are at its commit.
-    let refs = proven_refs(tables, build, BTreeSet::new())?;
-    let consumer = Consumer::Build { pipeline: &build.pipeline, refs: &refs };
+    let git_ref = proven_ref(tables, build)?;
+    let consumer = Consumer::Build { pipeline: &build.pipeline, git_ref };
     grant(tables, wanted, consumer, |_, version| version.created_at <= attempt.assigned_at)
 }
 
-/// The refs that the release of `build` is from.
-pub(super) fn refs_of_release<T: ReadTables>(tables: &T, build: &Build) -> Result<BTreeSet<String>, TablesError> {
-    proven_refs(tables, build, if build.reuse.is_bound_to_ref { BTreeSet::new() } else { other_refs_at_commit(tables, build)? })
-}
-
-/// The build's ref if the servers themselves saw it at the commit, and `others` that they saw there. A request may claim any ref, and an
-/// import any commit too.
-fn proven_refs<T: ReadTables>(tables: &T, build: &Build, others: BTreeSet<String>) -> Result<BTreeSet<String>, TablesError> {
-    let is_import = build.cause == Cause::Import;
-    if is_import && build.by.role != Role::Admin {
-        return Ok(BTreeSet::new());
-    }
-    let is_proven = is_import || matches!(build.cause, Cause::Push | Cause::Schedule(_)) || is_ref_at_commit(tables, build)?;
-    Ok(others.into_iter().chain(is_proven.then(|| build.git_ref.clone())).filter(|git_ref| !is_fork_ref(git_ref)).collect())
+/// The build's ref, if the servers themselves saw the ref at the commit or an administrator vouches for it. A request may claim any
+/// ref, and an import may claim any commit too.
+pub(super) fn proven_ref<'b, T: ReadTables>(tables: &T, build: &'b Build) -> Result<Option<&'b str>, TablesError> {
+    let is_proven = match build.cause {
+        Cause::Push | Cause::Schedule(_) => true,
+        Cause::Import => build.by.role == Role::Admin,
+        Cause::Manual | Cause::Verify(_) => is_ref_at_commit(tables, build)?,
+    };
+    Ok((is_proven && !build.is_of_fork()).then_some(build.git_ref.as_str()))
 }
 
 /// The secrets of a release's services and tasks, each with whether it must be text, as the value of a variable.
@@ -171,7 +161,7 @@ pub(super) fn for_release<T: ReadTables>(
     environment: &EnvironmentName,
     record: &ReleaseSecrets,
 ) -> Result<Vec<Granted>, RuleError> {
-    let consumer = Consumer::Service { pipeline: &release.id.pipeline, refs: &record.refs, environment };
+    let consumer = Consumer::Service { pipeline: &release.id.pipeline, git_ref: record.git_ref.as_deref(), environment };
     grant(tables, named_by(release), consumer, |name, version| record.pinned(environment, name) == Some(version.number))
 }
 
@@ -217,7 +207,7 @@ pub fn for_task<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Vec<Granted>
     let is_operator = environment.is_some_and(|environment| environment.policy.protection.is_operator(&run.by));
     let mut record = ReleaseSecrets::load(tables, &release.id)?;
     if matches!(run.trigger, Trigger::Manual { .. }) && !is_operator {
-        record.refs.clear();
+        record.git_ref = None;
     }
     let service = release.file.task_as_service(&run.settings, &run.environment);
     named_in(tables, (&release, &record), &run.environment, [&service].into_iter())
@@ -233,7 +223,7 @@ fn named_in<'s, T: ReadTables>(
     let names: BTreeSet<&str> = services.flat_map(|service| service.secrets.values()).map(SecretUse::name).collect();
     let mut wanted = named_by(release);
     wanted.retain(|name, _| names.contains(name));
-    let consumer = Consumer::Service { pipeline: &release.id.pipeline, refs: &record.refs, environment };
+    let consumer = Consumer::Service { pipeline: &release.id.pipeline, git_ref: record.git_ref.as_deref(), environment };
     grant(tables, wanted, consumer, |name, version| record.pinned(environment, name) == Some(version.number))
 }
 
@@ -310,8 +300,8 @@ pub(super) fn gets_value_of(secret: &Secret, usage: &Usage, environment: &Enviro
 /// Refuses a changed `secret` that a `running` release would not get: a failed rollout could not go back to that.
 pub(super) fn check_still_allowed<T: ReadTables>(tables: &T, secret: &Secret, running: Vec<Usage>) -> Result<(), RuleError> {
     for Usage { environment, release, version: pinned, .. } in running {
-        let refs = ReleaseSecrets::load(tables, &release)?.refs;
-        let consumer = Consumer::Service { pipeline: &release.pipeline, refs: &refs, environment: &environment };
+        let git_ref = ReleaseSecrets::load(tables, &release)?.git_ref;
+        let consumer = Consumer::Service { pipeline: &release.pipeline, git_ref: git_ref.as_deref(), environment: &environment };
         let chosen = choose(secret, Some(&environment), |version| version.number == pinned);
         if chosen.is_some_and(|(entry, _)| entry.scope.check(consumer).is_err()) {
             return Err(SecretRejection::InUse { name: secret.name.clone(), pipeline: release.pipeline, environment }.into());

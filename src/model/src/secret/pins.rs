@@ -1,9 +1,8 @@
-//! Pins versions when a release is rolled out to an environment, and records the refs that it is from. Secrets and protected
-//! environments go by those refs.
+//! Pins versions when a release is rolled out to an environment, and records the ref that it comes from. Secrets and protected
+//! environments go by that ref.
 
 use super::{
-    access::{Granted, Replacement, refs_of_release, replacements},
-    scope::REFS_MAX,
+    access::{Granted, Replacement, proven_ref, replacements},
     state::ReleaseSecrets,
     versions::decide,
 };
@@ -19,31 +18,19 @@ use crate::{
     tables::Tables,
 };
 
-/// Adds the refs that are at the release's commit now. A refusal says so when some may be left out.
-pub(crate) fn record_refs<T: Tables>(context: &mut Context<'_, T>, build: &Build, release: &Release) -> Result<(), RuleError> {
-    let mut record = ReleaseSecrets::load(context.tables, &release.id)?;
-    if record.refs.len() >= REFS_MAX {
-        return Ok(());
-    }
-    for git_ref in refs_of_release(context.tables, build)? {
-        if record.refs.len() < REFS_MAX || git_ref == build.git_ref {
-            record.refs.insert(git_ref);
-        }
-    }
-    Ok(context.tables.put(&record)?)
+/// Records the ref that a new release is known to come from.
+pub(crate) fn record_ref<T: Tables>(context: &mut Context<'_, T>, build: &Build, release: &Release) -> Result<(), RuleError> {
+    let git_ref = proven_ref(context.tables, build)?.map(str::to_owned);
+    Ok(context.tables.put(&ReleaseSecrets { release: release.id.clone(), git_ref, pins: Default::default() })?)
 }
 
-/// Gives a reconfigured release the refs of `base`, unless a developer chose other settings: they decide what runs as much as code does.
-pub(crate) fn inherit_refs<T: Tables>(
-    context: &mut Context<'_, T>,
-    base: &ReleaseId,
-    release: &Release,
-) -> Result<(), RuleError> {
+/// Gives a reconfigured release the ref of `base`, unless a developer chose other settings: they decide what runs as much as code does.
+pub(crate) fn inherit_ref<T: Tables>(context: &mut Context<'_, T>, base: &ReleaseId, release: &Release) -> Result<(), RuleError> {
     if context.principal.role != Role::Admin && context.release(base)?.file != release.file {
         return Ok(());
     }
-    let refs = ReleaseSecrets::load(context.tables, base)?.refs;
-    Ok(context.tables.put(&ReleaseSecrets { release: release.id.clone(), refs, pins: Default::default() })?)
+    let git_ref = ReleaseSecrets::load(context.tables, base)?.git_ref;
+    Ok(context.tables.put(&ReleaseSecrets { release: release.id.clone(), git_ref, pins: Default::default() })?)
 }
 
 /// Pins what [`decide`] has allowed. One event for each secret stands for the reads of all targets.

@@ -26,10 +26,6 @@ pub enum Withheld {
     Host(String),
     #[error("is only for code and settings that were pushed to certain branches (--branch)")]
     Branch,
-    #[error(
-        "is only for certain branches (--branch), and only the first {0} refs at this commit count: if such a branch is among the rest, push a new commit to it"
-    )]
-    TooManyRefs(usize),
     #[error("is not text, so a service can have it only as a `file`")]
     Binary,
 }

@@ -18,16 +18,13 @@ pub enum Purpose {
     Login { pipeline: PipelineName, host: String },
 }
 
-/// Anything that asks for a secret. `refs` are those that its code is known to be from.
+/// Anything that asks for a secret. `git_ref` is the ref that its code is known to come from.
 #[derive(Clone, Copy)]
 pub(super) enum Consumer<'a> {
     Server(&'a Purpose),
-    Build { pipeline: &'a PipelineName, refs: &'a BTreeSet<String> },
-    Service { pipeline: &'a PipelineName, refs: &'a BTreeSet<String>, environment: &'a EnvironmentName },
+    Build { pipeline: &'a PipelineName, git_ref: Option<&'a str> },
+    Service { pipeline: &'a PipelineName, git_ref: Option<&'a str>, environment: &'a EnvironmentName },
 }
-
-/// The most refs that are stored with a release, beside the one that it was built for.
-pub(super) const REFS_MAX: usize = 100;
 
 /// The allowed uses of a value. By default there are none but those of administrators.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,14 +41,14 @@ pub struct Scope {
 
 impl Scope {
     pub(super) fn check(&self, consumer: Consumer<'_>) -> Result<(), Withheld> {
-        let (pipeline, refs, is_allowed, otherwise) = match consumer {
+        let (pipeline, is_of_branch, is_allowed, otherwise) = match consumer {
             Consumer::Server(Purpose::Administration) => return Ok(()),
-            Consumer::Server(Purpose::Webhook { pipeline }) => (pipeline, None, self.webhooks, Withheld::Webhooks),
+            Consumer::Server(Purpose::Webhook { pipeline }) => (pipeline, true, self.webhooks, Withheld::Webhooks),
             Consumer::Server(Purpose::Login { pipeline, host }) => {
-                (pipeline, None, self.hosts.iter().any(|known| known.eq_ignore_ascii_case(host)), Withheld::Host(host.clone()))
+                (pipeline, true, self.hosts.iter().any(|known| known.eq_ignore_ascii_case(host)), Withheld::Host(host.clone()))
             }
-            Consumer::Build { pipeline, refs } => (pipeline, Some(refs), self.builds, Withheld::Builds),
-            Consumer::Service { pipeline, refs, .. } => (pipeline, Some(refs), self.services, Withheld::Services),
+            Consumer::Build { pipeline, git_ref } => (pipeline, self.allows(git_ref), self.builds, Withheld::Builds),
+            Consumer::Service { pipeline, git_ref, .. } => (pipeline, self.allows(git_ref), self.services, Withheld::Services),
         };
         if !self.pipelines.contains(pipeline) {
             return Err(Withheld::Pipeline(pipeline.clone()));
@@ -59,11 +56,11 @@ impl Scope {
         if !is_allowed {
             return Err(otherwise);
         }
-        if self.branches.is_empty() || refs.is_none_or(|refs| refs.iter().any(|git_ref| matches_branch(&self.branches, git_ref)))
-        {
-            return Ok(());
-        }
-        Err(if refs.is_some_and(|refs| refs.len() >= REFS_MAX) { Withheld::TooManyRefs(REFS_MAX) } else { Withheld::Branch })
+        if is_of_branch { Ok(()) } else { Err(Withheld::Branch) }
+    }
+
+    fn allows(&self, git_ref: Option<&str>) -> bool {
+        self.branches.is_empty() || git_ref.is_some_and(|git_ref| matches_branch(&self.branches, git_ref))
     }
 }
 

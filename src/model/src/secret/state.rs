@@ -1,9 +1,6 @@
 //! Records of secrets, of their sealed values, and of the versions with which releases run.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
@@ -124,8 +121,8 @@ impl Record for SealedValue {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseSecrets {
     pub release: ReleaseId,
-    /// Refs that its code and settings are known to be from.
-    pub refs: BTreeSet<String>,
+    /// The ref that the release's code and settings are known to come from.
+    pub git_ref: Option<String>,
     pub pins: BTreeMap<EnvironmentName, BTreeMap<SecretName, u32>>,
 }
 
@@ -135,7 +132,7 @@ impl ReleaseSecrets {
     /// # Errors
     /// When state cannot be read.
     pub fn load<T: ReadTables>(tables: &T, release: &ReleaseId) -> Result<Self, TablesError> {
-        let empty = || Self { release: release.clone(), refs: BTreeSet::new(), pins: BTreeMap::new() };
+        let empty = || Self { release: release.clone(), git_ref: None, pins: BTreeMap::new() };
         Ok(tables.get(&release_key(release))?.unwrap_or_else(empty))
     }
 

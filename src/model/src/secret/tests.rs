@@ -7,7 +7,7 @@ use crate::{
     command::{BuildAction, Command, EnvironmentAction, PipelineAction, RolloutAction},
     event::{EventKind, Subject},
     ids::ReleaseId,
-    pipeline::{ConsideredRefByCommit, PipelineEdit, SkipReason, Source},
+    pipeline::{PipelineEdit, SkipReason, Source},
     pipeline_file::PipelineFile,
     principal::{Principal, Role},
     rejection::RuleError,
@@ -247,21 +247,18 @@ fn commit_that_was_refused_is_built_again_when_merged_and_no_other_branch_borrow
 }
 
 #[test]
-fn refusal_names_the_limit_of_refs_for_which_forks_do_not_count() {
-    let deploy = |others: &str, count: usize, branch: &str| {
-        let (mut world, file) = fleet();
-        world.ok(set(None, Scope { branches: [branch.into()].into(), ..shop() }));
-        for git_ref in (0..count).map(|number| format!("{others}/{number}/head")).chain(["refs/heads/v1".into()]) {
-            world.put(&ConsideredRefByCommit { pipeline: name("shop"), commit: commit(1), git_ref });
-        }
-        let release = world.release(1, &file);
-        world.start(&release, Deploy).map(drop).map_err(|refusal| refusal.to_string())
-    };
-    assert_eq!(deploy("refs/heads/a", 98, "v1"), Ok(()));
-    assert!(deploy("refs/heads/a", 99, "v1").unwrap_err().contains("only the first 100 refs"));
-    assert!(deploy("refs/heads/a", 97, "other").unwrap_err().contains("pushed to certain branches"));
-    assert_eq!(deploy("refs/heads/a", 200, "main"), Ok(()), "the build's own ref always counts");
-    assert_eq!(deploy("refs/changes", 200, "v1"), Ok(()), "these refs of forks come before branches by name");
+fn release_of_another_branch_gets_no_secret_of_the_branch_that_moves_to_its_commit() {
+    let (mut world, file) = fleet();
+    world.ok(set(None, Scope { branches: ["main".into()].into(), ..shop() }));
+    let (git_ref, resources) = ("refs/heads/topic".to_owned(), Default::default());
+    let push =
+        BuildAction::Request { pipeline: name("shop"), commit: commit(1), git_ref, cause: Cause::Push, again: false, resources };
+    let Subject::Build(of_topic) = world.ok(push).outcome.subject else { panic!("no build") };
+    let of_main = world.request(1);
+    world.built(of_topic, 1, &file);
+    world.built(of_main, 1, &file);
+    assert_eq!(world.start(&name("shop@1"), Deploy).unwrap_err().code(), "secret_refused");
+    world.start(&name("shop@2"), Deploy).unwrap();
 }
 
 #[test]

@@ -114,7 +114,14 @@ mod tests {
         let (mut world, _) = World::with_fleet(0, FILE);
         at_forge(&mut world);
         let git_ref = "refs/heads/main".to_owned();
-        world.put(&ConsideredRef { pipeline: name("shop"), git_ref, commit: commit(1), skipped: None, before_skips: None });
+        world.put(&ConsideredRef {
+            pipeline: name("shop"),
+            git_ref,
+            commit: commit(1),
+            skipped: None,
+            before_skips: None,
+            deploys_from: crate::ids::BuildId(1),
+        });
         let count = |sender: &str, repository: &str, event: ForgeEvent| {
             let delivery = Delivery { repository: Some(repository.to_owned()), event };
             concerned(&world.tables, vec![Reach::Forge(name(sender))], &delivery).unwrap().len()

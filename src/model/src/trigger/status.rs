@@ -110,7 +110,7 @@ pub(crate) fn queue<T: Tables>(tables: &mut T, before: Option<&Build>, build: &B
         return Ok(());
     }
     // An older build may end after the one that took its place. An import sends no status, so the older one must end its own.
-    let newest: Option<BuildByCommit> = tables.get(&key(build.pipeline.as_str()).then(build.commit.as_str()))?;
+    let newest: Option<BuildByCommit> = tables.get(&BuildByCommit::key_of(&build.pipeline, &build.commit, &build.git_ref))?;
     if let Some(newest) = newest.filter(|newest| newest.build != build.id)
         && tables.get::<Build>(&key(newest.build.0))?.is_none_or(|newest| newest.cause != Cause::Import)
     {

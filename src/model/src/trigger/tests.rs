@@ -252,7 +252,14 @@ fn default_branch_is_recorded_and_followed_beyond_the_most_branches() {
 #[test]
 fn branch_beyond_the_most_is_counted_and_displaces_none() {
     let refs = Vec::from_iter((0..=10_000).map(|number| (format!("refs/heads/b{number}"), commit(1))));
-    let seen = |(git_ref, commit)| ConsideredRef { pipeline: name("shop"), git_ref, commit, skipped: None, before_skips: None };
+    let seen = |(git_ref, commit)| ConsideredRef {
+        pipeline: name("shop"),
+        git_ref,
+        commit,
+        skipped: None,
+        before_skips: None,
+        deploys_from: crate::ids::BuildId(1),
+    };
     let considered = Vec::from_iter(refs[1..].iter().cloned().map(seen));
     let found = compare(&world().get(key("shop")), &considered, None, &refs);
     assert_eq!((found.moved, found.ignored), (Vec::new(), 1));
@@ -272,7 +279,14 @@ fn build_ends_its_status_although_its_commit_was_imported_meanwhile() {
 fn listing_leads_to_moved_branches_and_to_pull_requests_that_are_new_or_were_announced() {
     let mut world = world();
     let at = |(git_ref, number): (&str, u8)| (format!("refs/{git_ref}"), commit(number));
-    let seen = |(git_ref, commit)| ConsideredRef { pipeline: name("shop"), git_ref, commit, skipped: None, before_skips: None };
+    let seen = |(git_ref, commit)| ConsideredRef {
+        pipeline: name("shop"),
+        git_ref,
+        commit,
+        skipped: None,
+        before_skips: None,
+        deploys_from: crate::ids::BuildId(1),
+    };
     let considered = [("heads/gone", 1), ("heads/same", 2)].map(at).map(seen);
     let branches = [("heads/a", 3), ("heads/a b", 3), ("heads/same", 2), ("heads/trunk", 4), ("tags/v1", 5)];
     let mut refs = Vec::from_iter(branches.into_iter().chain([("pull/1/head", 6), ("pull/2/head", 7)]).map(at));

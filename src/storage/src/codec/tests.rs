@@ -31,7 +31,7 @@ use swell_model::{
     image::{ImageAction, ImageByName, StoredImage},
     lifecycle::{Cleanup, ReleaseNumbers},
     notification::NotificationCursor,
-    pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline},
+    pipeline::{ConsideredRef, Pipeline},
     principal::Role,
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, ReleaseUse},
     repository::{Bundle, Ref, RefUpdate, Repository},
@@ -83,7 +83,6 @@ macro_rules! of_table {
             Table::Cleanups => $function::<Cleanup>($argument),
             Table::ReleaseNumbers => $function::<ReleaseNumbers>($argument),
             Table::ConsideredRefs => $function::<ConsideredRef>($argument),
-            Table::ConsideredRefsByCommit => $function::<ConsideredRefByCommit>($argument),
             Table::Forges => $function::<Forge>($argument),
             Table::Triggers => $function::<Trigger>($argument),
             Table::TriggersByRepository => $function::<TriggerByRepository>($argument),
@@ -232,7 +231,7 @@ fn print_golden() {
     let version = Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true });
     world.ok(SecretAction::Set { name: name("db"), environment: None, version, scope: None, why: None });
     let pins = [(name("production"), [(name("db"), 1)].into())].into();
-    world.put(&ReleaseSecrets { release: name("shop@1"), refs: ["refs/heads/main".to_owned()].into(), pins });
+    world.put(&ReleaseSecrets { release: name("shop@1"), git_ref: Some("refs/heads/main".to_owned()), pins });
     world.ok(TokenAction::Create { hash: artifact(9).digest, grant, lifetime: Millis::from_secs(60), why: None });
     world.put(&Deployment { stable: Some(name("shop@1")), ..world.deployment() });
     let (environment, pipeline) = (name("production"), name("shop"));

@@ -1,16 +1,9 @@
 //! Branches that are not like the others: protected ones, and the default one.
 
 use crate::{
-    apply::{
-        testing::{FILE, World, artifact, commit, name},
-        tests::builds::{end, failed, take},
-    },
+    apply::testing::{FILE, World, artifact, commit, name},
     build::{
-        AttemptEnd, Build, BuildState, Cause, Phase, PipelineLoad, Resources,
-        apply::OPEN_BUILDS_MAX,
-        assignment::may_fetch,
-        branches::{RefState, branches_served},
-        queue::scheduler_input,
+        Build, BuildState, Cause, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, assignment::may_fetch, queue::scheduler_input,
         secrets::logins_of,
     },
     command::{BuildAction, RepositoryAction},
@@ -18,7 +11,6 @@ use crate::{
     ids::BuildId,
     pipeline::{GitLogin, Pipeline, Source, SourceAccess},
     pipeline_file::PipelineFile,
-    principal::{Principal, Role},
     repository::RefUpdate,
     tables::key,
 };
@@ -106,9 +98,6 @@ fn default_branch_is_built_before_older_builds_and_when_other_branches_fill_the_
     assert_eq!(world.refused(request("c", 3)), "too_many_open_builds");
     world.ok(request("main", 4));
     assert_eq!(next(&world), BuildId(first + 2));
-    // A fast-forward to a commit whose build is queued.
-    world.ok(request("main", 2));
-    assert_eq!(next(&world), BuildId(first + 1));
 }
 
 #[test]
@@ -156,27 +145,6 @@ fn fork_is_checked_out_with_no_login_but_that_of_the_source() {
 }
 
 #[test]
-fn queued_build_passes_to_the_default_branch_first_and_to_no_fork_or_branch_with_its_own_build() {
-    let (topic, other) = ("refs/heads/topic", "refs/heads/a");
-    let cases = [
-        (vec![(other, Cause::Push), (MAIN, Cause::Push)], (BuildState::Queued, MAIN, true)),
-        (vec![(other, Cause::Push)], (BuildState::Queued, other, false)),
-        (vec![(FORK, Cause::Push)], (BuildState::Superseded, topic, false)),
-        (vec![(other, Cause::Push), (other, Cause::Manual)], (BuildState::Superseded, topic, false)),
-    ];
-    for (requests, expected) in cases {
-        let mut world = world();
-        let first = build_for(&mut world, topic, 1, Cause::Push);
-        for (git_ref, cause) in &requests {
-            build_for(&mut world, git_ref, 1, cause.clone());
-        }
-        build_for(&mut world, topic, 2, Cause::Push);
-        let build: Build = world.get(key(first.0));
-        assert_eq!((build.state, build.git_ref.as_str(), build.is_of_default_branch), expected, "{requests:?}");
-    }
-}
-
-#[test]
 fn default_release_is_forgotten_when_another_branch_becomes_the_default() {
     let mut world = world();
     world.release(1, &PipelineFile::parse(FILE).unwrap());
@@ -210,7 +178,7 @@ fn build_by_hand_is_the_default_release_only_if_it_names_the_default_branch_even
 fn default_release_of_the_head_is_replaced_by_a_later_build_of_the_head() {
     let (mut world, file) = (world(), PipelineFile::parse(FILE).unwrap());
     world.release(1, &file);
-    let repeated = pushed(&mut world, MAIN, true);
+    let repeated = build_for(&mut world, MAIN, 1, Cause::Manual);
     world.built(repeated, 1, &file);
     assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(2));
 }
@@ -230,125 +198,28 @@ fn default_release_of_the_head_is_replaced_by_an_import_and_not_by_a_push_that_w
     assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(3));
 }
 
-/// The refs of the builds that wait for a runner.
-fn queued_refs(world: &World) -> Vec<String> {
-    let queue = scheduler_input(&world.tables, &[].into()).unwrap().queue;
-    queue.into_iter().map(|queued| queued.git_ref).collect()
-}
-
 #[test]
-fn default_branch_gets_one_build_of_its_own_when_the_one_that_it_waits_for_fails_in_its_checkout() {
-    for is_running in [false, true] {
-        let mut world = world();
-        let shared = build_for(&mut world, TOPIC, 1, Cause::Push);
-        if is_running {
-            take(&mut world, shared, 1);
-        }
-        assert_eq!(build_for(&mut world, MAIN, 1, Cause::Push), shared);
-        if !is_running {
-            take(&mut world, shared, 1);
-        }
-        let mut refused = world.command(end(shared, 1, failed(Phase::Checkout)));
-        refused.principal = Principal::new(Role::Runner, "r1");
-        world.propose(refused).unwrap();
-        assert_eq!(queued_refs(&world), [MAIN], "running: {is_running}");
-        let own = build_for(&mut world, MAIN, 1, Cause::Push);
-        let own: Build = world.get(key(own.0));
-        assert_eq!((own.commit, own.cause, own.by.name.as_str()), (commit(1), Cause::Push, "ada"));
-        assert!(own.is_of_default_branch && !own.reuse.is_forced);
-        take(&mut world, own.id, 1);
-        world.ok(end(own.id, 1, failed(Phase::Checkout)));
-        assert!(queued_refs(&world).is_empty(), "the branches do not take turns");
-    }
-}
-
-#[test]
-fn default_branch_gets_no_build_when_the_one_that_it_waits_for_is_canceled_or_fails_in_a_script() {
-    for (is_canceled, ending) in [(true, AttemptEnd::Canceled), (true, failed(Phase::Checkout)), (false, failed(Phase::Build))] {
-        let mut world = world();
-        let shared = build_for(&mut world, TOPIC, 1, Cause::Push);
-        build_for(&mut world, MAIN, 1, Cause::Push);
-        take(&mut world, shared, 1);
-        if is_canceled {
-            world.ok(BuildAction::Cancel { build: shared, why: None });
-        }
-        world.ok(end(shared, 1, ending));
-        assert!(queued_refs(&world).is_empty(), "canceled: {is_canceled}");
-    }
-}
-
-#[test]
-fn default_branch_gets_no_build_for_a_failed_checkout_that_it_does_not_wait_for() {
-    let mut moved_on = world();
-    let shared = build_for(&mut moved_on, TOPIC, 1, Cause::Push);
-    build_for(&mut moved_on, MAIN, 1, Cause::Push);
-    build_for(&mut moved_on, "refs/heads/other", 1, Cause::Push);
-    let next = build_for(&mut moved_on, MAIN, 2, Cause::Push);
-    moved_on.ok(BuildAction::Cancel { build: next, why: None });
-
-    let mut built = world();
-    built.release(1, &PipelineFile::parse(FILE).unwrap());
-    let by_hand = build_for(&mut built, TOPIC, 1, Cause::Manual);
-
-    for (mut world, build) in [(moved_on, shared), (built, by_hand)] {
-        take(&mut world, build, 1);
-        world.ok(end(build, 1, failed(Phase::Checkout)));
-        assert!(queued_refs(&world).is_empty(), "{build}");
-    }
-}
-
-#[test]
-fn build_that_is_being_canceled_stands_for_no_branch_that_moves_to_its_commit() {
+fn each_branch_at_a_commit_gets_a_build_whose_end_does_not_touch_the_other() {
     let mut world = world();
-    let stopping = build_for(&mut world, TOPIC, 1, Cause::Push);
-    take(&mut world, stopping, 1);
-    world.ok(BuildAction::Cancel { build: stopping, why: None });
-    assert_eq!(build_for(&mut world, TOPIC, 1, Cause::Push), stopping, "the same push, delivered again");
-    assert_ne!(build_for(&mut world, MAIN, 1, Cause::Push), stopping);
-}
-
-/// Requests the build of a push, and returns it.
-fn pushed(world: &mut World, git_ref: &str, again: bool) -> BuildId {
-    let (pipeline, commit, cause, resources) = (name("shop"), commit(1), Cause::Push, Resources::default());
-    let applied = world.ok(BuildAction::Request { pipeline, commit, git_ref: git_ref.into(), cause, again, resources });
-    let Subject::Build(build) = applied.outcome.subject else { panic!("not a build") };
-    build
+    let of_topic = build_for(&mut world, TOPIC, 1, Cause::Push);
+    let of_main = build_for(&mut world, MAIN, 1, Cause::Push);
+    let repeated = [TOPIC, MAIN].map(|git_ref| build_for(&mut world, git_ref, 1, Cause::Push));
+    assert_eq!(repeated, [of_topic, of_main], "the same pushes, delivered again");
+    build_for(&mut world, TOPIC, 2, Cause::Push);
+    let states = [of_topic, of_main].map(|build| world.get::<Build>(key(build.0)).state);
+    assert_eq!(states, [BuildState::Superseded, BuildState::Queued]);
 }
 
 #[test]
-fn build_after_a_fast_forward_is_for_its_own_branch_alone() {
-    let (mut world, file) = World::with_fleet(0, FILE);
-    let served =
-        |world: &World, build: BuildId| branches_served(&world.tables, &world.get(key(build.0)), &RefState::Unchanged).unwrap();
-    let first = pushed(&mut world, MAIN, false);
-    world.built(first, 1, &file);
-    let repeated = pushed(&mut world, TOPIC, true);
-    assert_eq!((served(&world, first), served(&world, repeated)), (vec!["main".into(), "topic".into()], vec!["topic".into()]));
-    let by_hand = Build { cause: Cause::Manual, ..world.get(key(repeated.0)) };
-    assert_eq!(branches_served(&world.tables, &by_hand, &RefState::Unchanged).unwrap(), ["main", "topic"]);
-
-    for git_ref in [MAIN, TOPIC, FORK] {
-        assert_eq!(pushed(&mut world, git_ref, false), repeated, "{git_ref} needs no release of it");
+fn running_build_is_deployed_after_a_later_push_but_not_after_a_reset() {
+    for (pushed_meanwhile, is_deployed) in [(3, true), (1, false)] {
+        let (mut world, file) = World::with_fleet(2, &format!("{FILE}auto = [\"main\"]\n"));
+        world.put(&Pipeline { supersede: false, ..world.get(key("shop")) });
+        world.release(1, &file);
+        let running = world.request(2);
+        world.request(pushed_meanwhile);
+        world.built(running, 2, &file);
+        let waiting = world.rollout(world.deployment().next.unwrap()).head.release;
+        assert_eq!(waiting == name("shop@2"), is_deployed, "commit {pushed_meanwhile}");
     }
-    let meanwhile = pushed(&mut world, "refs/heads/second", false);
-    assert_eq!(served(&world, meanwhile), ["second"], "it would have waited in vain");
-    world.built(repeated, 1, &file);
-    world.built(meanwhile, 1, &file);
-    assert_eq!(pushed(&mut world, "refs/heads/third", false), meanwhile, "a release that exists is deployed for any branch");
-}
-
-#[test]
-fn build_after_a_fast_forward_passes_to_no_other_branch_and_hides_no_build_that_one_waits_for() {
-    let state = |world: &World, build: BuildId| {
-        let build: Build = world.get(key(build.0));
-        (build.state, build.git_ref)
-    };
-    let mut world = World::with_fleet(0, FILE).0;
-    let first = pushed(&mut world, TOPIC, false);
-    assert_eq!(pushed(&mut world, MAIN, false), first);
-    let repeated = pushed(&mut world, "refs/heads/beta", true);
-    world.ok(request("topic", 2));
-    assert_eq!(state(&world, first), (BuildState::Queued, MAIN.to_owned()), "beta has a build of its own");
-    world.ok(request("beta", 3));
-    assert_eq!(state(&world, repeated).0, BuildState::Superseded);
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    apply::{Applied, testing::*},
+    apply::testing::*,
     build::apply::OPEN_BUILDS_MAX,
     build::{
         AttemptEnd, Build, BuildCount, BuildFailure, BuildState, Cause, LiveAttempt, OpenBuild, Phase, PipelineLoad, QueuedBuild,
@@ -132,16 +132,15 @@ fn commit_of_a_canceled_build_is_built_when_it_is_pushed_to_another_branch() {
 }
 
 #[test]
-fn failed_commit_is_built_again_only_for_another_branch_and_only_if_its_checkout_failed() {
-    for (phase, is_built_again) in [(Phase::Checkout, true), (Phase::Build, false)] {
-        let mut world = world();
-        let build = world.request(1);
-        reach(&mut world, build, 1, phase);
-        world.ok(end(build, 1, failed(phase)));
-        world.request(2);
-        assert_eq!(world.request(1), build, "{phase}: its own branch came back to it");
-        assert_eq!(other_branch(&mut world, 1) != build, is_built_again, "{phase}");
-    }
+fn failed_commit_is_built_again_for_each_push_that_moves_a_branch_to_it() {
+    let mut world = world();
+    let build = world.request(1);
+    reach(&mut world, build, 1, Phase::Build);
+    world.ok(end(build, 1, failed(Phase::Build)));
+    assert_eq!(world.request(1), build, "the same push, delivered again");
+    assert_ne!(other_branch(&mut world, 1), build);
+    world.request(2);
+    assert_ne!(world.request(1), build, "its own branch came back to it");
 }
 
 #[test]
@@ -255,9 +254,9 @@ fn older_build_that_ends_later_does_not_replace_a_newer_one_automatically() {
     let old = world.request(1);
     take(&mut world, old, 1);
     world.ok(end(old, 1, lost()));
-    let newer = other_branch(&mut world, 2);
+    let Subject::Build(newer) = world.ok(push_to("release/7", 2)).outcome.subject else { panic!("not a build") };
     take(&mut world, newer, 1);
-    // The older one is still queued while the newer one runs; `next` does not deploy.
+    // The older one is still queued while the newer one runs.
     for phase in Phase::ALL {
         world.ok(BuildAction::RecordPhase { build: newer, attempt: 1, phase: phase_record(phase) });
     }
@@ -265,35 +264,19 @@ fn older_build_that_ends_later_does_not_replace_a_newer_one_automatically() {
         let file = Box::new(file.clone());
         BuildAction::Succeed { build, attempt, artifact: artifact(number), file, log: None }
     };
-    assert_eq!(world.ok(succeed(newer, 1, 2)).outcome.created.len(), 1, "only the release");
-    // A fast-forward: a branch that deploys itself comes to a commit that was built for another one.
-    let moved = world.ok(push_to("release/7", 2));
-    assert!(matches!(moved.outcome.created[..], [Subject::Rollout(_)]), "{:?}", moved.outcome);
-    assert!(world.ok(push_to("release/7", 2)).outcome.created.is_empty(), "said twice");
+    let created = world.ok(succeed(newer, 1, 2)).outcome.created;
+    assert!(matches!(created[..], [Subject::Release(_), Subject::Rollout(_)]), "{created:?}");
     reach(&mut world, old, 2, Phase::Upload);
     let late = world.ok(succeed(old, 2, 1));
     assert!(late.events.iter().any(|event| event.kind == EventKind::ReleaseDeploySkipped), "{:?}", late.events);
 }
 
 #[test]
-fn reset_of_a_branch_to_an_earlier_commit_records_why_that_is_not_deployed() {
+fn branch_that_is_reset_to_an_earlier_commit_is_built_and_deployed() {
     let (mut world, file) = World::with_fleet(2, &format!("{FILE}auto = [\"main\"]\n"));
-    world.release(1, &file);
-    world.release(2, &file);
-    let skipped = |applied: &Applied| applied.events.iter().filter(|event| event.kind == EventKind::ReleaseDeploySkipped).count();
-    assert_eq!(skipped(&world.ok(request(1))), 1);
-    assert_eq!(skipped(&world.ok(request(1))), 0, "the same push was delivered twice");
-}
-
-#[test]
-fn branch_that_comes_to_the_deployed_commit_deploys_nothing_again() {
-    let (mut world, file) = World::with_fleet(2, &format!("{FILE}auto = [\"main\", \"release/*\"]\n"));
-    world.release(1, &file);
-    let by_itself = world.deployment().next.unwrap();
-    world.begin(by_itself);
-    world.complete(by_itself);
-    let moved = world.ok(push_to("release/7", 1));
-    assert_eq!((moved.outcome.created, moved.events), (Vec::new(), Vec::new()), "nor is it an error");
+    let releases = [1, 2, 1].map(|number| world.release(number, &file));
+    assert_eq!(releases[2], name("shop@3"));
+    assert_eq!(world.rollout(world.deployment().next.unwrap()).head.release, releases[2]);
 }
 
 #[test]

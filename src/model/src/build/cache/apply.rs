@@ -69,15 +69,10 @@ fn make_offer<T: Tables>(
     let scopes = Scopes::of(&*context.tables, &build)?;
     let mut offer = Offer { owner: scopes.owner, scope: scopes.written.clone(), ..Offer::default() };
     let unchanged = scopes.unchanged(&*context.tables, lookup.inputs)?.filter(|_| !build.reuse.is_forced && !build.is_of_fork());
-    // Also a cache that the default branch lacks makes a difference: only a build of its own can save one for it.
-    let mut is_as_on_default = true;
-    if let Some((found, is_of_default)) = unchanged.filter(|(found, _)| intact == Some(found.build)) {
-        (offer.unchanged_since, is_as_on_default) = (Some(found.build), is_of_default);
-    }
+    offer.unchanged_since = unchanged.map(|found| found.build).filter(|found| intact == Some(*found));
     for key in lookup.caches.iter().filter(|_| offer.unchanged_since.is_none()) {
         let found = scopes.cache(&*context.tables, &build, *key)?;
         let is_exact = found.as_ref().is_some_and(|saved| saved.cache.key == *key);
-        is_as_on_default &= is_exact && found.as_ref().map(|saved| &saved.scope) == scopes.default.as_ref();
         offer.caches.push(found.as_ref().map(|saved| OfferedCache {
             index: saved.cache.index,
             is_exact,
@@ -87,7 +82,6 @@ fn make_offer<T: Tables>(
             saved.put_as_used(context.tables)?;
         }
     }
-    build.reuse.is_bound_to_ref |= scopes.own.is_some() && !is_as_on_default;
     build.reuse.inputs = scopes.written.as_ref().map(|scope| scopes.name_of(scope, lookup.inputs));
     build.reuse.offer = Some(Box::new(offer));
     save(context, build)

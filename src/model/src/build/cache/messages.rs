@@ -93,8 +93,6 @@ pub struct NewCache {
 pub struct Reuse {
     /// Whether it is to run even if its inputs are unchanged.
     pub is_forced: bool,
-    /// Whether its result counts for its own ref alone: another ref that moves to its commit gets a build of its own.
-    pub is_bound_to_ref: bool,
     /// The name under which later builds of the same inputs find it.
     pub inputs: Option<Digest>,
     /// The offer to its live attempt.

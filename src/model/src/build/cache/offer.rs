@@ -7,17 +7,14 @@ use super::{
     state::{BuildByInputs, SavedCache},
 };
 use crate::{
-    build::{Build, Cause, is_fork_ref, secrets::secrets_of},
+    build::{Build, Cause, secrets::secrets_of},
     digest::Digest,
     ids::BuildId,
     image::pin,
-    pipeline::{ConsideredRef, ConsideredRefByCommit, Pipeline, Source, considered_key, push::default_ref},
+    pipeline::{ConsideredRef, Pipeline, Source, considered_key, push::default_ref},
     release::{Artifact, Release, release_key},
-    tables::{ReadTables, Scan, TablesError, key},
+    tables::{ReadTables, TablesError, key},
 };
-
-/// The most refs at one commit that are read.
-const REFS_READ_MAX: usize = 8;
 
 /// The scopes of one build. A scope is a ref, whose builds trust each other.
 #[derive(Debug, Default)]
@@ -70,11 +67,6 @@ impl Scopes {
             Some(head) => (build.git_ref.clone(), head.commit == build.commit),
             None => (format!("by hand {}", build.git_ref), true),
         };
-        // The release will be deployed for every ref that stands at the commit.
-        let of_commit = Scan::prefix(key(build.pipeline.as_str()).then(build.commit.as_str()));
-        let here: Vec<ConsideredRefByCommit> = tables.scan(&of_commit, REFS_READ_MAX)?;
-        let is_other = |here: &ConsideredRefByCommit| here.git_ref != build.git_ref && !is_fork_ref(&here.git_ref);
-        let is_shared = here.len() == REFS_READ_MAX || here.iter().any(is_other);
         let source = match &pipeline.source {
             Source::Hosted(name) => name.as_str(),
             Source::Remote(url) => url.as_str(),
@@ -85,7 +77,7 @@ impl Scopes {
         let created_at = pipeline.created_at.0.to_string();
         Ok(Self {
             owner: digest_of([pipeline.name.as_str(), source, created_at.as_str()].into_iter().chain(private)),
-            own: (!is_shared && default.as_ref() != Some(&scope)).then(|| scope.clone()),
+            own: (default.as_ref() != Some(&scope)).then(|| scope.clone()),
             // A tag is built once.
             written: (is_writer && !build.git_ref.starts_with("refs/tags/")).then_some(scope),
             default,
@@ -97,13 +89,13 @@ impl Scopes {
         digest_of([&self.owner.0[..], scope.as_bytes(), &inputs.0[..]])
     }
 
-    /// Finds a build of the same inputs, and whether it is one of the default branch.
-    pub fn unchanged(&self, tables: &impl ReadTables, inputs: Digest) -> Result<Option<(Unchanged, bool)>, TablesError> {
+    /// Finds a build of the same inputs, on the default branch or on the build's own ref.
+    pub fn unchanged(&self, tables: &impl ReadTables, inputs: Digest) -> Result<Option<Unchanged>, TablesError> {
         for scope in self.default.iter().chain(&self.own) {
             if let Some(found) = tables.get::<BuildByInputs>(&key(self.name_of(scope, inputs).hex().as_str()))?
                 && let Some(unchanged) = Unchanged::of(tables, found.build)?
             {
-                return Ok(Some((unchanged, self.default.as_ref() == Some(scope))));
+                return Ok(Some(unchanged));
             }
         }
         Ok(None)

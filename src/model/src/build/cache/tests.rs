@@ -51,7 +51,7 @@ fn start(world: &mut World, build: BuildId, tree: u8, lock: u8) -> Offer {
     world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
     let lookup = Lookup { inputs: Digest([tree; 32]), caches: vec![key_of(lock)] };
     let scopes = Scopes::of(&world.tables, &world.get(key(build.0))).unwrap();
-    let intact = scopes.unchanged(&world.tables, lookup.inputs).unwrap().map(|(found, _)| found.build);
+    let intact = scopes.unchanged(&world.tables, lookup.inputs).unwrap().map(|found| found.build);
     world.ok(CacheAction::Offer { build, attempt: 1, lookup, intact });
     *world.get::<Build>(key(build.0)).reuse.offer.unwrap_or_default()
 }
@@ -217,17 +217,13 @@ fn fast_forward_takes_no_build_that_had_the_cache_of_its_branch() {
     let world = &mut world();
     push(world, MAIN, 1, 1);
     push(world, TOPIC, 2, 1);
-    assert_eq!(request(world, MAIN, 2, Cause::Push), BuildId(2), "it had the cache of main");
     push(world, TOPIC, 3, 2);
     let running = request(world, TOPIC, 4, Cause::Push);
     start(world, running, 4, 2);
     let own = request(world, MAIN, 4, Cause::Push);
     succeed(world, running, "");
-    assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(2));
+    assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(1));
     assert_eq!(start(world, own, 4, 2).caches[0].unwrap().saved_by, BuildId(1));
-    let queued = request(world, TOPIC, 5, Cause::Push);
-    assert_eq!(request(world, MAIN, 5, Cause::Push), queued);
-    assert_eq!(start(world, queued, 5, 2).caches[0].unwrap().saved_by, BuildId(1));
 }
 
 #[test]

@@ -30,9 +30,8 @@ fn the_example_says_what_it_seems_to_say() {
     assert_eq!(deploy.strategy, Strategy::Canary);
     assert_eq!(deploy.waves, [Amount::Count(1), share(1000), share(5000), share(10_000)]);
     assert_eq!((deploy.order.clone(), deploy.spread), (Order::Region, Spread::Zone));
-    let branches = ["main", "mainly", "release/2/x", "release/2"].map(String::from);
-    assert_eq!(deploy.automatic_branch(&branches), Some(&branches[0]));
-    assert_eq!(deploy.automatic_branch(&branches[1..]), Some(&branches[3]));
+    let branches = ["main", "mainly", "release/2/x", "release/2"];
+    assert_eq!(branches.map(|branch| deploy.is_automatic_for(branch)), [true, false, false, true]);
     let env = file.env_of(&"api".parse().unwrap(), &production);
     assert_eq!((env["LOG"].as_str(), env["LISTEN"].as_str()), ("warn", "0.0.0.0:${port.http}"));
 }

@@ -330,6 +330,6 @@ fn branch_pattern_that_cannot_be_compiled_matches_nothing_and_does_not_panic() {
         let pattern = "{".repeat(depth) + "main" + &"}".repeat(depth);
         let text = format!("[service.app]\ncommand = ['app']\n[deploy.production]\nauto = ['{pattern}']");
         let file = PipelineFile::parse(&text).unwrap();
-        assert_eq!(file.deploy.values().any(|deploy| deploy.automatic_branch(&["main".into()]).is_some()), matches, "{depth}");
+        assert_eq!(file.deploy.values().any(|deploy| deploy.is_automatic_for("main")), matches, "{depth}");
     }
 }

@@ -194,12 +194,12 @@ pub(crate) fn quarantine<T: Tables>(
 pub(crate) fn create_automatic_rollouts<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
-    branches: &[String],
-    by: &Principal,
+    branch: &str,
 ) -> Result<(), RuleError> {
     for (environment, deploy) in &release.file.deploy {
-        let Some(branch) = deploy.automatic_branch(branches) else { continue };
-        create_automatic(context, environment, release, StartReason::Branch(branch.clone()), by)?;
+        if deploy.is_automatic_for(branch) {
+            create_automatic(context, environment, release, StartReason::Branch(branch.to_owned()), &release.by)?;
+        }
     }
     Ok(())
 }

@@ -49,7 +49,7 @@ pub(crate) fn reconfigure<T: Tables>(
     let release =
         Release { id: id.clone(), file, by: by.clone(), authors: base.authors.clone().and(&by), created_at: context.at, ..base };
     context.tables.put(&release)?;
-    pins::inherit_refs(context, stable, &release)?;
+    pins::inherit_ref(context, stable, &release)?;
     uses::add_release(context.tables, &release)?;
     let event = context.event(Subject::Release(id.clone()), EventKind::ReleaseCreated);
     event.data(DataKey::Release, stable).data(DataKey::Artifact, release.artifact).why_given(why.as_ref());
