@@ -10,7 +10,7 @@ use swell_model::{
     fleet::TargetInfo,
     ids::PipelineName,
     image::IMAGES_ONLY_FILE,
-    pipeline_file::{InterpolationError, Log, SecretUse, Variable, expand},
+    pipeline_file::{InterpolationError, SecretUse, Variable, expand},
 };
 use swell_sandbox::{
     cgroup::Limits,
@@ -48,9 +48,6 @@ impl Launch {
     /// Of the present run of `instance`, whose release is unpacked in `folder`.
     pub fn of(pipeline: &PipelineName, instance: &Instance, folder: &Path, host: &HostInfo) -> Result<Self, Refusal> {
         let service = &instance.settings.settings;
-        if service.log == Log::Journald {
-            tracing::warn!(service = %instance.service, "keeping output in files, this agent does not write to journald");
-        }
         let id = format!("{pipeline}-{}", instance.name());
         let lookup = |variable: &Variable| variable_of(variable, pipeline, instance, &id, host);
         let fill = |text: &String| expand(text, lookup).map_err(|error| not_filled(instance, text, &error));

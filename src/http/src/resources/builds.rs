@@ -174,7 +174,7 @@ pub struct CreateBuild {
     again: bool,
 }
 
-/// Requests a build of a commit. Returns the existing build if the commit has one, unless `again` is set.
+/// Requests a build of a commit. Returns the existing build if the commit has one for that ref, unless `again` is set.
 #[utoipa::path(
     post, path = "/v1/builds", operation_id = "createBuild", tag = "builds",
     request_body = CreateBuild,
@@ -242,11 +242,11 @@ pub async fn verify(
         }
         .into());
     };
-    // An unchanged rebuild took its artifact from an earlier build, perhaps of another runner.
+    // An unchanged rebuild took its artifact from an earlier build, perhaps of another runner and another commit.
     let maker = live_or_archived(&app, first.reuse.unchanged_since.unwrap_or(id)).await?;
     let runner = maker.attempts.last().map(|attempt| attempt.runner.clone());
     let cause = Cause::Verify(Box::new(Verification { build: maker.id, artifact, runner }));
-    let Build { pipeline, commit, git_ref, resources, .. } = first;
+    let Build { pipeline, commit, git_ref, resources, .. } = maker;
     let outcome =
         app.propose(caller, guards, BuildAction::Request { pipeline, commit, git_ref, cause, again: true, resources }).await?;
     Ok(shown(&app, build_id(&outcome)?).await?.after(&outcome))

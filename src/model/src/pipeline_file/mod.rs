@@ -35,7 +35,7 @@ pub use interpolate::{InterpolationError, Variable, expand, variables};
 pub use paths::PathFilter;
 pub use quantities::Thousandths;
 pub use schema::json_schema;
-pub use service::{Limits, Log, Port, SecretUse, Service, Signal, Start, Stop};
+pub use service::{Limits, Port, SecretUse, Service, Signal, Start, Stop};
 pub use task::{EnvironmentSettings, Task};
 
 #[cfg(test)]

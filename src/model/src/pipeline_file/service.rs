@@ -73,8 +73,6 @@ pub struct Service {
     pub health: Health,
     /// Settings for stopping an instance.
     pub stop: Stop,
-    /// Destination of its output.
-    pub log: Log,
 }
 
 impl Default for Service {
@@ -94,7 +92,6 @@ impl Default for Service {
             limits: Limits::default(),
             health: Health::default(),
             stop: Stop::default(),
-            log: Log::File,
         }
     }
 }
@@ -137,7 +134,6 @@ impl Service {
             limits: section.or("limits", Limits::default(), Limits::read),
             health: section.or("health", Health::default(), Health::read),
             stop: section.or("stop", Stop { drain, ..Stop::default() }, |value| Stop::read(value, drain)),
-            log: section.or("log", Log::File, |value| value.word(&[("file", Log::File), ("journald", Log::Journald)])),
             image: image.filter(|name| name.as_str() != "host"),
             pinned: None,
             select: select.into_iter().filter_map(|(name, value)| Some((name, value.any_text()?))).collect(),
@@ -365,16 +361,6 @@ impl Signal {
     pub fn name(self) -> &'static str {
         Self::WORDS.iter().find(|(_, signal)| *signal == self).map_or("TERM", |(name, _)| name)
     }
-}
-
-/// Destination of a service's output.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum Log {
-    /// A file that the agent rotates.
-    File,
-    /// The target's journal.
-    Journald,
 }
 
 /// Reads a program and its arguments.
