@@ -24,6 +24,7 @@ const AGENTS: u32 = 10_000;
 
 /// Changes one flag five times.
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
+    report.versions(&[("swell-loadgen", env!("CARGO_PKG_VERSION").to_owned())]);
     let (server, agents) = (Server::start(setup).await?, if setup.quick { 200 } else { AGENTS });
     let fleet = Scale { agents, pipelines: 0, ..Scale::base(setup.quick) }.set_up(&server).await?;
     server.create_pipeline(&pipeline_name(0)).await?;

@@ -5,12 +5,10 @@
 //! It measures processes from outside: the `swell` beside it in the same folder (or `--swell PATH`) and the peers that are installed.
 //! What it starts it ends, and what it writes it removes.
 
-mod abuse;
 mod apply;
 mod builds;
 mod cache;
 mod canary;
-mod catch_up;
 mod cluster;
 mod container;
 mod distribution;
@@ -21,15 +19,12 @@ mod fleet;
 mod gateway;
 mod goal;
 mod history;
-mod logs;
 mod process;
 mod projects;
 mod report;
 mod restore;
 mod sample;
-mod scrub;
 mod server;
-mod soak;
 mod start;
 mod writes;
 
@@ -48,14 +43,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// What each benchmark is called and measures.
-const BENCHES: [(&str, &str); 22] = [
-    ("abuse", "requests of a bystander under each hostile load, beside their usual time"),
+const BENCHES: [(&str, &str); 17] = [
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
     ("cache", "a build with 10 GiB of cache beside 100 MiB; unchanged inputs; the hit rate over a real history"),
     ("canary", "requests that a bad release fails until the traffic is back; the time of a rollback"),
     ("flags", "the time until 10,000 agents have a changed feature flag"),
-    ("catch-up", "a server that was away catches up under load: time, memory"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
     ("distribution", "50 MB to 40 agents on shaped links, beside the bound, aria2 and the origin alone; 50,000 in the simulator"),
     ("failover", "from the end of a leader to the next write, beside etcd; a planned transfer"),
@@ -63,11 +56,8 @@ const BENCHES: [(&str, &str); 22] = [
     ("fleet3", "three servers with 50,000 agents, 5,000 over TLS: the same, and a leader that is killed"),
     ("gateway", "requests a second through the gateway, beside HAProxy and nginx"),
     ("history", "a server after 30 days beside its first day: start, requests, memory, snapshot"),
-    ("logs", "a build's log of 256 MiB: its last lines and all of it, as text and JSON"),
     ("projects", "six real projects, built twice with one index in reach, and deployed; PROJECTS=c,java selects"),
     ("restore", "1 GiB of state into a backup, and from there to a server that is ready"),
-    ("scrub", "megabytes of output a second in which one core masks secrets"),
-    ("soak", "an hour of rollouts to 17,000 agents: its end beside its beginning"),
     ("start", "from a push to the first command of its build, beside git and runc"),
     ("writes", "durable commands a second, beside etcd"),
     ("writes-3", "durable commands a second on three servers, beside three etcd"),
@@ -152,13 +142,11 @@ fn one_thread() -> Result<tokio::runtime::Runtime> {
 
 async fn bench(name: &str, setup: &Setup) -> Result<()> {
     match name {
-        "abuse" => abuse::run(setup, Report::new("abuse")).await,
         "apply" => apply::run(setup, Report::new("apply")).await,
         "builds" => builds::run(setup, Report::new("builds")).await,
         "cache" => cache::run(setup, Report::new("cache")).await,
         "canary" => canary::run(setup, Report::new("canary")).await,
         "flags" => flags::run(setup, Report::new("flags")).await,
-        "catch-up" => catch_up::run(setup, Report::new("catch-up")).await,
         "container" => container::run(setup, Report::new("container")).await,
         "distribution" => distribution::run(setup, Report::new("distribution")).await,
         "failover" => failover::run(setup, Report::new("failover")).await,
@@ -166,11 +154,8 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "fleet3" => fleet::three_servers::run(setup, Report::new("fleet3")).await,
         "gateway" => gateway::run(setup, Report::new("gateway")).await,
         "history" => history::run(setup, Report::new("history")).await,
-        "logs" => logs::run(setup, Report::new("logs")).await,
         "projects" => projects::run(setup, Report::new("projects")).await,
         "restore" => restore::run(setup, Report::new("restore")).await,
-        "scrub" => scrub::run(setup, Report::new("scrub")),
-        "soak" => soak::run(setup, Report::new("soak")).await,
         "start" => start::run(setup, Report::new("start")).await,
         "writes" => writes::run(setup, Report::new("writes"), 1).await,
         "writes-3" => writes::run(setup, Report::new("writes-3"), cluster::SERVERS).await,

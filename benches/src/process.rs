@@ -168,12 +168,8 @@ pub struct Usage {
     pub resident: f64,
     /// The part of it that belongs to no file: heap and stacks.
     pub anonymous: f64,
-    /// The most resident memory since the start.
-    pub resident_peak: f64,
     /// Processor time since the start, user and system, in seconds.
     pub cpu_seconds: f64,
-    /// Open descriptors.
-    pub descriptors: f64,
 }
 
 impl Usage {
@@ -193,15 +189,7 @@ impl Usage {
         // Fields 14 and 15, counted after the name, which may contain anything (proc(5)).
         let fields = stat.rsplit_once(") ").map(|(_, fields)| fields).unwrap_or_default();
         let ticks: u64 = fields.split_whitespace().skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-        let descriptors =
-            fs::read_dir(format!("/proc/{id}/fd")).with_context(|| format!("failed to list /proc/{id}/fd"))?.count();
-        Ok(Self {
-            resident: bytes("VmRSS:")?,
-            resident_peak: bytes("VmHWM:")?,
-            anonymous: bytes("RssAnon:")?,
-            cpu_seconds: ticks as f64 / TICKS_PER_SECOND,
-            descriptors: descriptors as f64,
-        })
+        Ok(Self { resident: bytes("VmRSS:")?, anonymous: bytes("RssAnon:")?, cpu_seconds: ticks as f64 / TICKS_PER_SECOND })
     }
 }
 
@@ -212,9 +200,6 @@ mod tests {
     #[test]
     fn usage_of_this_process_is_known() {
         let usage = Usage::of(std::process::id()).unwrap();
-        assert!(
-            usage.resident >= usage.anonymous && usage.anonymous > 0.0 && usage.cpu_seconds >= 0.0 && usage.descriptors > 2.0,
-            "{usage:?}"
-        );
+        assert!(usage.resident >= usage.anonymous && usage.anonymous > 0.0 && usage.cpu_seconds >= 0.0, "{usage:?}");
     }
 }

@@ -30,7 +30,7 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 pub struct Server {
     program: PathBuf,
     /// Further arguments of the next start.
-    pub arguments: Vec<String>,
+    arguments: Vec<String>,
     pub listen: SocketAddr,
     peer_listen: SocketAddr,
     process: Option<Process>,

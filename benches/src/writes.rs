@@ -116,11 +116,6 @@ impl Load {
         Ok(Self { stop, clients })
     }
 
-    /// Whether no write has failed.
-    pub fn runs(&self) -> bool {
-        self.stop.receiver_count() == self.clients.len()
-    }
-
     /// Ends the clients. Returns the time of the slowest write, or why one failed.
     pub async fn stop(self) -> Result<Duration> {
         self.stop.send_replace(true);

@@ -1,10 +1,10 @@
-//! The clients that a server has beside its agents: gateways, watchers and developers. Each connects again when its connection ends.
+//! The clients that a server has beside its agents: gateways and watchers. Each connects again when its connection ends.
 
 use std::time::Duration;
 
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
-use crate::{Error, api::Api, builds, gateway, watcher};
+use crate::{Error, api::Api, gateway, watcher};
 
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
@@ -14,15 +14,13 @@ pub struct Clients {
     tasks: JoinSet<()>,
     routes: watch::Sender<gateway::Received>,
     events: watch::Sender<watcher::Received>,
-    builds: watch::Sender<u64>,
 }
 
-/// What all clients have done so far.
+/// What all clients have received so far.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientTotals {
     pub route_frames: u64,
     pub events: u64,
-    pub builds: u64,
 }
 
 impl Clients {
@@ -46,23 +44,9 @@ impl Clients {
         });
     }
 
-    /// Adds a developer who requests a build of `pipeline` once in `every`.
-    pub fn add_developer(&mut self, api: Api, pipeline: String, every: Duration) {
-        let builds = self.builds.clone();
-        self.tasks.spawn(async move {
-            loop {
-                pause(builds::run(&api, &pipeline, every, &builds).await).await;
-            }
-        });
-    }
-
-    /// Sums up what the clients received and requested.
+    /// Sums up what the clients received.
     pub fn totals(&self) -> ClientTotals {
-        ClientTotals {
-            route_frames: self.routes.borrow().frames,
-            events: self.events.borrow().events,
-            builds: *self.builds.borrow(),
-        }
+        ClientTotals { route_frames: self.routes.borrow().frames, events: self.events.borrow().events }
     }
 }
 

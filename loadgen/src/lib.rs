@@ -1,11 +1,10 @@
 //! Simulated clients of a Groundswell server, by the tens of thousands in one process: agents whose instances are simulated, gateways,
-//! watchers of events, and developers who request builds. The connections and the messages are real.
+//! runners, and watchers of events. The connections and the messages are real.
 //! Used by benchmarks and by hand (`swell-loadgen`).
 //!
 //! It must not know how a server works: it sees what an agent, a gateway or a user sees.
 
 pub mod api;
-pub mod builds;
 pub mod clients;
 pub mod connect;
 pub mod counters;

@@ -10,6 +10,7 @@ mod circles;
 mod circles_known;
 mod comments;
 mod docs;
+mod error_codes;
 mod errors;
 mod events;
 mod files;
@@ -35,6 +36,7 @@ const SOURCE_RULES: &[fn(&Workspace) -> Vec<Violation>] = &[
     comments::help,
     comments::riddles,
     docs::undocumented,
+    error_codes::unexplained,
     errors::gerunds,
     events::literal_kinds,
     files::heads,

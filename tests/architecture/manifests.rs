@@ -222,8 +222,9 @@ pub fn places(workspace: &Workspace) -> Vec<Violation> {
             continue;
         }
         if !MAY_IMPORT.iter().any(|(row, _)| *row == name) {
-            let what =
-                format!("`{name}` is not in the table of crates: add it to MAY_IMPORT and docs/internals/architecture.md, with its arrows");
+            let what = format!(
+                "`{name}` is not in the table of crates: add it to MAY_IMPORT and docs/internals/architecture.md, with its arrows"
+            );
             violations.push(Violation::new(&manifest.file, 1, "place", what));
         }
         let package = manifest.toml.get("package").and_then(|package| package.get("name")?.as_str());

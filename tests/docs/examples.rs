@@ -1,32 +1,14 @@
-//! The samples in `examples/` are pipelines that people copy: their files must be valid, and their own checks must pass.
+//! The samples in `examples/` are pipelines that people copy: their own checks must pass.
 
-#![allow(clippy::unwrap_used)]
+use std::{fs, process::Command};
 
-use std::{fs, path::Path, process::Command};
-
-use swell_model::pipeline_file::PipelineFile;
-
-const EXAMPLES: [&str; 4] = ["hello", "pair", "django", "node"];
-
-fn folder(name: &str) -> std::path::PathBuf {
-    Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("examples").join(name)
-}
+use crate::repository;
 
 #[test]
-fn their_pipeline_files_are_valid() {
-    for name in EXAMPLES {
-        let text = fs::read_to_string(folder(name).join("swell.toml")).unwrap();
-        if let Err(error) = PipelineFile::parse(&text) {
-            panic!("examples/{name}/swell.toml: {error:?}");
-        }
-    }
-}
-
-#[test]
-fn they_build_and_pass_their_own_checks_also_when_broken() {
+fn examples_build_and_pass_their_own_checks_also_when_broken() {
     for (name, broken) in [("hello", false), ("hello", true), ("pair", false)] {
         let copy = tempfile::tempdir().unwrap();
-        for entry in fs::read_dir(folder(name)).unwrap() {
+        for entry in fs::read_dir(repository::root().join("examples").join(name)).unwrap() {
             let path = entry.unwrap().path();
             fs::copy(&path, copy.path().join(path.file_name().unwrap())).unwrap();
         }

@@ -1,10 +1,11 @@
-//! Three things that consensus must get right, each with a fault that shows it on real servers. Each test then plants the bug, by a switch
-//! that no release has, and must notice it.
+//! Three things that consensus must get right, each with a fault that shows it on real servers. Each test then switches a planted bug
+//! on, and must notice it. That second part needs the cargo feature `planted-bugs`.
 
-use std::fs;
+use std::{env, fs};
 
 use reqwest::Method;
 use serde_json::json;
+use swell_raft::PlantedBug;
 
 use crate::{
     harness::{WAIT_MAX, copy},
@@ -18,22 +19,28 @@ const STALLED_MS: i64 = 3_600_000;
 /// The switch of a bug on all servers. It does nothing while a scenario is to pass.
 struct Bug<'a> {
     servers: &'a Servers,
-    name: Option<&'a str>,
+    planted: Option<PlantedBug>,
 }
 
 impl Bug<'_> {
     fn switch(&self, is_on: bool) {
-        self.name.iter().for_each(|name| (1..=3).for_each(|server| self.servers.inject(server, name, is_on.into())));
+        let Some(bug) = self.planted else { return };
+        (1..=3).for_each(|server| self.servers.inject(server, &format!("planted-bug::{bug:?}"), is_on.into()));
     }
 }
 
 /// `scenario` must pass, and with `bug` fail with one of `symptoms`. An election at the wrong moment hides a bug, so it has five tries.
-fn assert_catches(bug: &str, symptoms: &[&str], scenario: fn(&Servers, &Register, &Bug<'_>) -> Result<(), String>) {
+fn assert_catches(bug: PlantedBug, symptoms: &[&str], scenario: fn(&Servers, &Register, &Bug<'_>) -> Result<(), String>) {
     let servers = Servers::start(Setup { links: true, ..Setup::default() });
     let register = Register::create(&servers.at(1));
-    let run = |name| scenario(&servers, &register, &Bug { servers: &servers, name });
+    let run = |planted| scenario(&servers, &register, &Bug { servers: &servers, planted });
     run(None).unwrap_or_else(|why| panic!("{why}"));
-    let why = (0..5).find_map(|_| run(Some(bug)).err()).unwrap_or_else(|| panic!("{bug} is not noticed"));
+    if !cfg!(feature = "planted-bugs") {
+        assert!(env::var_os("CI").is_none(), "in CI nothing is skipped: build with the feature `planted-bugs`");
+        eprintln!("SKIPPED: planting {bug:?} needs the feature `planted-bugs`");
+        return;
+    }
+    let why = (0..5).find_map(|_| run(Some(bug)).err()).unwrap_or_else(|| panic!("{bug:?} is not noticed"));
     assert!(symptoms.iter().any(|symptom| why.contains(symptom)), "{why}");
 }
 
@@ -47,7 +54,7 @@ fn settle(servers: &Servers, register: &Register) -> u64 {
 
 #[test]
 fn power_loss_of_all_servers_loses_no_acknowledged_write() {
-    assert_catches("bug::acknowledge_before_sync", &["not linearizable"], |servers, register, bug| {
+    assert_catches(PlantedBug::AcknowledgeBeforeSync, &["not linearizable"], |servers, register, bug| {
         // A kill leaves what the kernel has not written yet. Only the log is synced, so a power loss may take the rest back to here.
         let synced = tempfile::tempdir().unwrap();
         let folders = |server: u64| {
@@ -80,7 +87,7 @@ fn power_loss_of_all_servers_loses_no_acknowledged_write() {
 
 #[test]
 fn leader_killed_before_its_own_sync_writes_no_second_entry_in_that_place() {
-    assert_catches("bug::restore_leader", &["event chain"], |servers, register, bug| {
+    assert_catches(PlantedBug::RestoreLeader, &["event chain"], |servers, register, bug| {
         bug.switch(true);
         let leader = settle(servers, register);
         let [holder, away] = servers.others(leader)[..] else { panic!("a server has ended") };
@@ -105,7 +112,7 @@ fn leader_killed_before_its_own_sync_writes_no_second_entry_in_that_place() {
 
 #[test]
 fn write_to_a_follower_succeeds_across_the_death_of_the_leader() {
-    assert_catches("bug::forward_once", &["the write failed"], |servers, register, bug| {
+    assert_catches(PlantedBug::ForwardOnce, &["the write failed"], |servers, register, bug| {
         bug.switch(true);
         let leader = settle(servers, register);
         let follower = servers.at(servers.others(leader)[0]);

@@ -45,7 +45,7 @@ pub fn run(arguments: &[&str]) -> Result<()> {
     ensure!(setup::is_root(), Usage("fuzz-api needs root, for a network namespace and an agent".to_owned()));
     setup::run(setup::Purpose::Test)?;
     steps::run(tools::pip_install(&environment()?)?.arg(SCHEMATHESIS))?;
-    product::build()?;
+    product::build_for_tests()?;
     steps::run(Command::new("unshare").arg("--net").arg(env::current_exe()?).arg(ISOLATED).args(arguments))
 }
 

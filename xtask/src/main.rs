@@ -6,6 +6,7 @@ mod chaos;
 mod demo;
 mod dist;
 mod fuzz_api;
+mod install;
 mod judge;
 mod mutants;
 mod product;
@@ -22,33 +23,40 @@ mod vm;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-Development commands of Groundswell
+Usage: cargo xtask COMMAND
 
-  cargo xtask setup [--full]           install what is missing to build and test
-  cargo xtask test                     set-up, then everything that CI runs: lints and the quick tier of the tests
-  cargo xtask test --full              the same with the slow tests and the package in a virtual machine
-  cargo xtask demo [--port N] [--keep] build, and show one push from commit to fleet, and a bad one turned back
-  cargo xtask screenshots [--out DIR]  take a picture of every page of the dashboard, and replace those in docs/images/
-  cargo xtask bench [NAME]             run a benchmark beside its peer and write docs/internals/benchmark-tables.md; without a name: list them
-  cargo xtask dist [--key FILE] [--binary FILE] [--out DIR]
-                                       make the signed bundle and the .deb, of a release build or of the given program
-  cargo xtask vm [--binary FILE] [--short]
-                                       install the .deb on an emulated Debian 12; check units, limits, purge and, unless short, reboot and upgrade
-  cargo xtask history DIR [--days 30] [--builds 500000] [--events 20000000] [--releases 50000] [--seed 1]
-                                       write the data folder of a server that has been at work for so long
-  cargo xtask simulate [--seed N] [--histories M]
-                                       try the rules with many seeded histories, and say how fast that went
-  cargo xtask judge                    try the judge of canaries on seeded rollouts, and write its table and plot to docs/
-  cargo xtask chaos [--seed N] [--seeds 50] [--moments 50] [--away 2m]
-                                       kill what runs a fleet, and its server at moments of a switch, while users are counted
-  cargo xtask torture [--seed 1] [--minutes 20]
-                                       build and deploy on three servers under kills, partitions, bad disks and clocks, and check it all
-  cargo xtask fuzz-api [--cases 10000] send a server requests made from its OpenAPI document, and check the answers (schemathesis)
-  cargo xtask mutants [FILTER]...      plant faults in the rules and list those that no test notices (cargo-mutants)
+Try and install:
+  demo [--port N] [--keep]    Start a local cluster, deploy a push, and roll back a bad release
+  install [--to DIR]          Build an unoptimized swell and copy it to ~/.cargo/bin
+  dist [--key FILE] [--binary FILE] [--out DIR]
+                              Build an optimized swell, and make the signed bundle and the Debian package
 
-CARGO_TARGET_DIR says where to build; unset: ${XDG_CACHE_HOME:-~/.cache}/groundswell/target";
+Test:
+  setup [--full]              Install the tools that building and testing need
+  test                        Run what CI runs: setup, lints and the quick tests
+  test --full                 Also run the slow tests, and test the package in a virtual machine
+  vm [--binary FILE] [--short]
+                              Test the Debian package in a virtual machine; --short skips reboot and upgrade
+  simulate [--seed N] [--histories 10000]
+                              Check the state machine against random sequences of commands
+  chaos [--seed 1] [--seeds 50] [--moments 50] [--away 2m]
+                              Kill processes during rollouts, and check that no request of a user fails
+  torture [--seed 1] [--minutes 20]
+                              Deploy on three servers during crashes, partitions, slow disks and wrong clocks
+  fuzz-api [--cases 10000]    Send generated requests to the API, and check the responses (uses schemathesis)
+  mutants [ARGS]              List code changes that no test notices; ARGS go to cargo-mutants,
+                              for example --in-diff FILE or --shard 0/8
 
-/// An end that is the user's to change: what was typed, or what the machine lacks. Exit code 2.
+Measure and document:
+  bench [NAME]                Run a benchmark and update docs/internals/benchmark-tables.md; without NAME, list them
+  history DIR [--days 30] [--builds 500000] [--events 20000000] [--releases 50000] [--seed 1]
+                              Generate the data directory of a server with a long history
+  judge                       Simulate canary analysis, and update its table and plot in docs/
+  screenshots [--out DIR]     Take a screenshot of every dashboard page, and update docs/images/
+
+Builds go to $CARGO_TARGET_DIR. The default is ${XDG_CACHE_HOME:-~/.cache}/groundswell/target.";
+
+/// An error that the user can fix: a wrong argument, or something that the machine lacks. The exit code is 2.
 #[derive(Debug)]
 struct Usage(String);
 
@@ -67,6 +75,8 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["test"] => test::run(test::Tier::Quick),
         ["test", "--full"] => test::run(test::Tier::Full),
         ["demo", options @ ..] => demo::run(&demo::Options::parse(options)?),
+        ["install"] => install::run(None),
+        ["install", "--to", directory] => install::run(Some(directory)),
         ["screenshots"] => ui::screenshots(None),
         ["screenshots", "--out", out] => ui::screenshots(Some(out)),
         ["dist", options @ ..] => dist::run(&dist::Options::parse(options)?).map(drop),
@@ -85,7 +95,7 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
             println!("{USAGE}");
             Ok(())
         }
-        _ => Err(Usage(format!("`{}` is no command here\n\n{USAGE}", arguments.join(" "))).into()),
+        _ => Err(Usage(format!("`{}` is not a valid command\n\n{USAGE}", arguments.join(" "))).into()),
     }
 }
 

@@ -1,30 +1,65 @@
-//! How the product is selected for building, the same for everything that compiles it. Knows nothing of what is done with it.
+//! Builds the unoptimized program, for tests or for users. Knows nothing of what is done with the program.
 //!
 //! Cargo unifies features over the packages that one command selects. Another selection is another set of dependencies, down to
-//! RocksDB, whose C++ alone takes longer than all the Rust. So the demonstration, clippy and the tests select alike.
+//! RocksDB, whose C++ alone takes longer than all the Rust. So both builds select all packages, and they differ only in the
+//! feature `planted-bugs`, which changes no third-party crate.
 
 use std::{
     path::{Path, PathBuf},
+    process::Command,
     time::SystemTime,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::steps;
 
-/// What every command that compiles the product passes to cargo.
+/// The arguments of cargo for clippy and the tests. The program that they select has planted bugs.
 pub const SELECTION: &str = "--locked --workspace --all-features";
 
-/// Builds the program `swell` and returns its path.
-pub fn build() -> Result<PathBuf> {
+/// [`SELECTION`] without planted bugs. `simulation` adds only tests, but without it the tests would compile `swell-model` again.
+const SELECTION_FOR_USERS: &str = "--locked --workspace --features swell-model/simulation";
+
+/// Text that a program contains only if it has planted bugs. It comes from `src/storage/src/planted_bug.rs`.
+pub const PLANTED_BUGS_MARKER: &str = "planted-bug::";
+
+/// Builds the `swell` that tests run, and returns its path.
+pub fn build_for_tests() -> Result<PathBuf> {
+    let program = build(SELECTION)?;
+    ensure!(
+        has_planted_bugs(&program)?,
+        "the program for tests does not contain `{PLANTED_BUGS_MARKER}`, so `cargo xtask dist` would not refuse it. \
+         Compare xtask/src/product.rs with src/storage/src/planted_bug.rs"
+    );
+    Ok(program)
+}
+
+/// Builds the `swell` of the demo and of `cargo xtask install`, and returns its path.
+pub fn build_for_users() -> Result<PathBuf> {
+    build(SELECTION_FOR_USERS)
+}
+
+fn build(selection: &str) -> Result<PathBuf> {
     // With a test among the targets, dependencies have the features that those of the tests ask for, and are not compiled again for them.
-    steps::run(&mut steps::cargo(&format!("build {SELECTION} --bin swell --test examples"))?)?;
+    steps::run(&mut steps::cargo(&format!("build {selection} --bin swell --test docs"))?)?;
     program()
 }
 
-/// Where [`build`] puts the program.
+/// The path of the program that was built last, for tests or for users.
 pub fn program() -> Result<PathBuf> {
     Ok(steps::target_dir()?.join("debug/swell"))
+}
+
+/// Whether `program` was built with the feature `planted-bugs`. Works on a stripped program too.
+pub fn has_planted_bugs(program: &Path) -> Result<bool> {
+    let mut grep = Command::new("grep");
+    grep.args(["-qF", "--", PLANTED_BUGS_MARKER]).arg(program).env("LC_ALL", "C");
+    let output = grep.output().context("failed to run grep")?;
+    match output.status.code() {
+        Some(0) => Ok(true),
+        Some(1) => Ok(false),
+        _ => bail!("failed to read {}: {}", program.display(), String::from_utf8_lossy(&output.stderr).trim()),
+    }
 }
 
 /// Counts how often RocksDB is compiled from now on.

@@ -34,10 +34,19 @@ pub fn tools_dir() -> Result<PathBuf> {
     }
 }
 
+/// The directory into which cargo installs programs. `None` if neither `CARGO_HOME` nor `HOME` is set.
+pub fn cargo_bin_dir() -> Option<PathBuf> {
+    let home = path_in_variable("CARGO_HOME").or_else(|| Some(path_in_variable("HOME")?.join(".cargo")))?;
+    Some(home.join("bin"))
+}
+
 fn cache_dir() -> Option<PathBuf> {
-    let named = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let cache = named("XDG_CACHE_HOME").or_else(|| Some(named("HOME")?.join(".cache")))?;
+    let cache = path_in_variable("XDG_CACHE_HOME").or_else(|| Some(path_in_variable("HOME")?.join(".cache")))?;
     Some(cache.join("groundswell"))
+}
+
+fn path_in_variable(name: &str) -> Option<PathBuf> {
+    env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
 /// Our folder with a compiler that makes a unity build of RocksDB.
@@ -69,8 +78,7 @@ pub fn cargo(line: &str) -> Result<Command> {
 fn tool_path() -> Result<OsString> {
     let inherited = env::var_os("PATH").unwrap_or_default();
     let inherited: Vec<PathBuf> = env::split_paths(&inherited).collect();
-    let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(PathBuf::from(env::var_os("HOME")?).join(".cargo")));
-    let own = home.map(|home| home.join("bin")).filter(|bin| !inherited.contains(bin));
+    let own = cargo_bin_dir().filter(|bin| !inherited.contains(bin));
     let folders = [tools_dir()?.join("bin")].into_iter().chain(inherited).chain(own);
     env::join_paths(folders).context("PATH cannot be extended")
 }

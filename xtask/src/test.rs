@@ -37,7 +37,7 @@ pub fn run(tier: Tier) -> Result<()> {
     steps.step("dependencies", deny)?;
     steps.step("types and format of the dashboard", ui::check)?;
     steps.step("clippy", || cargo(&format!("clippy {SELECTION} --all-targets -- -D warnings")))?;
-    steps.step("build", || product::build().map(|_| ()))?;
+    steps.step("build", || product::build_for_tests().map(drop))?;
     match tier {
         Tier::Quick => steps.step("test programs", || build_tests(&rocksdb))?,
         // The emulator uses one core, and the compilers take what it leaves.

@@ -54,7 +54,7 @@ pub fn screenshots(out: Option<&str>) -> Result<()> {
     let out = out.map_or_else(|| Ok(steps::target_dir()?.join("screenshots")), |out| anyhow::Ok(absolute(out)?))?;
     let mut steps = Steps::default();
     steps.step("set-up", || setup::run(setup::Purpose::Test))?;
-    steps.step("build", || product::build().map(drop))?;
+    steps.step("build", || product::build_for_tests().map(drop))?;
     steps.step("screenshots", || {
         steps::run(script("screenshots.mjs", &product::program()?)?.arg(&out).arg(steps::root().join("docs/images")))
     })

@@ -1,5 +1,16 @@
-//! Who acts: the supervision tree of a node. Actors hold no fact that they could not read back from state, and every decision they
-//! carry out is made in `model`. They may not know of HTTP.
+//! The actors of a server. They read state, let `model` decide, and propose commands. An actor keeps nothing that it could not read
+//! from state again, and must not know of HTTP.
+//!
+//! - `node`, `leader`: the root of the supervision tree, and the part that runs only on the leader
+//! - `supervision`: the reconciler loop, restarts and clocks that all actors share
+//! - `pushes`: turns pushes into builds
+//! - `builds`: schedules and watches builds, and serves the sessions of runners
+//! - `rollouts`: moves rollouts forward, and looks after deployments between rollouts
+//! - `fleet`: serves the sessions of agents and gateways, and renews certificates
+//! - `cluster`: the membership of servers, their connections, and notifications
+//! - `housekeeping`: archives and deletes old data
+//!
+//! The supervision tree:
 //!
 //! ```text
 //! Sessions                   on every server: tasks that serve the agents, gateways and runners connected to it

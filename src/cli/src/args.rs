@@ -9,21 +9,9 @@ use super::{
         rollback, run, secret, status, task, test_results, token, trigger, undeploy, upgrade, validate, why,
     },
     globals::Globals,
+    help,
     roles::{AgentArgs, DevArgs, GatewayArgs, RunnerArgs, ServerArgs},
 };
-
-/// What stands below the list of commands in `swell --help`.
-const AFTER_HELP: &str = "\
-Exit codes:
-  0  done                           6  stopped waiting, the work continues
-  1  failed                         7  conflict or lock
-  2  usage or configuration         8  not allowed
-  3  failed and rolled back         9  no leader, or no server answers
-  4  rollback failed               10  `plan` found changes
-  5  waits for approval
-
-The server is --addr, SWELL_ADDR, `addr` in a configuration file, or http://127.0.0.1:7400.
-Run `swell config show --origin` to see which applies.";
 
 /// The whole command line.
 #[derive(Debug, Parser)]
@@ -31,8 +19,7 @@ Run `swell config show --origin` to see which applies.";
     name = "swell",
     version,
     about = "Turns a git push into a healthy fleet, and a bad push back before users notice",
-    after_help = AFTER_HELP,
-    max_term_width = 110,
+    max_term_width = help::WIDTH_MAX,
     disable_help_subcommand = true
 )]
 pub struct Cli {
@@ -42,7 +29,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// The subcommands of `swell`, in the order of its help
+/// The subcommands of `swell`, which `help::GROUPS` sorts into groups
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Runs everything on this machine: a server with a runner, a gateway and a few agents

@@ -5,11 +5,13 @@ use std::{fmt, io, process::ExitCode};
 
 use serde_json::{Value, json};
 
-/// The exit codes, shared by all commands.
+/// The exit codes, shared by all commands. Their comments are their meanings in docs/reference/commands.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
+    /// The command succeeded.
     Done = 0,
+    /// The command, or the work that it followed, failed.
     Failed = 1,
     /// The command line, the configuration or a name in it is wrong.
     Usage = 2,
@@ -21,12 +23,13 @@ pub enum Exit {
     AwaitsApproval = 5,
     /// The command stopped waiting; the work continues.
     TimedOut = 6,
-    /// A conflict or lock; the message names the holder.
+    /// A lock or the present state forbids the change; the message says which.
     Conflict = 7,
+    /// The token is missing or does not allow the request, or the server is not trusted.
     NotAllowed = 8,
-    /// No leader, or no server answers.
+    /// The cluster has no leader, or no server answers.
     Unreachable = 9,
-    /// `plan` found changes.
+    /// `swell plan` found changes.
     Changes = 10,
 }
 

@@ -5,6 +5,7 @@
 //!
 //! The command line:
 //! - `args`, `globals`: the tree of commands, and the options that all of them take
+//! - `help`: the commands in groups, as `swell --help` lists them
 //! - `roles`, `role_file`, `flag_values`: arguments of the roles, their configuration files, and parsers of values
 //! - `past_time`: times that people type, such as `02:14` or `2h`
 //! - `start`: parses, runs the command and turns its result into an exit code
@@ -37,6 +38,7 @@ pub mod failure;
 mod flag_values;
 mod follow;
 mod globals;
+pub mod help;
 mod human;
 mod interrupt;
 mod new_file;
@@ -47,7 +49,7 @@ mod problem;
 pub mod recovery;
 mod response;
 mod retry;
-mod role_file;
+pub mod role_file;
 pub mod roles;
 mod sse;
 mod start;
@@ -59,6 +61,7 @@ mod views;
 pub use args::{Cli, Command};
 pub use check::Check;
 pub use commands::cluster::ClusterCommand;
+pub use config::KEYS;
 pub use context::Hooks;
 pub use failure::{Exit, Failure};
 pub use globals::Globals;

@@ -49,13 +49,7 @@ impl RoleFile {
     /// The command line with this file's values as defaults of `role`'s flags, and the settings that have no flag.
     pub fn apply(self, mut command: Command, role: &str, sources: &RoleSources<'_>) -> Result<(Command, Tuning)> {
         let flags = flags(&command, role);
-        let tables: &[&str] = match role {
-            "gateway" => &GATEWAY_TABLES,
-            "agent" => &["policy"],
-            "server" => &SERVER_TABLES,
-            "runner" => &["git", "network"],
-            _ => &[],
-        };
+        let tables = flagless_keys(role);
         let beside = ["listen", "service"].into_iter().find(|key| self.table.contains_key(*key));
         if let Some(key) = beside.filter(|_| role == "gateway" && self.table.contains_key("listener")) {
             let failure = wrong(&self.path, format!("`{key}` and `[[listener]]` both set where the gateway listens"));
@@ -107,6 +101,17 @@ pub fn flags(command: &Command, role: &str) -> Vec<Arg> {
     // An agent that drained at every start would never run anything.
     let own = own.filter(|arg| arg.get_id() != "drain");
     own.chain(shared).filter(|arg| !arg.is_hide_set() && arg.get_long().is_some()).cloned().collect()
+}
+
+/// The top-level keys of a file of `role` that have no flag. Most of them are tables.
+pub fn flagless_keys(role: &str) -> &'static [&'static str] {
+    match role {
+        "gateway" => &GATEWAY_TABLES,
+        "agent" => &["policy"],
+        "server" => &SERVER_TABLES,
+        "runner" => &["git", "network"],
+        _ => &[],
+    }
 }
 
 /// The key of a flag in configuration files.

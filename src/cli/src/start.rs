@@ -14,6 +14,7 @@ use super::{
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
     globals::Globals,
+    help,
     output::Output,
     role_file::{self, RoleFile, RoleSources},
     roles::RunnerArgs,
@@ -27,7 +28,7 @@ pub fn parse(arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Result
     let wants_json = arguments.iter().take_while(|argument| *argument != "--").any(|argument| argument == "--json");
     let var = |name: &str| std::env::var(name).ok();
     let folder = Path::new(role_file::FOLDER);
-    let error = match parse_with(Cli::command, &arguments, &RoleSources { var: &var, folder }) {
+    let error = match parse_with(|| help::grouped(Cli::command()), &arguments, &RoleSources { var: &var, folder }) {
         Ok(cli) => return Ok(cli),
         Err(ParseError::CommandLine(error)) => error,
         Err(ParseError::File(failure)) => {

@@ -2,7 +2,7 @@
 //! force, as JSON). Reads only; knows nothing of forwarding.
 
 use std::{
-    fmt::Write,
+    fmt::Display,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -14,8 +14,9 @@ use hyper::{Method, Response, StatusCode};
 use super::{
     access_log::AccessLog,
     certificates::{Certificates, Status},
-    endpoint::{Endpoint, now_ms},
+    endpoint::now_ms,
     measure::Meters,
+    metrics,
     problem::{problem, text},
     response_body::ResponseBody,
     table::{LiveTable, TableHandle},
@@ -23,11 +24,9 @@ use super::{
 use swell_model::{
     digest::Digest,
     rollout::assignment::StateVersion,
-    routing::{
-        measurement::{Counts, LATENCY_BOUNDS_US},
-        table::RouteTable,
-    },
+    routing::{measurement::LATENCY_BOUNDS_US, table::RouteTable},
 };
+use swell_system::metrics::Scrape;
 
 /// The admin endpoints of one gateway.
 #[derive(Debug)]
@@ -70,55 +69,17 @@ impl Admin {
     }
 
     fn metrics(&self) -> String {
-        let mut out = String::with_capacity(8 << 10);
-        // Writing to a String cannot fail.
-        let written = self.write_metrics(&mut out);
-        debug_assert!(written.is_ok());
-        out
-    }
-
-    fn write_metrics(&self, out: &mut String) -> std::fmt::Result {
         let table = self.table.load();
-        writeln!(out, "# HELP swell_gateway_table_index Log index that the routes in force follow from.")?;
-        writeln!(out, "# TYPE swell_gateway_table_index gauge")?;
-        writeln!(out, "swell_gateway_table_index {}", table.state_version.index)?;
-        writeln!(out, "# TYPE swell_gateway_connections gauge")?;
-        writeln!(out, "swell_gateway_connections {}", self.meters.connections.load(Relaxed))?;
-        writeln!(out, "# TYPE swell_gateway_retries_total counter")?;
-        writeln!(out, "swell_gateway_retries_total {}", self.meters.retries.load(Relaxed))?;
-        writeln!(out, "# HELP swell_gateway_own_answers_total Answers of the gateway itself, by status.")?;
-        writeln!(out, "# TYPE swell_gateway_own_answers_total counter")?;
-        for (status, count) in self.meters.refusals() {
-            writeln!(out, "swell_gateway_own_answers_total{{status=\"{status}\"}} {count}")?;
+        let mut out = Scrape::new(metrics::METRICS);
+        out.add(&metrics::TABLE_INDEX, &[], table.state_version.index as f64);
+        out.add(&metrics::ACCESS_LOG_DROPPED, &[], self.access_log.as_ref().map_or(0, AccessLog::dropped) as f64);
+        add_requests(&mut out, &self.meters);
+        add_services(&mut out, &table);
+        for Status { source, not_after, has_problem } in self.certificates.statuses() {
+            out.add(&metrics::CERTIFICATE_EXPIRY_SECONDS, &[&source], (not_after.0 / 1000) as f64);
+            out.add(&metrics::CERTIFICATE_PROBLEM, &[&source], f64::from(has_problem));
         }
-
-        let totals: Vec<(String, Counts)> = (self.meters.totals().into_iter())
-            .map(|(service, release, counts)| (format!("service=\"{service}\",release=\"{release}\""), counts))
-            .collect();
-        writeln!(out, "# TYPE swell_gateway_requests_total counter")?;
-        for (labels, counts) in &totals {
-            for (class, count) in counts.responses.iter().enumerate() {
-                writeln!(out, "swell_gateway_requests_total{{{labels},class=\"{}xx\"}} {count}", class + 1)?;
-            }
-            writeln!(out, "swell_gateway_requests_total{{{labels},class=\"unanswered\"}} {}", counts.unanswered)?;
-        }
-        writeln!(out, "# TYPE swell_gateway_broken_bodies_total counter")?;
-        for (labels, counts) in &totals {
-            writeln!(out, "swell_gateway_broken_bodies_total{{{labels}}} {}", counts.broken)?;
-        }
-        writeln!(out, "# HELP swell_gateway_request_seconds Time until the head of an answer.")?;
-        writeln!(out, "# TYPE swell_gateway_request_seconds histogram")?;
-        for (labels, counts) in &totals {
-            write_histogram(out, labels, counts)?;
-        }
-
-        write_splits(out, &table)?;
-        write_certificates(out, &self.certificates.statuses())?;
-        writeln!(out, "# TYPE swell_gateway_access_log_dropped_total counter")?;
-        writeln!(out, "swell_gateway_access_log_dropped_total {}", self.access_log.as_ref().map_or(0, AccessLog::dropped))?;
-        let now_ms = now_ms();
-        write_instances(out, &table, "in_flight", Endpoint::in_flight)?;
-        write_instances(out, &table, "ejected", |endpoint| usize::from(endpoint.is_ejected(now_ms)))
+        out.into_text()
     }
 }
 
@@ -134,66 +95,37 @@ fn without_secrets(table: &RouteTable) -> RouteTable {
     RouteTable::new(table.state_version, services)
 }
 
-fn write_certificates(out: &mut String, statuses: &[Status]) -> std::fmt::Result {
-    writeln!(out, "# HELP swell_gateway_certificate_expiry_seconds End of the certificate in use, in seconds since 1970.")?;
-    writeln!(out, "# TYPE swell_gateway_certificate_expiry_seconds gauge")?;
-    for Status { source, not_after, .. } in statuses {
-        writeln!(out, "swell_gateway_certificate_expiry_seconds{{source={source:?}}} {}", not_after.0 / 1000)?;
+fn add_requests(out: &mut Scrape, meters: &Meters) {
+    out.add(&metrics::CONNECTIONS, &[], meters.connections.load(Relaxed) as f64);
+    out.add(&metrics::RETRIES, &[], meters.retries.load(Relaxed) as f64);
+    for (status, count) in meters.refusals() {
+        out.add(&metrics::OWN_ANSWERS, &[&status], count as f64);
     }
-    writeln!(
-        out,
-        "# HELP swell_gateway_certificate_problem Whether its file cannot be used or it ends soon; the log says which."
-    )?;
-    writeln!(out, "# TYPE swell_gateway_certificate_problem gauge")?;
-    for Status { source, has_problem, .. } in statuses {
-        writeln!(out, "swell_gateway_certificate_problem{{source={source:?}}} {}", u8::from(*has_problem))?;
+    let bounds = LATENCY_BOUNDS_US.map(|bound| bound as f64 / 1e6);
+    for (service, release, counts) in meters.totals() {
+        for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts.responses) {
+            out.add(&metrics::REQUESTS, &[&service, &release, &class], count as f64);
+        }
+        out.add(&metrics::REQUESTS, &[&service, &release, &"unanswered"], counts.unanswered as f64);
+        out.add(&metrics::BROKEN_BODIES, &[&service, &release], counts.broken as f64);
+        let sum = counts.latency_us_sum as f64 / 1e6;
+        out.add_histogram(&metrics::REQUEST_SECONDS, &[&service, &release], &bounds, &counts.latency, sum);
     }
-    Ok(())
 }
 
-fn write_splits(out: &mut String, table: &LiveTable) -> std::fmt::Result {
-    let splits = table.services().filter_map(|service| {
-        let (release, weight) = service.weight.as_ref()?;
-        let is_blown = service.trial.as_ref().is_some_and(|trial| trial.is_fuse_blown());
-        Some((format!("service=\"{}\",release=\"{release}\"", service.key), weight.as_f64(), u8::from(is_blown)))
-    });
-    let splits: Vec<_> = splits.collect();
-    writeln!(out, "# HELP swell_gateway_split_weight Share of users that the rollout assigns to the new release, from 0 to 1.")?;
-    writeln!(out, "# TYPE swell_gateway_split_weight gauge")?;
-    for (labels, weight, _) in &splits {
-        writeln!(out, "swell_gateway_split_weight{{{labels}}} {weight}")?;
-    }
-    writeln!(out, "# HELP swell_gateway_fuse_blown Whether this gateway has taken all traffic from the new release.")?;
-    writeln!(out, "# TYPE swell_gateway_fuse_blown gauge")?;
-    for (labels, _, is_blown) in &splits {
-        writeln!(out, "swell_gateway_fuse_blown{{{labels}}} {is_blown}")?;
-    }
-    Ok(())
-}
-
-/// Writes a gauge for each instance. The text format wants the lines of one metric together.
-fn write_instances(out: &mut String, table: &LiveTable, name: &str, value: impl Fn(&Endpoint) -> usize) -> std::fmt::Result {
-    writeln!(out, "# TYPE swell_gateway_instance_{name} gauge")?;
+fn add_services(out: &mut Scrape, table: &LiveTable) {
+    let now_ms = now_ms();
     for service in table.services() {
+        if let Some((release, weight)) = &service.weight {
+            let is_blown = service.trial.as_ref().is_some_and(|trial| trial.is_fuse_blown());
+            out.add(&metrics::SPLIT_WEIGHT, &[&service.key, release], weight.as_f64());
+            out.add(&metrics::FUSE_BLOWN, &[&service.key, release], f64::from(is_blown));
+        }
         for candidate in service.pools.iter() {
             let endpoint = &candidate.endpoint;
-            let labels =
-                format!("service=\"{}\",release=\"{}\",address=\"{}\"", service.key, candidate.release, endpoint.address);
-            writeln!(out, "swell_gateway_instance_{name}{{{labels}}} {}", value(endpoint))?;
+            let labels: [&dyn Display; 3] = [&service.key, &candidate.release, &endpoint.address];
+            out.add(&metrics::INSTANCE_IN_FLIGHT, &labels, endpoint.in_flight() as f64);
+            out.add(&metrics::INSTANCE_EJECTED, &labels, f64::from(endpoint.is_ejected(now_ms)));
         }
     }
-    Ok(())
-}
-
-fn write_histogram(out: &mut String, labels: &str, counts: &Counts) -> std::fmt::Result {
-    let mut below = 0;
-    for (bound_us, count) in LATENCY_BOUNDS_US.iter().zip(counts.latency) {
-        below += count;
-        let bound_s = *bound_us as f64 / 1e6;
-        writeln!(out, "swell_gateway_request_seconds_bucket{{{labels},le=\"{bound_s}\"}} {below}")?;
-    }
-    let all: u64 = counts.latency.iter().sum();
-    writeln!(out, "swell_gateway_request_seconds_bucket{{{labels},le=\"+Inf\"}} {all}")?;
-    writeln!(out, "swell_gateway_request_seconds_sum{{{labels}}} {}", counts.latency_us_sum as f64 / 1e6)?;
-    writeln!(out, "swell_gateway_request_seconds_count{{{labels}}} {all}")
 }

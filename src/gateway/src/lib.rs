@@ -5,8 +5,9 @@
 //! (user and arm) → `pools`, `balance` and `endpoint` (instance) → `outgoing`, `headers` and `body` (what is passed on) → `upstream`
 //! (connection to the instance) → `response_body` or `upgrade` (the answer, or a tunnel) → `tally` (outcome).
 //!
-//! Beside it: `table` (the routes, swapped as a whole, in maps of `shared_map`), `retry`, `measure` (counts), `admin` (endpoints for
-//! probes and people), `hosts` (what is served), `session` (updates of the table, and reports) and `table_file` (the table on disk).
+//! Beside it: `table` (the routes, swapped as a whole, in maps of `shared_map`), `retry`, `measure` (counts), `metrics` (their names),
+//! `admin` (endpoints for probes and people), `hosts` (what is served), `session` (updates of the table, and reports) and
+//! `table_file` (the table on disk).
 //! Also `certificates` (those of HTTPS), `access_log`, `conditional` (`If-Modified-Since`) and `closing` (answers that come before the end of a request).
 
 mod access_log;
@@ -24,6 +25,7 @@ mod headers;
 mod hosts;
 mod listen;
 mod measure;
+mod metrics;
 mod outgoing;
 mod pools;
 mod problem;
@@ -43,6 +45,8 @@ mod workers;
 
 pub use config::{GatewayConfig, Limits, Listener};
 pub use listen::{Gateway, GatewayError};
+pub use metrics::METRICS;
+pub use swell_system::metrics::Metric;
 pub use table::TableHandle;
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use crate::{
         quotas::{Quota, Quotas},
         request_classes::{Limits, RequestSlots},
     },
-    meters::Meters,
+    metrics::meters::Meters,
     problem::Problem,
     reads::{summaries::Summaries, waits::Waits},
     secrets::Secrets,

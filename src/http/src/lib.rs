@@ -1,29 +1,19 @@
 //! The endpoints of a server: REST, event streams, sessions of agents and gateways, git. Handlers propose commands and read state. They
 //! know nothing of the actors that act on what was applied.
 //!
-//! - `endpoints`: the table of endpoints, each with the role that it takes and its handler
-//! - `routes`: router, access rules and OpenAPI document, made from that table
-//! - `constraints`: patterns, bounds and links in that document
-//! - `resources`: the handlers, a file for each kind of resource
+//! - `endpoints`: the table of endpoints, each with its handler and the role that it requires
+//! - `routes`, `constraints`: the router and the OpenAPI document, both made from that table
+//! - `resources`: the handlers, one file for each kind of resource
 //! - `app`: the state that handlers share
-//! - `consistency`: catches up with the leader before a read
-//! - `input`, `page`, `problem`: what requests are parsed into, lists with cursors, errors
-//! - `access`, `access_rules`, `authentication`, `caller`: who sends a request, and whether they may
-//! - `browser`, `dashboard_files`: sessions of browsers, and the files of the dashboard
-//! - `admission`: holds the hello of an agent or gateway to its token
-//! - `peer`, `token_uses`, `denials`: connections that end with their token, and the record of refused requests
-//! - `connections`, `request_classes`: limits of connections, and of requests by what they are for
-//! - `quotas`, `framing`: limits of each sender, and of the form of requests
-//! - `event_reads`, `event_pages`, `event_stream`, `shared_event_tail`: pages and live streams of events
-//! - `log_relay`, `log_merge`: asks agents for the output of services, and merges it by time
-//! - `archive`: reads what left state
-//! - `waits`: what builds and rollouts wait for
-//! - `summaries`, `memo`: expensive answers that all who ask share
-//! - `meters`, `metrics`, `metrics_text`: what this server measures of itself, and metrics for Prometheus
-//! - `secrets`: sealing and opening secrets
-//! - `serve`, `tls`: the API on a socket, and its certificates
-//! - `server_list`: the addresses of the servers, which machines learn in their sessions
-//! - `session_socket`: the WebSocket of a session
+//! - `input`, `problem`: parsing of requests, and error responses
+//! - `auth`: authentication, authorization, and the record of refused requests
+//! - `limits`: limits on connections and requests
+//! - `reads`: consistent reads, pagination, the archive, and cached answers
+//! - `streams`: the event stream, the output of services, and the WebSocket of a session
+//! - `metrics`: metrics for Prometheus
+//! - `secrets`: sealing and opening of secrets
+//! - `dashboard_files`: the files of the dashboard
+//! - `serve`, `tls`: the listening socket and its certificates
 
 mod app;
 mod auth;
@@ -32,9 +22,7 @@ mod dashboard_files;
 mod endpoints;
 mod input;
 mod limits;
-mod meters;
 mod metrics;
-mod metrics_text;
 mod problem;
 mod reads;
 mod resources;
@@ -49,11 +37,13 @@ pub use auth::access_rules::{Needs, Rule};
 pub use auth::denials;
 pub use limits::quotas::Quota;
 pub use limits::request_classes::{Limits, Machine, RequestClass};
+pub use metrics::declarations::METRICS;
 
 pub use routes::{openapi, router, rules};
 pub use secrets::Secrets;
 pub use serve::serve;
 pub use swell_api::event::event_json;
+pub use swell_system::metrics::Metric;
 pub use tls::{ApiTls, CertificateError, CertificateFiles, GivenCertificate};
 
 use app::App;

@@ -59,219 +59,309 @@ macro_rules! names {
 
 names! {
     /// Kind of an event, written as a noun and a verb in the past. Stable, since it is written into the log.
+    /// The comment of each kind is its meaning in docs/reference/events.md.
     EventKind, "a kind of event, such as `rollout.paused`";
-    /// A new leadership began.
+    /// A server became the leader.
     ClusterEpochBegun => "cluster.epoch-begun",
-    /// Agents and gateways obey the cluster again although its state went back.
+    /// A restore or a recovery began a new generation of the cluster, which agents and gateways now follow.
     ClusterGenerationBegun => "cluster.generation-begun",
+    /// An administrator exported the key that encrypts the cluster's secrets.
     ClusterSealKeyExported => "cluster.seal-key-exported",
+    /// A server began to write a backup.
     BackupStarted => "backup.started",
-    /// All of a backup was written; `manifest` identifies it.
+    /// A backup was written completely; `manifest` identifies it.
     BackupCreated => "backup.created",
-    /// The leader's wall clock was adopted although it was ahead by more than is plausible.
+    /// The cluster adopted the leader's time after the leader's clock had jumped far ahead.
     ClusterTimeConfirmed => "cluster.time-confirmed",
+    /// The free space of the content store passed a water mark; `to` names the new level.
     ClusterContentLevelChanged => "cluster.content-level-changed",
-    /// Programs that lack the new level can no longer be servers.
+    /// The feature level was raised, so versions that lack the new level can no longer be servers.
     ClusterFeatureLevelRaised => "cluster.feature-level-raised",
-    /// A person asked that `server` lead.
+    /// A person asked that `server` become the leader.
     ClusterTransferRequested => "cluster.transfer-requested",
+    /// A server joined the cluster.
     ServerJoined => "server.joined",
-    /// A server has another address or program.
+    /// The address or the version of a server changed.
     ServerEdited => "server.edited",
-    /// A learner has caught up and votes.
+    /// A new server caught up with the others and became a voter.
     ServerPromoted => "server.promoted",
+    /// A person asked to remove a server from the cluster.
     ServerRemovalRequested => "server.removal-requested",
+    /// A server left the cluster.
     ServerRemoved => "server.removed",
-    /// A server rests until its disk has space.
+    /// A server stopped working because its disk is full; free some space there.
     ServerSteppedAside => "server.stepped-aside",
+    /// A server whose disk was full is working again.
     ServerReturned => "server.returned",
-    /// A server's chain of events is not that of the others.
+    /// A server's event log differs from that of the other servers; replace that server.
     ServerDiverged => "server.diverged",
-    /// Sealed events left the event log; `segment` names where they are.
+    /// Old events moved from the event log to the archive; `segment` says where they are.
     ClusterEventsArchived => "cluster.events-archived",
-    /// No server had the events after `after` and up to `up_to` when they were to be archived.
+    /// No server had the events between `after` and `up_to` when they were due for the archive.
     ClusterEventsLost => "cluster.events-lost",
-    /// The first CA was recorded, or another took its place.
+    /// The cluster's certificate authority was created or rotated.
     ClusterCaCreated => "cluster.ca-created",
+    /// A token was created for a person or a machine.
     TokenCreated => "token.created",
-    /// The token got another expiry; its secret stays.
+    /// A token got a new expiry time and kept its secret.
     TokenRenewed => "token.renewed",
+    /// A token was revoked and is no longer accepted.
     TokenRevoked => "token.revoked",
-    /// A browser was signed in with a one-time link.
+    /// A browser signed in with a one-time link.
     TokenLinkUsed => "token.link-used",
+    /// A secret got its first value or a new one.
     SecretVersionAdded => "secret.version-added",
+    /// One version of a secret was revoked.
     SecretVersionRevoked => "secret.version-revoked",
-    /// A value got another scope.
+    /// The allowed uses of a secret changed.
     SecretEdited => "secret.edited",
+    /// A secret's value was removed with all its versions.
     SecretRemoved => "secret.removed",
-    /// A person, a build or a server got a value.
+    /// A person, a build or a server read the value of a secret.
     SecretRead => "secret.read",
-    /// The targets of an environment may fetch a version while they run a release.
+    /// The targets of an environment were allowed to fetch a version of a secret for a release.
     SecretGranted => "secret.granted",
-    /// A server refused a request for its token, or as many as `count` says.
+    /// A server refused a request because of its token; `count` says how many requests the event stands for.
     AccessDenied => "access.denied",
-    /// The actor that drives the subject keeps failing.
+    /// The leader keeps failing to work on the subject; see the leader's log.
     ActorFailed => "actor.failed",
+    /// The leader works on the subject again after repeated failures.
     ActorRecovered => "actor.recovered",
+    /// A hosted repository was created.
     RepositoryCreated => "repository.created",
+    /// The default branch of a hosted repository changed.
     RepositoryEdited => "repository.edited",
+    /// A hosted repository got a new name.
     RepositoryRenamed => "repository.renamed",
+    /// A hosted repository was removed.
     RepositoryRemoved => "repository.removed",
-    /// A push moved, created or deleted a ref.
+    /// A push created, moved or deleted a branch or a tag.
     RepositoryRefMoved => "repository.ref-moved",
+    /// Branches were protected from force pushes and deletion.
     RepositoryBranchProtected => "repository.branch-protected",
+    /// The protection of branches was removed.
     RepositoryBranchUnprotected => "repository.branch-unprotected",
-    /// What many pushes brought is one object in the content store now.
+    /// The stored data of many pushes was merged into one object.
     RepositoryBundlesMerged => "repository.bundles-merged",
+    /// A pipeline was created.
     PipelineCreated => "pipeline.created",
+    /// A pipeline was removed.
     PipelineRemoved => "pipeline.removed",
+    /// A setting of a pipeline changed.
     PipelineEdited => "pipeline.edited",
+    /// A pipeline got a new name.
     PipelineRenamed => "pipeline.renamed",
-    /// Its repository elsewhere can no longer be read.
+    /// The server cannot read a pipeline's remote repository; check its address and login.
     PipelinePollFailed => "pipeline.poll-failed",
-    /// A forge was registered, or a setting of it changed.
+    /// A forge was added, or one of its settings changed.
     ForgeEdited => "forge.edited",
+    /// A forge was removed.
     ForgeRemoved => "forge.removed",
-    /// Nothing is left under the name of a removed or renamed resource, and the name is free.
+    /// The cleanup after a removal or a rename ended, so the old name is free again.
     CleanupFinished => "cleanup.finished",
-    /// A moved ref was considered and leads to no build.
+    /// A push started no build; `reason` says why.
     PipelinePushSkipped => "pipeline.push-skipped",
+    /// A build was created and waits for a runner.
     BuildQueued => "build.queued",
-    /// The infrastructure failed an attempt, and another one follows.
+    /// A build returned to the queue for another attempt.
     BuildRequeued => "build.requeued",
-    /// A queued build was assigned to a runner, as a new attempt.
+    /// A queued build was assigned to a runner as a new attempt.
     BuildAssigned => "build.assigned",
-    /// The runner acknowledged the attempt.
+    /// The runner began to work on a build.
     BuildStarted => "build.started",
+    /// A build began its test phase.
     BuildTestingStarted => "build.testing-started",
+    /// A build began its package phase.
     BuildPackagingStarted => "build.packaging-started",
+    /// A build began to upload its artifact.
     BuildUploadingStarted => "build.uploading-started",
+    /// One phase of a build ended; `phase` names it.
     BuildPhaseEnded => "build.phase-ended",
-    /// An attempt ended by a fault of the infrastructure.
+    /// An attempt of a build ended because the infrastructure failed.
     BuildAttemptLost => "build.attempt-lost",
-    /// A person canceled a build whose runner has to stop it first.
+    /// A person canceled a running build, which its runner now has to stop.
     BuildCancelRequested => "build.cancel-requested",
+    /// All phases of a build succeeded.
     BuildSucceeded => "build.succeeded",
+    /// The checkout or a phase of a build failed.
     BuildFailed => "build.failed",
+    /// A build ended because it was canceled.
     BuildCanceled => "build.canceled",
+    /// A newer push to the same branch replaced a queued build.
     BuildSuperseded => "build.superseded",
+    /// A build ran for longer than its timeout.
     BuildTimedOut => "build.timed-out",
+    /// The infrastructure failed every attempt of a build; start it again with `swell retry`.
     BuildExhausted => "build.exhausted",
-    /// Left state for the archive.
+    /// An old build moved to the archive.
     BuildArchived => "build.archived",
-    /// Marked as deleted, after which its bytes leave the content store.
+    /// An artifact was deleted, and the content store frees its space soon.
     ArtifactDeleted => "artifact.deleted",
+    /// An OCI image was imported.
     ImageImported => "image.imported",
+    /// An OCI image was removed.
     ImageRemoved => "image.removed",
+    /// A person requested an HTTPS certificate for a host.
     CertificateRequested => "certificate.requested",
+    /// An HTTPS certificate was issued or renewed.
     CertificateIssued => "certificate.issued",
+    /// The order of an HTTPS certificate failed; `swell cert ls` shows its state.
     CertificateOrderFailed => "certificate.order-failed",
+    /// An HTTPS certificate was removed.
     CertificateRemoved => "certificate.removed",
+    /// A release was created and can be deployed.
     ReleaseCreated => "release.created",
-    /// An automatic rollout could not start.
+    /// A release was not deployed automatically, although its pipeline file asks for that.
     ReleaseDeploySkipped => "release.deploy-skipped",
-    /// Left state for the archive.
+    /// An old release moved to the archive.
     ReleaseArchived => "release.archived",
+    /// An environment was created.
     EnvironmentCreated => "environment.created",
+    /// A setting of an environment changed.
     EnvironmentEdited => "environment.edited",
+    /// An environment got a new name.
     EnvironmentRenamed => "environment.renamed",
+    /// An environment was removed.
     EnvironmentRemoved => "environment.removed",
+    /// A pipeline was undeployed from an environment.
     EnvironmentPipelineUndeployed => "environment.pipeline-undeployed",
+    /// A person froze an environment, so new rollouts do not begin there.
     EnvironmentFrozen => "environment.frozen",
+    /// A person ended the freeze of an environment.
     EnvironmentUnfrozen => "environment.unfrozen",
+    /// A release was rolled back, and cannot be deployed to that environment until a person clears it.
     EnvironmentReleaseQuarantined => "environment.release-quarantined",
+    /// A person allowed a quarantined release to be deployed again.
     EnvironmentQuarantineCleared => "environment.quarantine-cleared",
     /// Targets that had missed a rollout were assigned the stable release.
     EnvironmentTargetsCaughtUp => "environment.targets-caught-up",
-    /// A person asked for new instances of the release that runs.
+    /// A person asked to replace the instances of the running release.
     EnvironmentRestartRequested => "environment.restart-requested",
-    /// A service with a number of `instances` got other targets.
+    /// A service with a fixed number of `instances` was placed on other targets.
     EnvironmentInstancesMoved => "environment.instances-moved",
-    /// The next targets of a restart replace their instances.
+    /// The next targets of a restart began to replace their instances.
     EnvironmentRestartAdvanced => "environment.restart-advanced",
+    /// A restart ended; `to` says how.
     EnvironmentRestartEnded => "environment.restart-ended",
-    /// The release that was kept warm after a rollout is being stopped.
+    /// The time of `keep_warm` ended, so the previous release is being stopped.
     EnvironmentWarmTimeEnded => "environment.warm-time-ended",
-    /// A pipeline fails too many of its users' requests.
+    /// A deployed pipeline began to fail too many of its users' requests.
     EnvironmentRequestsFailing => "environment.requests-failing",
+    /// A deployed pipeline no longer fails too many of its users' requests.
     EnvironmentRequestsRecovered => "environment.requests-recovered",
+    /// A freeze window was added to an environment, or changed.
     EnvironmentWindowAdded => "environment.window-added",
+    /// A freeze window was removed from an environment.
     EnvironmentWindowRemoved => "environment.window-removed",
-    /// A freeze window has begun.
+    /// A freeze window began.
     EnvironmentWindowOpened => "environment.window-opened",
+    /// A freeze window ended.
     EnvironmentWindowClosed => "environment.window-closed",
-    /// Automatic deploys of a pipeline are on hold.
+    /// Automatic deploys of a pipeline were put on hold.
     EnvironmentDeploysSuspended => "environment.deploys-suspended",
+    /// Automatic deploys of a pipeline were resumed.
     EnvironmentDeploysResumed => "environment.deploys-resumed",
     /// A feature flag was created, changed or removed.
     FlagChanged => "flag.changed",
+    /// A run of a task was created and waits for a target.
     TaskQueued => "task.queued",
-    /// The end of an idempotent task is unknown, so it runs again.
+    /// An idempotent task runs again because its result is unknown.
     TaskRequeued => "task.requeued",
-    /// The task's command may start from now on.
+    /// A target was allowed to start a task's command.
     TaskStarted => "task.started",
+    /// A running task was told to stop.
     TaskCancelRequested => "task.cancel-requested",
+    /// A task's command exited with status 0.
     TaskSucceeded => "task.succeeded",
+    /// A task's command failed or ran for longer than its timeout.
     TaskFailed => "task.failed",
+    /// A task ended because it was canceled.
     TaskCanceled => "task.canceled",
-    /// Nobody knows how much of its work the task's command did.
+    /// The result of a task is unknown; find out what it did, and record that with `swell task resolve`.
     TaskUnknown => "task.unknown",
-    /// A person decided about a task whose end was unknown.
+    /// A person recorded the result of a task whose result was unknown.
     TaskResolved => "task.resolved",
+    /// An agent registered its machine as a target.
     TargetJoined => "target.joined",
+    /// A target was cordoned, so rollouts leave it out.
     TargetCordoned => "target.cordoned",
+    /// A cordoned target takes part in rollouts again.
     TargetUncordoned => "target.uncordoned",
+    /// A target was drained, so its instances stop.
     TargetDrained => "target.drained",
+    /// A target got a new name.
     TargetRenamed => "target.renamed",
-    /// Removed from the fleet by a person.
+    /// A target was removed from the fleet.
     TargetRemoved => "target.removed",
+    /// A runner registered for the first time, or with changed properties.
     RunnerRegistered => "runner.registered",
+    /// A runner got other labels, or was drained or resumed.
     RunnerEdited => "runner.edited",
+    /// A runner was removed from the cluster.
     RunnerRemoved => "runner.removed",
     /// Agents connected or disconnected.
     FleetPresenceChanged => "fleet.presence-changed",
-    /// Targets were declared lost, or connected again after they were.
+    /// Targets were declared lost, or lost targets connected again.
     FleetLostTargetsChanged => "fleet.lost-targets-changed",
-    /// More instances failed, were restarted or recovered at once than have events of their own.
+    /// Many instances failed, restarted or recovered at once; this event counts those without an event of their own.
     FleetInstancesChanged => "fleet.instances-changed",
     /// A service on a target crashed, fails its probes or does not start.
     InstanceFailed => "instance.failed",
-    /// The agent started an instance again whose process had ended.
+    /// An agent restarted an instance whose process had ended.
     InstanceRestarted => "instance.restarted",
+    /// An instance that had failed is healthy again.
     InstanceRecovered => "instance.recovered",
+    /// A deploy or a rollback was requested.
     RolloutCreated => "rollout.created",
+    /// A rollout cannot begin yet; `swell why` says what it waits for.
     RolloutBlocked => "rollout.blocked",
-    /// The release has been healthy in another environment for long enough.
+    /// A release has been healthy in another environment for long enough to enter this one.
     RolloutPromotionMet => "rollout.promotion-met",
+    /// A rollout waits until a person approves it with `swell approve`.
     RolloutApprovalRequested => "rollout.approval-requested",
+    /// A person approved a rollout.
     RolloutApproved => "rollout.approved",
+    /// A person allowed a rollout to begin during a freeze.
     RolloutFreezeOverridden => "rollout.freeze-overridden",
+    /// A rollout began to change targets.
     RolloutStarted => "rollout.started",
+    /// The canary's targets are healthy, and the rollout began to watch them.
     RolloutCanaryCheckStarted => "rollout.canary-check-started",
-    /// Went on beyond the first wave or batch: the state `rolling-out`.
+    /// A rollout went on beyond its first wave or batch.
     RolloutExpanded => "rollout.expanded",
+    /// A wave of a rollout began; `wave` has its number.
     RolloutWaveStarted => "rollout.wave-started",
-    /// Targets were assigned the release.
+    /// Targets were assigned the new release.
     RolloutTargetsAssigned => "rollout.targets-assigned",
-    /// The numbers of healthy, failed or restored targets changed.
+    /// The number of healthy, failed or restored targets of a rollout changed.
     RolloutProgressed => "rollout.progressed",
+    /// A gate of a rollout reached a verdict.
     RolloutGateJudged => "rollout.gate-judged",
-    /// A release has another share of the traffic.
+    /// The new release's share of the traffic changed.
     RolloutTrafficShifted => "rollout.traffic-shifted",
-    /// Targets get the current version of a secret, since the one of their release is revoked.
+    /// Targets get the current version of a secret, because the version of their release was revoked.
     RolloutSecretReplaced => "rollout.secret-replaced",
+    /// A person or a gate paused a rollout.
     RolloutPaused => "rollout.paused",
+    /// A paused rollout was resumed.
     RolloutResumed => "rollout.resumed",
+    /// A person asked to abort a rollout.
     RolloutAbortRequested => "rollout.abort-requested",
+    /// A rollout began to return its targets to the stable release.
     RolloutRollbackStarted => "rollout.rollback-started",
-    /// Touched targets were assigned the stable release again.
+    /// Targets that the rollout had changed were assigned the stable release again.
     RolloutTargetsReverted => "rollout.targets-reverted",
+    /// A rollout succeeded, and its release is now the stable one.
     RolloutDeployed => "rollout.deployed",
+    /// A rollout ended with its targets back on the stable release.
     RolloutRolledBack => "rollout.rolled-back",
+    /// A rollout ended before it changed any target.
     RolloutCanceled => "rollout.canceled",
+    /// A rollout ended because a rollback took its place.
     RolloutPreempted => "rollout.preempted",
+    /// A rollout ended with targets that could not be rolled back; `swell why` says what to do.
     RolloutFailed => "rollout.failed",
-    /// Left state for the archive.
+    /// An old rollout moved to the archive.
     RolloutArchived => "rollout.archived",
 }
 

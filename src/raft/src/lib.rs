@@ -64,4 +64,4 @@ pub use members::{Member, Members, MembersChange, MembersError};
 pub use node::Node;
 pub use options::Options;
 pub use status::{Leadership, Status};
-pub use swell_storage::{EventStore, EventsError, View};
+pub use swell_storage::{EventStore, EventsError, PlantedBug, View};

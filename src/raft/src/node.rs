@@ -39,7 +39,7 @@ use swell_model::{
     units::Timestamp,
 };
 use swell_peers::Peers;
-use swell_storage::{EventStore, View, log::RaftLog, size_of_dir};
+use swell_storage::{EventStore, PlantedBug, View, log::RaftLog, size_of_dir};
 
 /// How long [`Node::shutdown`] waits for each of its steps.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -375,7 +375,7 @@ fn config(options: &Options) -> Result<Config, Error> {
         enable_pre_vote: Some(true),
         // A leader replicates entries before its own disk has them. Restarted, it must not resume its term without a vote: its log may lack
         // an entry that a follower holds, and it would write another one under the same term and index, which no follower could tell apart.
-        enable_leader_restore: Some(swell_system::crash::setting("bug::restore_leader") != 0),
+        enable_leader_restore: Some(PlantedBug::RestoreLeader.is_on()),
         ..Config::default()
     };
     config.validate().map_err(|error| Error::Options(error.to_string()))

@@ -5,7 +5,7 @@ use std::{future::ready, io, path::PathBuf, sync::Arc, time::Duration};
 use futures::StreamExt as _;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError};
 use swell_peers::{ByteStream, no_bytes};
-use swell_storage::{checkpoint::SnapshotStore, log::FlushedLog};
+use swell_storage::{PlantedBug, checkpoint::SnapshotStore, log::FlushedLog};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use crate::{
@@ -46,7 +46,7 @@ impl Replica {
         let held = self.flushed.last().max(progress.last().map(|last| last.index));
         // The leader of a later term may have cut off what an earlier one sent.
         if held < acknowledged
-            && swell_system::crash::setting("bug::acknowledge_before_sync") == 0
+            && !PlantedBug::AcknowledgeBeforeSync.is_on()
             && stop_signal.stopped().is_none()
             && raft.with_raft_state(move |state| state.vote_ref().leader_id.term <= term).await.unwrap_or(false)
         {

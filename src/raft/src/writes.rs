@@ -18,6 +18,7 @@ use swell_model::{
     rejection::Rejection,
 };
 use swell_peers::{Channel, Method};
+use swell_storage::PlantedBug;
 
 use crate::{
     clocks::Clocks,
@@ -80,7 +81,7 @@ impl Writer {
             let ticket = Ticket { run: self.clocks.run, number: self.next_ticket.fetch_add(1, Ordering::Relaxed) };
             match self.attempt(leader, Attempt { term, entry: Commands { ticket, commands: Arc::clone(&commands) } }).await {
                 Fate::Applied(answers) => break answers,
-                Fate::Dropped if swell_system::crash::setting("bug::forward_once") != 0 => break Vec::new(),
+                Fate::Dropped if PlantedBug::ForwardOnce.is_on() => break Vec::new(),
                 Fate::Dropped => ended_term = term,
                 Fate::Unknown => break Vec::new(),
             }

@@ -11,6 +11,7 @@
 //! - `rocks`, `open_database`: what the databases share of RocksDB, and how they are closed
 //! - `files`, `error`: files and folders, and errors with the way out
 //! - `counting`: counts what a command reads and writes, for tests and benchmarks
+//! - `planted_bug`: deliberate bugs that only a build for tests can switch on
 
 pub mod checkpoint;
 pub mod codec;
@@ -21,6 +22,7 @@ pub mod events;
 mod files;
 pub mod log;
 mod open_database;
+mod planted_bug;
 mod recent_writes;
 mod records;
 mod reports;
@@ -32,6 +34,7 @@ mod view;
 pub use error::StorageError;
 pub use events::{EventStore, EventsError};
 pub use files::size_of_dir;
+pub use planted_bug::PlantedBug;
 pub use state::StateStore;
 pub use tx::StateTx;
 pub use view::View;

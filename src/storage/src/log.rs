@@ -20,7 +20,7 @@ use std::{
 use rocksdb::{DB, DBRecoveryMode, ReadOptions};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{StorageError, files, open_database::OpenDatabase, rocks};
+use super::{StorageError, files, open_database::OpenDatabase, planted_bug::PlantedBug, rocks};
 
 mod contents;
 #[cfg(feature = "testing")]
@@ -156,7 +156,7 @@ impl RaftLog {
         let permit = self.reserve().await?;
         let mut state = self.shared().state();
         let change = self.shared().appended(&mut state, entries)?;
-        if swell_system::crash::setting("bug::acknowledge_before_sync") != 0 {
+        if PlantedBug::AcknowledgeBeforeSync.is_on() {
             std::mem::replace(&mut done, Box::new(drop))(Ok(()));
         }
         // Queued under the lock: the order in the queue is the order in the log.

@@ -5,7 +5,7 @@
 //! - `SWELL_PANIC_AT=name:n[,name:n…]`: panic at the n-th passing of the actor's point `name`; a name may be given several times.
 //! - `SWELL_CRASH_DIR=DIR`: die or panic at the point `name` if the file `DIR/name` can be removed by it; so that a test can arm a
 //!   point at any moment, in whichever process passes it first, and whoever is started again with the same environment lives.
-//!   A file there may also hold a [`setting`]: the offset of the clock, the delay of a disk, a planted bug.
+//!   A file there may also hold a [`setting`]: for example, the offset of the clock or the delay of a disk.
 
 /// Passes the point `name`; dies there when the environment says so. `name` is `module::step`, unique in the program.
 #[cfg(debug_assertions)]

@@ -9,6 +9,7 @@
 //! - `error_chain`: an error and its causes in one line
 //! - `files`: small files that are replaced atomically, and errors that name the file
 //! - `memory`: how much the machine has
+//! - `metrics`: declarations of metrics, and their values in the text format of Prometheus
 //! - `priority`: threads that run before others
 //! - `removal`: removing a tree, whatever its modes and depth
 //! - `sockets`: what becomes of an accepted connection before HTTP is spoken on it
@@ -22,6 +23,7 @@ pub mod disk_space;
 pub mod error_chain;
 pub mod files;
 pub mod memory;
+pub mod metrics;
 pub mod priority;
 pub mod removal;
 pub mod sockets;

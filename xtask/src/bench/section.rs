@@ -37,7 +37,8 @@ impl Place {
         let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").context("failed to read the kernel's release")?;
         let machine = format!("{processor}, {cores} cores, {} GiB of memory, Linux {}", kib.div_ceil(1 << 20), kernel.trim());
         let modified =
-            !printed(Command::new("git").args(["status", "--porcelain", "--", ".", ":!docs/internals/benchmark-tables.md"]))?.is_empty();
+            !printed(Command::new("git").args(["status", "--porcelain", "--", ".", ":!docs/internals/benchmark-tables.md"]))?
+                .is_empty();
         let commit = printed(Command::new("git").args(["rev-parse", "--short=12", "HEAD"]))?;
         let commit = if modified { format!("{commit}-modified") } else { commit };
         Ok(Self { machine, commit, date: printed(Command::new("date").args(["-u", "+%Y-%m-%d"]))? })

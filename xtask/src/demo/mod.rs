@@ -56,7 +56,7 @@ impl Options {
 pub fn run(options: &Options) -> Result<()> {
     let mut steps = Steps::default();
     steps.step("set-up", || setup::run(setup::Purpose::Build))?;
-    steps.step("build", || product::build().map(|_| ()))?;
+    steps.step("build", || product::build_for_users().map(drop))?;
     steps.step("show", || show(options))
 }
 

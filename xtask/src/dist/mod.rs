@@ -20,9 +20,9 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::{Usage, setup, steps, ui};
+use crate::{Usage, product, setup, steps, ui};
 
-/// Not [`crate::product::SELECTION`]: what ships has no test support in it.
+/// Not [`product::SELECTION`]: what ships has no test support in it.
 const SELECTION: &str = "--locked --package groundswell";
 
 /// The software of others in a program.
@@ -45,6 +45,8 @@ pub struct Options {
     pub out: Option<PathBuf>,
     /// For a package that is installed once: saves the time to compress and to expand it, and leaves the bundle a folder.
     pub is_uncompressed: bool,
+    /// Only for the test in a virtual machine, which deletes its package. No flag sets it.
+    pub allows_planted_bugs: bool,
 }
 
 impl Options {
@@ -65,9 +67,13 @@ impl Options {
 
 /// Returns the folder of the bundle, and the package.
 pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
+    let binary = options.binary.clone().map_or_else(build, Ok)?;
+    if !options.allows_planted_bugs && product::has_planted_bugs(&binary)? {
+        let advice = "Run `cargo xtask dist` without --binary, or build without the feature `planted-bugs`";
+        return Err(Usage(format!("{} was built for tests and has planted bugs. {advice}", binary.display())).into());
+    }
     let out = options.out.clone().unwrap_or(steps::target_dir()?.join("dist"));
     let key = options.key.clone().map_or_else(|| trial_key(&steps::target_dir()?), Ok)?;
-    let binary = options.binary.clone().map_or_else(build, Ok)?;
     let tree = format!("tree {SELECTION} --edges normal,no-proc-macro --prefix none --color never --format {{p}}|{{l}}|");
     let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let metadata =

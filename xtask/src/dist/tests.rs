@@ -4,8 +4,8 @@ use std::{fs, path::PathBuf};
 
 use serde_json::{Value, json};
 
-use super::{Contents, bundle, deb, trial_key};
-use crate::steps;
+use super::{Contents, Options, bundle, deb, run, trial_key};
+use crate::{product, steps};
 
 const CRATES: &str =
     "groundswell v0.1.0 (/src)|Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0| (*)";
@@ -16,6 +16,22 @@ impl Drop for Folder {
     fn drop(&mut self) {
         fs::remove_dir_all(&self.0).ok();
     }
+}
+
+#[test]
+fn program_with_planted_bugs_is_refused() {
+    let folder = Folder(std::env::temp_dir().join(format!("xtask-dist-planted-{}", std::process::id())));
+    steps::empty_folder(&folder.0).unwrap();
+    let (program, out) = (folder.0.join("swell"), folder.0.join("out"));
+    assert!(product::has_planted_bugs(&program).is_err(), "a program that cannot be read must not pass");
+    fs::write(&program, b"\x7fELF\0\xff").unwrap();
+    assert!(!product::has_planted_bugs(&program).unwrap());
+
+    fs::write(&program, [&b"\x7fELF\0\xff"[..], product::PLANTED_BUGS_MARKER.as_bytes(), &b"\xc0\0"[..]].concat()).unwrap();
+    let options = Options::parse(&["--binary", program.to_str().unwrap(), "--out", out.to_str().unwrap()]).unwrap();
+    let error = run(&options).unwrap_err().to_string();
+    assert!(error.contains("has planted bugs"), "{error}");
+    assert!(!out.exists());
 }
 
 #[test]

@@ -82,7 +82,7 @@ pub fn run(options: &Options) -> Result<()> {
         return Err(Usage(lack.to_owned()).into());
     }
     setup::run(setup::Purpose::FullTest)?;
-    check(&options.binary.clone().map_or_else(product::build, Ok)?, options.is_short)
+    check(&options.binary.clone().map_or_else(product::build_for_tests, Ok)?, options.is_short)
 }
 
 fn lack() -> Option<&'static str> {
@@ -127,6 +127,8 @@ fn create_checks_disk(binary: &Path, is_short: bool, folder: &Path) -> Result<()
         out: Some(folder.join("dist")),
         key: None,
         is_uncompressed: is_short,
+        // The package is deleted with `folder`.
+        allows_planted_bugs: true,
     };
     let (_, package) = dist::run(&options)?;
     steps::run(inside("mv").arg(package).arg("checks/swell.deb"))?;

@@ -107,7 +107,7 @@ impl Archiver {
     }
 
     /// The archiver of a leader.
-    pub(super) fn of_leader(context: &LeaderContext) -> Self {
+    pub(crate) fn of_leader(context: &LeaderContext) -> Self {
         Self::new(Arc::new(context.node.clone()), Arc::clone(&context.content), context.archive)
     }
 

@@ -59,14 +59,14 @@ fn print_section(good: &[Row], bad: &[Row]) {
         "## The judge in simulation
 
 `cargo xtask judge` writes this section. It drives the real recorder and judge with seeded traffic, so each run gives the same numbers.
-[How the judge works](concepts/judge.md) explains the rules.
+[How the judge works](../concepts/judge.md) explains the rules.
 
 Each rollout has two targets and gives the new release 5 %, 25 % and 50 % of the users, for five minutes each. The service gets 100 requests a
 second from 20,000 users of very unequal activity. It normally fails 1 % of them and answers in about 50 ms. Two simpler rules see the same
 traffic, and roll back when they hold at a full minute: the judge's own plain rule, and Kayenta's rule on the error rate and the mean latency
 of each ten seconds.
 
-![Good releases that were stopped, and users harmed by bad ones](images/judge.svg)
+![Good releases that were stopped, and users harmed by bad ones](../images/judge.svg)
 
 **Good releases**, {GOOD_RUNS} rollouts each. The aims are less than 1 % false alarms and less than 2 % needless pauses.
 

@@ -103,7 +103,7 @@ pub(super) async fn follow_output(
         take(
             &STANDARD
                 .decode(&part.data)
-                .map_err(|_| Failure::new(Exit::Failed, "bad_answer", "the server's output is not base64"))?,
+                .map_err(|_| Failure::new(Exit::Failed, "not_understood", "the server's output is not base64"))?,
         )?;
         if part.ended {
             return Ok(());

@@ -1,10 +1,10 @@
-//! The tree of commands: every command takes `--json` and has help.
+//! The tree of commands: every command takes `--json`, has help, and is in one group of the help.
 
 use std::collections::BTreeSet;
 
 use clap::CommandFactory as _;
 
-use crate::{Cli, Exit, parse};
+use crate::{Cli, Exit, help, parse};
 
 /// Every command without subcommands, as it is typed, such as `pipeline ls`.
 pub fn leaves() -> BTreeSet<String> {
@@ -62,95 +62,51 @@ fn agent_with_url_as_server_is_refused_with_form_to_write() {
 }
 
 #[test]
-fn top_level_help_matches_snapshot() {
-    insta::assert_snapshot!(Cli::command().term_width(100).render_help(), @r"
+fn every_visible_command_is_in_exactly_one_group() {
+    let tree = Cli::command();
+    let mut visible: Vec<&str> =
+        tree.get_subcommands().filter(|below| !below.is_hide_set()).map(clap::Command::get_name).collect();
+    let mut grouped: Vec<&str> = help::GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+    visible.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(grouped, visible, "name each command once in `GROUPS` of src/cli/src/help.rs");
+}
+
+#[test]
+fn short_help_matches_snapshot() {
+    insta::assert_snapshot!(help::grouped(Cli::command()).term_width(80).render_help(), @r"
     Turns a git push into a healthy fleet, and a bad push back before users notice
 
     Usage: swell [OPTIONS] <COMMAND>
 
     Commands:
-      dev              Runs everything on this machine: a server with a runner, a gateway and a few
-                       agents
-      server           Runs a server of the cluster
-      runner           Runs builds on this machine, or manages the runners of the cluster
-      agent            Makes this machine a target that releases are deployed to
-      gateway          Forwards users' requests to healthy instances
-      init             Writes a commented swell.toml for the current repository
-      validate         Checks a pipeline file without a server
-      schema           Prints the JSON Schema of swell.toml
-      plan             Shows what a deploy would do, without changing anything
-      build            Builds a commit and follows the build
-      deploy           Deploys a release to an environment and follows the rollout
-      reconfigure      Changes run-time settings without a build and follows the rollout
-      rollback         Returns an environment to its last good release and follows the rollout
-      undeploy         Stops a pipeline in an environment: its routes go first, then its instances
-      preview          Prints the request header with which testers reach a rollout's new release
-      promote          Skips the waiting time of a rollout's current gate
-      approve          Approves a rollout that waits for approval
-      override-freeze  Lets a waiting rollout begin during a freeze, in an emergency
-      pause            Pauses a rollout before its next change
-      resume           Resumes a paused rollout
-      abort            Cancels a build, or stops a rollout and reverts what it changed
-      retry            Queues a failed build again and follows it
-      restart          Replaces a pipeline's instances by new ones, a few targets at a time
-      run              Runs a command of the deployed release on one target
-      hold             Stops or resumes automatic deploys
-      status           Shows what runs where, or one build, rollout, release or pipeline
-      logs             Prints the output of a pipeline's services, a build, or a rollout's failed
-                       targets
-      tests            Shows the results in a build's JUnit reports
-      history          Lists builds and rollouts, newest first
-      why              Explains the state of a build or rollout, or the health of a pipeline
-      diff             Compares two releases, and lists the commits between them
-      changes          Lists what changed lately and who changed it, newest first
-      events           Lists events, and follows them
-      audit            Lists who changed what, from where and why, and who was refused
-      ui               Prints a link that signs a browser in to the dashboard
-      pipeline         Manages pipelines: repositories that are built and deployed
-      forge            Manages forges, which send webhooks and get commit statuses
-      trigger          Manages how a pipeline learns of pushes to a repository elsewhere
-      repo             Manages git repositories hosted by Groundswell
-      artifact         Manages artifacts: the output of builds
-      task             Inspects migrations, scheduled jobs and other tasks
-      flag             Manages feature flags
-      cert             Manages the certificates that gateways serve HTTPS with
-      image            Manages the OCI images in which builds and services run
-      fleet            Manages targets: the machines that releases run on
-      env              Manages environments: sets of targets, and the policy for changing them
-      cluster          Founds a cluster, lets machines join it, and shows and changes its servers
-      backup           Creates, checks and restores backups of the cluster
-      secret           Manages secrets for builds, services and logins
-      token            Manages tokens: one for each person, agent, runner and gateway
-      login            Stores a token for a server
-      whoami           Shows the role and name that the server knows you by
-      doctor           Checks this machine and the server for common problems
-      config           Shows the settings of this program
-      completion       Prints a completion script for a shell
-      upgrade          Replaces this program by that of a signed bundle, or goes back
-      version          Prints the version
+      Getting started  dev init validate schema login ui doctor
+      Build            pipeline repo forge trigger build retry tests artifact image
+      Deploy           plan deploy reconfigure restart undeploy flag run task
+      Watch            status logs history diff events
+      Steer a rollout  preview approve promote pause resume
+      In an incident   why changes rollback abort hold override-freeze
+      Environments     env fleet cert
+      Access           token secret whoami audit
+      Cluster          cluster backup upgrade
+      Roles            server runner agent gateway
+      This program     config completion version
 
-    Options:
-      -h, --help     Print help (see more with '--help')
-      -V, --version  Print version
-
-    Global options:
-          --json               Print the result as JSON; server, agent, gateway and dev log as JSON
-          --addr <URL>         Addresses of servers, such as https://10.0.0.1:7400,https://10.0.0.2:7400
-          --ca-file <FILE>     PEM file of the authorities that servers are verified by
-          --config <FILE>      Configuration file to read in place of the default one
-          --token-file <FILE>  File that holds the token
-          --color <WHEN>       When to use colors [possible values: auto, always, never]
-      -q, --quiet              Print only the result and errors, no progress
-
-    Exit codes:
-      0  done                           6  stopped waiting, the work continues
-      1  failed                         7  conflict or lock
-      2  usage or configuration         8  not allowed
-      3  failed and rolled back         9  no leader, or no server answers
-      4  rollback failed               10  `plan` found changes
-      5  waits for approval
-
-    The server is --addr, SWELL_ADDR, `addr` in a configuration file, or http://127.0.0.1:7400.
-    Run `swell config show --origin` to see which applies.
+    Run `swell --help` to see what each does, or `swell COMMAND --help` for one.
     ");
+}
+
+#[test]
+fn long_help_describes_each_command_below_the_title_of_its_group() {
+    let tree = Cli::command();
+    let shown = help::grouped(Cli::command()).try_get_matches_from(["swell", "--help"]).unwrap_err().to_string();
+    // Where lines break depends on the terminal.
+    let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+    for (title, names) in help::GROUPS {
+        let line = |name: &&str| format!(" {name} {}", tree.find_subcommand(name).unwrap().get_about().unwrap());
+        let section = format!("{title}:{}", names.iter().map(line).collect::<String>());
+        assert!(words.contains(&section), "{section}\n\n{shown}");
+    }
+    assert!(words.contains("Global options: --json Print") && words.contains("Exit codes: 0 done"), "{shown}");
+    assert!(!words.contains("git-credential"), "{shown}");
 }

@@ -56,7 +56,7 @@ pub enum RequestClass {
 }
 
 impl RequestClass {
-    pub(super) const COUNT: usize = RequestClass::Dashboard as usize + 1;
+    pub(crate) const COUNT: usize = RequestClass::Dashboard as usize + 1;
 
     /// In the order of their declaration.
     const ALL: [Self; Self::COUNT] = [
@@ -79,7 +79,7 @@ impl RequestClass {
     ];
 
     /// Whether its requests wait for news, which a server has only while it is in touch with the majority.
-    pub(super) fn needs_majority(self) -> bool {
+    pub(crate) fn needs_majority(self) -> bool {
         matches!(self, RequestClass::Watch | RequestClass::Agents | RequestClass::Gateways | RequestClass::Runners)
     }
 
@@ -106,7 +106,7 @@ impl RequestClass {
     }
 
     /// The requests of the class, as messages call them.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             RequestClass::Change => "changes",
             RequestClass::Read => "reads",
@@ -247,7 +247,7 @@ impl Limits {
     }
 
     /// The number of places in `class`.
-    pub(super) fn of(&self, class: RequestClass) -> usize {
+    pub(crate) fn of(&self, class: RequestClass) -> usize {
         match class {
             RequestClass::Change => self.changes,
             RequestClass::Read => self.reads,

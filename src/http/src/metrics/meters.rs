@@ -5,7 +5,8 @@ use std::{
     time::Duration,
 };
 
-use crate::metrics_text::MetricsText;
+use super::declarations::{ARTIFACT_BYTES_SERVED, PROPOSE_SECONDS};
+use swell_system::metrics::Scrape;
 
 /// Upper bounds of the buckets of proposal latency, in milliseconds; a bucket without a bound follows.
 const BOUNDS_MS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000];
@@ -31,18 +32,11 @@ impl Meters {
         self.artifact_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Writes the meters as metrics.
-    pub fn write(&self, out: &mut MetricsText) {
-        let bytes = self.artifact_bytes.load(Ordering::Relaxed) as f64;
-        out.one("swell_artifact_bytes_served_total", "counter", "Bytes of artifacts served.", bytes);
-        out.head("swell_propose_seconds", "histogram", "Latency of proposals made by this server's API.");
-        let mut count = 0;
-        for (place, bucket) in self.buckets.iter().enumerate() {
-            count += bucket.load(Ordering::Relaxed);
-            let bound = BOUNDS_MS.get(place).map_or("+Inf".to_owned(), |bound| (*bound as f64 / 1000.0).to_string());
-            out.line("swell_propose_seconds_bucket", Some(("le", &bound)), count as f64);
-        }
-        out.line("swell_propose_seconds_sum", None, self.sum_us.load(Ordering::Relaxed) as f64 / 1e6);
-        out.line("swell_propose_seconds_count", None, count as f64);
+    /// Adds the current values to a scrape.
+    pub fn write(&self, out: &mut Scrape) {
+        out.add(&ARTIFACT_BYTES_SERVED, &[], self.artifact_bytes.load(Ordering::Relaxed) as f64);
+        let bounds = BOUNDS_MS.map(|bound| bound as f64 / 1000.0);
+        let counts = self.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed));
+        out.add_histogram(&PROPOSE_SECONDS, &[], &bounds, &counts, self.sum_us.load(Ordering::Relaxed) as f64 / 1e6);
     }
 }

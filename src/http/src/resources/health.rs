@@ -70,6 +70,6 @@ fn free_space(usage: Usage) -> String {
     responses((status = OK, body = String, content_type = "text/plain")),
 )]
 pub async fn figures(State(app): State<App>) -> Result<impl IntoResponse, Problem> {
-    let text = metrics::text(&app).await?;
+    let text = metrics::scrape::text(&app).await?;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text))
 }

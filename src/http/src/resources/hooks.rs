@@ -166,7 +166,7 @@ fn refuse(app: &App, head: &Parts) -> Problem {
 
 fn unavailable() -> Problem {
     let detail = "a secret of this hook cannot be read now";
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail, "deliver it again, or wait for the next poll")
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "secret_unavailable", detail, "deliver it again, or wait for the next poll")
         .retryable()
 }
 
